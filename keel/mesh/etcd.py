@@ -17,6 +17,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Stage, files, reservationfile
 from keel.mesh.etcdstate.signer import signer_member, signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import etcd
 from keel.mesh.handlers.dispatch import Doors
 from keel.mesh.invite.messages import EtcdPart
@@ -48,7 +49,10 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     genesis = node.roster.founding.genesis
     if selfrecord.own_capability(host, spec) is not Capability.ETCD or node.key != genesis.ed25519:
         return ()
-    if signer_of(host, node) not in (None, node.key) or reservationfile.load(host) is not None:
+    if (
+        signer_of(State(host, node)) not in (None, node.key)
+        or reservationfile.load(host) is not None
+    ):
         return ()
     if genesis.capability is not Capability.ETCD and len(node.view.members) > 1:
         return ()
@@ -63,15 +67,15 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
 
 def words(host: Host, node: Node) -> EtcdWords:
     """What a new token says of the etcd cluster; from this node's disk alone."""
-    member = signer_member(host, node)
+    member = signer_member(State(host, node))
     roots = files.load_roots(host)
     root = certs.fingerprint(roots[0]) if roots else None
     return EtcdWords(hint=_hint(host, node), root=root, holder=member.name if member else None)
 
 
 def _hint(host: Host, node: Node) -> EtcdHint:
-    if files.load_authority(host) is None:
-        return EtcdHint.NONE if signer_of(host, node) is None else EtcdHint.WAITING
+    if State(host).authority is None:
+        return EtcdHint.NONE if signer_of(State(host, node)) is None else EtcdHint.WAITING
     if files.load_bootstrap_log(host).formed is not None:
         return EtcdHint.RUNNING
     ledger = files.load_ledger(host)

@@ -35,6 +35,8 @@ class DurableFiles:
 
     def __init__(self, disk: Disk | None = None) -> None:
         self._disk = disk if disk is not None else Disk()
+        self.changes = 0
+        """Counts writes, removals and renames: a pass reads its state again once it has grown."""
 
     def read(self, path: Path, *, max_bytes: int = 1 << 20) -> bytes | None:
         """The bytes, or None when there is no such file; StateCorrupt when larger. Follows no
@@ -134,6 +136,7 @@ class DurableFiles:
         with Trouble(path):
             if not os.path.lexists(path):
                 return
+            self.changes += 1
             if path.is_symlink() or not path.is_dir():
                 self._disk.unlink(path)
             else:
@@ -148,6 +151,7 @@ class DurableFiles:
         with Trouble(target):
             if os.path.lexists(target):
                 raise FileExistsError(errno.EEXIST, "exists")
+            self.changes += 1
             self._disk.rename(source, target)
             # The new name first: a cut between the two leaves the thing under both, not under none.
             self._disk.sync_dir(target.parent)
@@ -155,6 +159,7 @@ class DurableFiles:
                 self._disk.sync_dir(source.parent)
 
     def _temporary(self, path: Path, data: bytes, *, mode: int, owner: str | None) -> Path:
+        self.changes += 1
         temporary = _temporary_name(path)
         try:
             self._disk.create(temporary, data, mode=mode, owner=owner)

@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from keel.entrypoints.compositionroot import compose
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.node import store
 
@@ -29,10 +30,10 @@ def main() -> None:
             f"invite {state.invite}: temporary key": keys.pair.private.reveal(),
         }
     granted, leaves = files.load_intermediate(host), files.load_leaves(host)
-    authority = files.load_authority(host)
+    authority = State(host).authority
     pems = {}
     if authority is not None:
-        pems["root key"] = authority[1].key
+        pems["root key"] = authority.key
     if granted is not None:
         pems["intermediate's key"] = granted[1].key
     if leaves is not None:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from keel.errors import DiskTrouble
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite import pendingjoin
 from keel.mesh.invite.files import load_invites
 from keel.mesh.node import store
@@ -124,7 +125,7 @@ def _read_all(victim: FakeNode) -> None:
         pendingjoin.load(host, mesh)
     for load in (
         *(files.load_cluster, files.load_bootstrap_log, files.load_ledger, files.load_crl),
-        *(files.load_roots, files.load_authority, files.load_intermediate),
+        *(files.load_roots, lambda host: State(host).authority, files.load_intermediate),
         *(files.load_leaves, files.load_record, files.load_failures),
         *(files.load_queue, files.load_lived),
     ):

@@ -6,6 +6,7 @@ from keel.mesh.etcdca import signerexport, signermove
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle.removalpolicy import Mode
 from keel.types import Secret
 from tests.flow.arranged import arranged
@@ -57,10 +58,10 @@ def passes(world: World, *names: str) -> None:
 
 def b_signs_for(world: World, names: str) -> None:
     """With all that was granted before."""
-    found = [name for name in names if files.load_authority(world.host(name)) is not None]
+    found = [name for name in names if State(world.host(name)).authority is not None]
     assert found == ["b"]
     for name in names:
-        assert signer.obeyed(world.host(name)) == world.loaded("b").key
+        assert signer.obeyed(State(world.host(name))) == world.loaded("b").key
         assert failed(world, name) == []
     ledger = files.load_ledger(world.host("b"))
     assert len({one.address for one in ledger.lines if one.event is Event.GRANTED}) == 3
@@ -105,7 +106,7 @@ def it_signs_anew(world: World) -> None:
     for name in "bc":
         host = world.host(name)
         assert files.load_roots(host) == (new, old)
-        assert signer.obeyed(host) == world.loaded("b").key
+        assert signer.obeyed(State(host)) == world.loaded("b").key
         granted = files.load_intermediate(host)
         assert certs.issued(granted[1].certificate, new)
         assert failed(world, name) == []

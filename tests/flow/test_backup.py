@@ -15,6 +15,7 @@ from keel.cli import etcdbackup
 from keel.entrypoints.command import planned
 from keel.errors import BadSignature, BadValue, DeadlinePassed, EtcdError, Exit, Refused
 from keel.mesh.etcdbackup import copies, daily, snapshots
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
 from keel.mesh.node import store
 from keel.outcome import Result
@@ -42,7 +43,7 @@ def step(world, name="a"):
     """The tend's part alone, and what it starts."""
     host = world.host(name)
     try:
-        return daily.snapshot_daily(host, store.require(host), world.spec(name).backup)
+        return daily.snapshot_daily(State(host, store.require(host)), world.spec(name).backup)
     finally:
         world.settle()
 

@@ -16,6 +16,7 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import unended_credentials
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import store
 from keel.outcome import Result
@@ -92,7 +93,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_laid_and_is_asked_for_anew(worl
         now=host.clock.now(),
     )
     files.save_server(host, number, foreign)
-    laid = prestart.files_to_install(host, node.address)
+    laid = prestart.files_to_install(State(host), node.address)
     assert laid["server.pem"] == laid["member.pem"]
     world.timers("b")
     assert signed(world, "b").leaf not in (foreign, held.leaf)
@@ -101,7 +102,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_laid_and_is_asked_for_anew(worl
 
 def test_a_signer_of_the_last_release_is_not_asked(world):
     age(world, "a", CREDENTIALS, told="b")
-    found = renew.renew_client_port(world.host("b"), world.loaded("b"))
+    found = renew.renew_client_port(State(world.host("b"), world.loaded("b")))
     assert found.result is Result.NOTHING
     assert "a keel that does not sign it yet" in found.text
 
@@ -119,13 +120,16 @@ def test_nothing_is_asked_for_by_a_clock_that_differs_or_that_nobody_vouched_for
     host.files.remove(host.paths.etcd / "server")
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     world.sync("b")
-    assert renew.renew_client_port(host, world.loaded("b")).waiting[0].waiting_for == "the clock"
+    assert (
+        renew.renew_client_port(State(host, world.loaded("b"))).waiting[0].waiting_for
+        == "the clock"
+    )
     world.net.nodes["b"].clock.wrong_by = timedelta()
     world.net.nodes["b"].power_off()
     world.net.cut("a", "b")
     world.net.cut("b", "c")
     world.boot("b")
-    found = renew.renew_client_port(world.host("b"), world.loaded("b"))
+    found = renew.renew_client_port(State(world.host("b"), world.loaded("b")))
     assert "no member was heard" in found.waiting[0].why
 
 
@@ -155,7 +159,7 @@ def test_what_the_signer_refuses_stops_nothing(world):
         revocation.note(a, node.address, node.key, Reason.KEY_COMPROMISE, serial)
     days(world, 270)
     world.sync("b")
-    found = renew.renew_client_port(host, world.loaded("b"))
+    found = renew.renew_client_port(State(host, world.loaded("b")))
     assert found.result is Result.WAITING
     assert "was revoked" in found.text
     assert signed(world, "b") == before
@@ -179,6 +183,6 @@ def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     )
     files.append_grant(world.host("a"), line)
     world.sync("b")
-    found = renew.renew_client_port(host, world.loaded("b"))
+    found = renew.renew_client_port(State(host, world.loaded("b")))
     assert found.result is Result.WAITING
     assert files.load_server(host) == (number - 1, before)

@@ -14,6 +14,7 @@ import pytest
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Phase
 from keel.mesh.node import store
@@ -71,7 +72,7 @@ def knows(host):
     records = node.roster.entries if node else {}
     invites = load_invites(host)
     cluster = files.load_cluster(host)
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     files.load_queue(host)
     files.load_failures(host)
     files.load_crl(host)
@@ -91,7 +92,7 @@ def knows(host):
         granted=granted[0] if granted else 0,
         leaves=leaves.number if leaves else 0,
         grants=len(files.load_ledger(host).lines),
-        holder=files.load_authority(host) is not None,
+        holder=State(host).authority is not None,
         lived=files.load_lived(host).counter,
     )
 

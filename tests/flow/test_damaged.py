@@ -9,6 +9,7 @@ import pytest
 
 from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files as etcdstore, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite import pendingjoin
 from keel.mesh.invite.files import forget_invite, load_invites
 from keel.mesh.monitoring import status
@@ -35,8 +36,8 @@ def read_all(host):
     load_invites(host)
     pendingjoin.load(host, node.mesh)
     etcdstore.load_pinned(host)
-    etcdstore.load_authority(host)
-    signer.held_epoch(host)
+    _ = State(host).authority
+    signer.held_epoch(State(host))
 
 
 class Changing:

@@ -15,6 +15,7 @@ from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdmsg import TakeGrant, TakeGrantAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Queued, Reservation, Wanted, enqueue, files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership.members import find
 from keel.mesh.monitoring import status
@@ -224,7 +225,7 @@ def test_while_no_holder_is_known_nothing_is_hastened(fresh):
     assert queued(fresh, "x") == [(Wanted.RELAY, "c", 0)]
     assert fresh.duty("x", "relay").text == signer.UNKNOWN
     assert not hastens(fresh, "x")
-    assert enrol.waiting(fresh.host("x"), fresh.loaded("x")) == ()
+    assert enrol.waiting(State(fresh.host("x"), fresh.loaded("x"))) == ()
 
 
 def test_a_damaged_queue_keeps_nobody_from_joining(world):
@@ -263,7 +264,7 @@ def test_the_channels_service_says_what_is_installed_now(world):
     found = []
     for installed in (True, False, True):
         world.net.nodes["b"].overlay_etcd_installed = installed
-        answers = probe_capable(world.host("a"), node)
+        answers = probe_capable(State(world.host("a"), node))
         found += [one.capability for member, one in answers.items() if member.display == "b"]
     assert found == [Capability.ETCD, Capability.NONE, Capability.ETCD]
 

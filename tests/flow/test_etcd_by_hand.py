@@ -10,6 +10,7 @@ from keel.mesh.etcdcluster import memberremoval
 from keel.mesh.etcdcluster.quorumpolicy import Override
 from keel.mesh.etcdconf import localetcd, localetcdplan
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.outcome import Done
 from keel.ports import UnitRuns
 from tests.fakes.etcd import UNIT, Member
@@ -142,7 +143,7 @@ def test_a_removal_blames_nobody_for_etcd_s_users(world):
     assert isinstance(
         world.remove("a", "c", typed="c", consent=Override(without_quorum=True)), Done
     )
-    (waiting,) = memberremoval.take_out_removed(world.host("a"), world.loaded("a")).waiting
+    (waiting,) = memberremoval.take_out_removed(State(world.host("a"), world.loaded("a"))).waiting
     assert waiting.why == localetcdplan.BARRED.why
     world.etcd.users = False
     world.timers("a", "b")

@@ -21,6 +21,7 @@ from keel.mesh.etcdmsg.formmessages import (
 )
 from keel.mesh.etcdstate import Stage, Wanted, files as etcdstore, reservationfile
 from keel.mesh.etcdstate.signer import signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports.etcdids import peer_url
@@ -99,7 +100,7 @@ def test_a_mesh_without_a_root_gets_none_by_itself(tmp_path):
     world.timers()
     for name in "abc":
         assert etcdstore.load_roots(world.host(name)) == ()
-        assert signer_of(world.host(name), world.loaded(name)) is None
+        assert signer_of(State(world.host(name), world.loaded(name))) is None
 
 
 def test_it_forms_on_a_mesh_without_a_root(tmp_path):
@@ -165,7 +166,7 @@ def test_a_silent_one_is_left_out_by_name_and_comes_later(tmp_path):
     world.boot("d")
     world.settle()
     world.timers(seconds=30, rounds=2)
-    assert signer_of(world.host("d"), world.loaded("d")) == world.loaded("a").key
+    assert signer_of(State(world.host("d"), world.loaded("d"))) == world.loaded("a").key
     assert etcdstore.load_intermediate(world.host("d")) is not None
 
 
@@ -245,7 +246,7 @@ def test_a_refused_reservation_releases_all_and_names_who_refused(tmp_path):
     assert refused.value.text.startswith("c: it is reserved for b")
     assert reservationfile.load(world.host("a")) is None
     assert reservationfile.load(world.host("b")) is None
-    assert etcdstore.load_authority(world.host("a")) is None
+    assert State(world.host("a")).authority is None
 
 
 def test_one_that_falls_silent_while_it_reserves_refuses_by_name(tmp_path):
@@ -289,7 +290,7 @@ def test_of_two_at_once_one_wins_and_the_other_leaves_nothing(tmp_path):
     world.rest("a", "b", "c")
     assert len(fought) == 1
     one_cluster(world, "abc")
-    holders = {signer_of(world.host(name), world.loaded(name)) for name in "abc"}
+    holders = {signer_of(State(world.host(name), world.loaded(name))) for name in "abc"}
     assert len(holders) == 1
 
 
@@ -309,12 +310,12 @@ def test_a_root_that_nobody_took_yields_to_the_one_that_won(tmp_path):
     world.kicks.clear()
     with raises(Refused, "form-lost"):
         world.form("a")
-    assert etcdstore.load_authority(world.host("a")) is None
+    assert State(world.host("a")).authority is None
     assert reservationfile.load(world.host("a")) is None
     (aside,) = world.host("a").files.names(world.host("a").paths.left)
     assert "roots" in world.host("a").files.names(world.host("a").paths.left / aside)
     world.timers(seconds=30, rounds=2)
-    assert signer_of(world.host("a"), world.loaded("a")) == world.loaded("b").key
+    assert signer_of(State(world.host("a"), world.loaded("a"))) == world.loaded("b").key
     assert etcdstore.load_intermediate(world.host("a")) is not None
 
 
@@ -481,7 +482,7 @@ def test_a_root_that_was_cut_off_before_it_was_told_waits_for_the_command(tmp_pa
     assert node.dies(lambda: world.form("a"))
     node.effects.crash_on = None
     host = world.host("a")
-    assert etcdstore.load_authority(host) is not None
+    assert State(host).authority is not None
     world.boot("a")
     world.settle()
     signed = host.files.read(host.paths.etcd_crl)

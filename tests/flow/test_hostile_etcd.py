@@ -20,6 +20,7 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership import dsse, members
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
@@ -103,7 +104,7 @@ def test_who_claims_more_than_it_can_show_stops_the_holder_once_an_hour_at_most(
 def test_who_answers_with_a_number_that_is_none_has_not_answered(world, claim):
     host = world.host("a")
     lies(world, "b", probe=lambda said: forged(said, OUT_OF_RANGE[claim]))
-    found = probe_capable(host, world.loaded("a"))
+    found = probe_capable(State(host, world.loaded("a")))
     assert [one.display for one in found] == ["c"]
     assert files.load_restored(host) is None
 
@@ -126,7 +127,7 @@ def test_who_claims_more_and_then_says_nothing_stops_the_holder_once_an_hour_at_
 
 
 def _crl_number(world):
-    return files.held_crl(world.host("a")).number
+    return State(world.host("a")).crl.number
 
 
 def test_only_what_a_node_signed_itself_says_how_long_its_disk_lived(world):
@@ -204,11 +205,11 @@ def test_who_calls_itself_the_holder_keeps_no_joiner_from_its_grant(fresh):
     assert merged.added
     fresh.timers()
     fresh.node("c")
-    assert signer_of(fresh.host("x"), fresh.loaded("x")) == node.key
+    assert signer_of(State(fresh.host("x"), fresh.loaded("x"))) == node.key
     fresh.admit("c", "x")
     fresh.timers()
     assert files.load_intermediate(fresh.host("c")) is not None
-    assert signer_of(fresh.host("c"), fresh.loaded("c")) == fresh.loaded("a").key
+    assert signer_of(State(fresh.host("c"), fresh.loaded("c"))) == fresh.loaded("a").key
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from keel import codec
 from keel.cli import status
 from keel.mesh import etcd
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.invitestate import Phase
 from keel.mesh.invite.token import Token
@@ -135,7 +136,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, na
     add_a_field(node.paths.lived)
     before = state(node)
     status.look(node.host)
-    assert (files.load_authority(node.host) is not None) == (name == SIGNER)
+    assert (State(node.host).authority is not None) == (name == SIGNER)
     write_again(node.host)
     after = state(node)
     assert {path: after[path] for path in before} == before

@@ -10,6 +10,7 @@ from keel.mesh.etcdcluster import memberremoval
 from keel.mesh.etcdcluster.quorumpolicy import Override
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import remove as remove_flow
 from keel.mesh.lifecycle.removalpolicy import Mode
 from keel.mesh.membership import dsse, recordbuilder
@@ -76,7 +77,7 @@ def still_counted(world, name):
 
 
 def take_out(world, by):
-    return memberremoval.take_out_removed(world.host(by), world.loaded(by))
+    return memberremoval.take_out_removed(State(world.host(by), world.loaded(by)))
 
 
 def serves(world, name):

@@ -9,6 +9,7 @@ from keel.cli import status
 from keel.errors import PeerError, Refused, StateCorrupt
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import truststore
 from keel.mesh.membership.records import Removal
 from keel.mesh.node import store
@@ -167,7 +168,7 @@ def test_a_root_of_which_no_copy_is_left_stops_the_signer(world):
     for path in (host.paths.etcd_trust, host.paths.holder_statement, root):
         path.write_bytes(b"")
     with pytest.raises(StateCorrupt):
-        damage.mended(host, lambda: files.load_authority(host))
+        damage.mended(host, lambda: State(host).authority)
     assert not root.read_bytes()
 
 

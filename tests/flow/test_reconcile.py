@@ -34,7 +34,7 @@ def results(world):
 
 def test_every_duty_says_one_sentence_in_the_order_of_the_list(world):
     duties = world.tend("a")
-    assert [one.name for one in duties] == list(tend.DUTIES)
+    assert [one.name for one in duties] == list(tend.STEPS)
     assert all(one.text and "\n" not in one.text for one in duties)
 
 
@@ -145,7 +145,7 @@ def test_a_damaged_list_of_failures_stops_no_duty_and_is_begun_anew(world):
     break_start(world)
     host.paths.etcd_failures.write_bytes(GARBAGE)
     found = results(world)
-    assert [*found] == list(tend.DUTIES)
+    assert [*found] == list(tend.STEPS)
     failed = {name for name, result in found.items() if result is Result.FAILED}
     assert "etcd" in failed
     assert {one.subject for one in files.load_failures(host).entries} == failed

@@ -10,6 +10,7 @@ from keel.mesh.etcdca import renew
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import Term
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import HOLDER
 from keel.mesh.node import clockcheck
 from keel.mesh.reconcile import apply
@@ -241,7 +242,7 @@ def test_without_a_holder_an_intermediate_waits(world):
     entries = {h: e for h, e in node.roster.entries.items() if e.kind != HOLDER}
     alone = replace(node, roster=replace(node.roster, entries=entries))
     with pytest.raises(Refused) as caught:
-        renew.renew(host, alone)
+        renew.renew(State(host, alone))
     assert signer.UNKNOWN in caught.value.summary()
 
 

@@ -22,6 +22,7 @@ from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Ask, savereceived
 from keel.mesh.etcdmsg.resetmessages import LOG, LogAnswer
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET as RESET_RECORD, SELF, ResetRecord, SelfRecord
 from keel.mesh.node import selfrecord, store
@@ -345,7 +346,7 @@ def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
     )
     assert node.dies(lambda: reset(world, "b", "c"))
     node.new_life()
-    etcdreset.go_on(node.host, world.loaded("a"))
+    etcdreset.go_on(State(node.host, world.loaded("a")))
     localetcd.reconcile(node.host, world.loaded("a"))
     assert files.load_reset(node.host) is not None
     cluster(world).compacted = 1 << 62
@@ -377,7 +378,7 @@ def test_nobody_gives_a_cluster_up_by_a_word_that_the_root_did_not_sign(world):
     forged = dsse.with_signature(envelope, dsse.root_key_id(Fingerprint("0" * 64)), bytes(64))
     with store.locked(host, "the mesh"):
         store.merge_into(host, node, (dsse.encode(forged),))
-    assert resetrecord.follow(host, world.loaded("b")).result is Result.NOTHING
+    assert resetrecord.follow(State(host, world.loaded("b"))).result is Result.NOTHING
     assert files.load_cluster(host).stage is Stage.FORMED
 
 
@@ -395,7 +396,7 @@ def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
     host = world.host("a")
     newer = replace(files.load_cluster(host), formation=FormationId("1" * 16), epoch=1 << 20)
     files.save_cluster(host, newer)
-    assert resetrecord.follow(host, world.loaded("a")).result is Result.NOTHING
+    assert resetrecord.follow(State(host, world.loaded("a"))).result is Result.NOTHING
     assert files.load_cluster(host) == newer
 
 

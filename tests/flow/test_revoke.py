@@ -10,6 +10,7 @@ from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import Event, granted_to, live_grant
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, recordbuilder
 from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
@@ -50,7 +51,7 @@ def granted(world, name):
 def chain(world, name):
     """Whether the signer's CRL revokes the node's intermediate."""
     found = files.load_intermediate(world.host(name))
-    return crl(world).revokes(found[1].certificate)
+    return crl(world).revokes(found.certificate)
 
 
 def revoke(world, name):
@@ -70,7 +71,7 @@ def remove(world, by, name):
 
 
 def duty(world, name):
-    return etcdrevoke.revoke_removed(world.host(name), world.loaded(name))
+    return etcdrevoke.revoke_removed(State(world.host(name), world.loaded(name)))
 
 
 def client_ports(world, name):
@@ -151,16 +152,16 @@ def test_a_kill_between_the_line_and_the_crl_is_made_good_by_the_duty(world):
 
 def test_the_roster_s_copy_counts_when_it_is_newer_and_the_root_s_own(world):
     host = world.host("a")
-    found = files.load_authority(host)
+    found = State(host).authority
     node = world.loaded("a")
-    newer = crls.new_crl(found[1], (), number=7, now=host.clock.now())
+    newer = crls.new_crl(found, (), number=7, now=host.clock.now())
     body = CrlRecord(mesh=node.mesh, ed25519=node.key, generation=1, number=7, der=newer)
     with store.locked(host, "the mesh"):
         node, merged = store.merge_into(
             host, node, (dsse.encode(dsse.seal(CRL, body, node.identity.signing)),)
         )
     assert merged.added
-    known = etcdrevoke.newest_known(host, node)
+    known = etcdrevoke.newest_known(State(host, node))
     assert known.number == 7
     with store.locked(host, "the mesh"):
         assert etcdrevoke.issue(host, node) == 8

@@ -14,6 +14,7 @@ from keel.mesh.etcdmsg import Ask, RotationAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import ROTATION, SELF, VERSIONS, SelfRecord
 from keel.mesh.node import selfrecord, store
@@ -312,7 +313,7 @@ def test_the_leader_restarts_last(world):
     said = {name: localstatus.status(world.host(name)) for name in "abc"}
     (leader,) = [name for name, own in said.items() if own.leader == own.member_id]
     signerrecord.follow(world.host(leader))
-    left = member.follow(world.host(leader), world.loaded(leader))
+    left = member.follow(State(world.host(leader), world.loaded(leader)))
     assert left.text.endswith("its etcd restarts first")
 
 
@@ -325,7 +326,7 @@ def test_a_record_that_comes_amid_a_pass_is_followed_by_it(world):
     world.kicks.clear()
     for name in "bcb":  # the signer's turn may be the last
         world.tend(name)
-    assert member.follow(world.host("a"), world.loaded("a")).result is Result.DONE
+    assert member.follow(State(world.host("a"), world.loaded("a"))).result is Result.DONE
 
 
 def test_without_a_cluster_there_is_nothing_to_rotate(fresh):

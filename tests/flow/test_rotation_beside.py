@@ -5,6 +5,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
 from keel.mesh.rotation import lastlook, member, signer
 from keel.mesh.rotation.phases import Action, Phase
@@ -31,7 +32,7 @@ def ready(world):
         for name in "bc":
             world.tend(name)
             world.kicks.clear()  # who is done has the signer look
-        member.follow(world.host("a"), world.loaded("a"))
+        member.follow(State(world.host("a"), world.loaded("a")))
     raise AssertionError("the members did not follow")
 
 
@@ -41,7 +42,7 @@ def switched(world):
 
 
 def advance(world):
-    signer.advance(world.host("a"), world.loaded("a"))
+    signer.advance(State(world.host("a"), world.loaded("a")))
 
 
 def hand_over(world):

@@ -29,6 +29,7 @@ from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdpki.ledger import credentials_of
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.keypairs import seal
 from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring import signerview
@@ -50,11 +51,11 @@ world = given(three_voters)
 
 
 def signers(world, names=BORN):
-    return [name for name in names if files.load_authority(world.host(name)) is not None]
+    return [name for name in names if State(world.host(name)).authority is not None]
 
 
 def obeyed(world, name):
-    found = signer.signer_member(world.host(name), world.loaded(name))
+    found = signer.signer_member(State(world.host(name), world.loaded(name)))
     return found.display
 
 

@@ -9,6 +9,7 @@ from keel.mesh.etcdca import signerrecord, signing
 from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.outcome import Result
@@ -45,7 +46,7 @@ def trusted(world, name):
 
 
 def signs(world, name):
-    return files.load_authority(world.host(name)) is not None
+    return State(world.host(name)).authority is not None
 
 
 def issuer(world, name):
@@ -71,7 +72,7 @@ def test_a_second_root_is_trusted_everywhere_while_the_first_signs(world):
     told(world)
     for name in "abc":
         assert trusted(world, name) == [2, 1]
-        assert signer.held_epoch(world.host(name)) == record.epoch == 2
+        assert signer.held_epoch(State(world.host(name))) == record.epoch == 2
         assert signs(world, name) == (name == "a")
         assert failed(world, name) == []
     assert world.duty("b", signerrecord.NAME).result is Result.NOTHING
@@ -106,7 +107,7 @@ def test_who_has_the_key_may_take_over_and_the_one_before_signs_no_more(world):
     assert [name for name in "abc" if signs(world, name)] == ["b"]
     for name in "abc":
         host = world.host(name)
-        assert signer.signer_of(host, world.loaded(name)) == world.loaded("b").key
+        assert signer.signer_of(State(host, world.loaded(name))) == world.loaded("b").key
     with pytest.raises(Refused, match="does not hold the etcd root"):
         signing.require_signer(world.host("a"))
 
@@ -131,7 +132,9 @@ def test_a_stranger_to_the_root_is_not_believed(world):
     decide(world, "c", 1, 1)
     told(world, "c", "a", "b")
     for name in "ab":
-        assert signer.signer_of(world.host(name), world.loaded(name)) == world.loaded("a").key
+        assert (
+            signer.signer_of(State(world.host(name), world.loaded(name))) == world.loaded("a").key
+        )
         assert not world.host(name).paths.signing.exists()
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from keel.mesh.channel import catchup
 from keel.mesh.etcdcluster import memberplace, memberremoval
+from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle.removalpolicy import Mode
 from keel.mesh.monitoring import status
 from keel.outcome import Result
@@ -84,7 +85,7 @@ def test_of_two_that_were_removed_each_goes_by_what_the_members_say_then(world):
     for name in "cd":
         sign(world, "a", name)
     before = world.net.clock.monotonic()
-    found = memberremoval.take_out_removed(world.host("a"), world.loaded("a"))
+    found = memberremoval.take_out_removed(State(world.host("a"), world.loaded("a")))
     (cluster,) = world.etcd.births()
     assert (found.result, len(cluster.members)) == (Result.DONE, 3)
     assert world.net.clock.monotonic() == before  # nobody who is a member still is silent

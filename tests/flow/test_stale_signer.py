@@ -11,6 +11,7 @@ from keel.mesh.etcdcluster import signercatchup
 from keel.mesh.etcdmsg import Tell, TellAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Restored, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers.dispatch import Request
 from keel.mesh.node import store
 from keel.outcome import Result
@@ -102,7 +103,7 @@ def test_nothing_is_signed_until_more_than_half_of_the_others_answered(world):
         signing.require_signer(host)
     with pytest.raises(Refused):
         revocation.issue(host, world.loaded("a"))
-    found = signercatchup.catch_up(host, world.loaded("a"))
+    found = signercatchup.catch_up(State(host, world.loaded("a")))
     assert (found.result, found.open) == (Result.WAITING, True)
     assert found.waiting[0].waiting_for == "c, d"
     world.net.nodes["b"].power_off()
@@ -115,16 +116,16 @@ def test_nothing_is_signed_until_more_than_half_of_the_others_answered(world):
 
 def test_who_knows_no_more_is_asked_once_a_boot(world):
     host, node = world.host("a"), world.loaded("a")
-    assert signercatchup.catch_up(host, node).result is Result.NOTHING
+    assert signercatchup.catch_up(State(host, node)).result is Result.NOTHING
     assert host.files.exists(host.paths.holder_compared)
     world.net.nodes["a"].effects.done.clear()
-    signercatchup.catch_up(host, node)
+    signercatchup.catch_up(State(host, node))
     assert world.net.nodes["a"].effects.done == []
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.net.partition("a", "bcd")
     assert not host.files.exists(host.paths.holder_compared)
-    assert signercatchup.catch_up(host, world.loaded("a")).result is Result.NOTHING
+    assert signercatchup.catch_up(State(host, world.loaded("a"))).result is Result.NOTHING
     assert not host.files.exists(host.paths.holder_compared)
 
 
@@ -193,9 +194,9 @@ def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world):
 
 def test_a_holder_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(world):
     host = world.host("a")
-    said = probe_capable(host, world.loaded("a"))
+    said = probe_capable(State(host, world.loaded("a")))
     host.paths.etcd_crl.write_bytes(b"")
-    stalesigner.notice(host, said)
+    stalesigner.notice(State(host), said)
     assert files.load_restored(host) is None
 
 

@@ -13,6 +13,7 @@ from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import der, serial_of
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from tests.flow.growing import grow, three_voters
 
@@ -96,7 +97,7 @@ def test_a_year_of_five_members(tmp_path):
         assert serial_of(held[1].certificate) == grants[-1].serial
         assert len(grants) == 2
         assert files.load_failures(host).entries == ()
-    found = revocation.newest_known(world.host("a"), store.require(world.host("a")))
+    found = revocation.newest_known(State(world.host("a"), store.require(world.host("a"))))
     assert found.revoked == ()
     for name in NAMES:
         raw = files.load_crl(world.host(name)) or b""

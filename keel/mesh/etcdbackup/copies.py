@@ -54,17 +54,17 @@ class Copies(StateRecord, frozen=True, kw_only=True):
     places: tuple[Copied, ...] = ()
 
 
-def missing(host: Host, wanted: Backup) -> tuple[SnapshotCopy, ...]:
+def missing(host: Host, wanted: Backup, copied: Copies) -> tuple[SnapshotCopy, ...]:
     """The places that lack the newest snapshot."""
     newest = _newest(host)
-    have = {one.place for one in load(host).places if one.taken == newest and not one.problem}
+    have = {one.place for one in copied.places if one.taken == newest and not one.problem}
     return tuple(one for one in wanted.copies if _name_of(one) not in have)
 
 
-def is_due(host: Host, wanted: Backup, before: datetime) -> bool:
+def is_due(host: Host, wanted: Backup, copied: Copies, before: datetime) -> bool:
     """Whether a place lacks the newest one, and did not refuse it since that moment."""
-    rest = {one.place for one in load(host).places if one.problem and one.tried > before}
-    return any(_name_of(one) not in rest for one in missing(host, wanted))
+    rest = {one.place for one in copied.places if one.problem and one.tried > before}
+    return any(_name_of(one) not in rest for one in missing(host, wanted, copied))
 
 
 def copy(
@@ -78,7 +78,7 @@ def copy(
         host.paths.copy_lock, what="copying a snapshot of etcd", wait_seconds=COPY_SECONDS
     ):
         newest = _newest(host)  # another run may have taken and copied one while this one waited
-        due, file = missing(host, wanted), snapshots.path(host, newest)
+        due, file = missing(host, wanted, load(host)), snapshots.path(host, newest)
         host.begin(Plan.of(*((True, "copy", _name_of(one), str(file)) for one in due)))
         for name in host.files.names(host.paths.snapshots):
             if name.endswith(ENCRYPTED):  # of a copying that was cut off
@@ -103,10 +103,10 @@ def copy(
     return Done(value=tuple(took))
 
 
-def refuse_failing(host: Host, wanted: Backup) -> None:
+def refuse_failing(wanted: Backup, copied: Copies) -> None:
     """Refused `snapshot-not-copied` while a place of the spec took none at the last try."""
     places = {_name_of(one) for one in wanted.copies}
-    for one in load(host).places:
+    for one in copied.places:
         if one.problem and one.place in places:
             text = f"the snapshot of {codec.format_time(one.taken)} is not at {one.place}"
             raise Refused("snapshot-not-copied", f"{text}: {one.problem}", REMEDY)

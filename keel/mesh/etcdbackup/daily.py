@@ -14,11 +14,12 @@ from keel.errors import KeelError, Refused
 from keel.mesh.etcdbackup import copies, retention, snapshots
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.publicrecord import StateRecord
-from keel.spec.model import Backup, Spec
+from keel.spec.model import Spec
 from keel.types import Capability
 from keel.unitnames import BACKUP_UNIT
 
@@ -37,22 +38,24 @@ class Failure(StateRecord, frozen=True, kw_only=True):
     remedy: str
 
 
-def snapshot_daily(host: Host, node: Node, wanted: Backup) -> StepResult:
+def snapshot_daily(state: State) -> StepResult:
     """Have the day's snapshot taken when this member's turn has come, and copied where that failed.
     Refused `snapshot-failed` or `snapshot-not-copied` until it succeeds."""
-    if files.load_cluster(host).stage is not Stage.FORMED:
+    host = state.host
+    if state.cluster.stage is not Stage.FORMED:
         return nothing(NAME, "no etcd runs here yet")
+    wanted, copied = state.spec.backup, copies.load(host)
     now, newest, failed = host.clock.now(), _newest(host), load_failure(host)
     rests = failed is not None and now < failed.time + AGAIN
-    is_due = not rests and is_turn(host, node) and _serves_voter(host)
-    begun = is_due or (newest is not None and copies.is_due(host, wanted, now - AGAIN))
+    is_due = not rests and is_turn(host, state.node) and _serves_voter(host)
+    begun = is_due or (newest is not None and copies.is_due(host, wanted, copied, now - AGAIN))
     if begun:
         host.units.start(BACKUP_UNIT, block=False)
     if failed is not None:
         since = f"since {codec.format_time(newest)}" if newest else "yet"
         text = f"no snapshot of etcd {since}: {failed.text}"
         raise Refused("snapshot-failed", text, failed.remedy)
-    copies.refuse_failing(host, wanted)
+    copies.refuse_failing(wanted, copied)
     if begun:
         return done(NAME, f"{BACKUP_UNIT} takes the day's, or copies it")
     return nothing(NAME, f"the last is of {codec.format_time(newest)}" if newest else "none yet")

@@ -21,6 +21,7 @@ from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, Issued
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.credentialnotes import CredentialNote, certificate_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -128,7 +129,7 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
                 (True, "write", str(to), files_there),
             )
         )
-        key = files.new_key(host, signer.algorithm(host, programs=True))
+        key = files.new_key(host, signer.algorithm(State(host), programs=True))
         certificate = credentials.certified(host, node, name, key)
         if isinstance(certificate, Waiting):
             raise _not_now(certificate)

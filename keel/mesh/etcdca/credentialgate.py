@@ -21,6 +21,7 @@ from keel.mesh.etcdpki.ledger import credentials_of
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.credentialnotes import CredentialNote, certificate_of
 from keel.mesh.etcdstate.signer import roots, signing_root
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
 from keel.mesh.membership.records import Direction, SigningRecord
 from keel.mesh.node import store
@@ -96,7 +97,7 @@ def _acknowledged(host: Host, name: str, fingerprint: str) -> CredentialNote:
             "`keel mesh etcd rotate-ca` on the signer shows what it waits for",
         )
     root = None if record is None or len(record.roots) == 1 else _root_that_stays(record)
-    if root is None or signing_root(host, programs=True) != root:
+    if root is None or signing_root(State(host), programs=True) != root:
         raise Refused(
             "rotation-none",
             "no rotation waits for programs' certificates now, as far as this member knows",

@@ -42,6 +42,7 @@ from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.credentialnotes import CredentialNote, certificate_of, is_due
 from keel.mesh.etcdstate.signer import algorithm, root_of, signer_member, why_none
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
@@ -77,9 +78,10 @@ def issued(host: Host) -> tuple[ProgramCertificate, ...]:
     )
 
 
-def keep(host: Host, node: Node) -> StepResult:
+def keep(state: State) -> StepResult:
     """Renew what is a month old, lay what is not as it has to be, and tell the programs. One that
     fails stops no other."""
+    host = state.host
     names = host.files.names(host.paths.credentials)
     if not names:
         return nothing(NAME, "no program has a certificate from this member")
@@ -87,7 +89,7 @@ def keep(host: Host, node: Node) -> StepResult:
     waiting = []
     for name in names:
         try:
-            left = settle(host, node, name)
+            left = settle(host, state.node, name)
         except KeelError as error:
             failed.append(error)
             continue
@@ -119,7 +121,7 @@ def settle(host: Host, node: Node, name: str) -> Waiting | None:
         return None
     waiting = None
     if _wants_another(host, note):
-        found = certified(host, node, name, _key(host, name, algorithm(host, programs=True)))
+        found = certified(host, node, name, _key(host, name, algorithm(State(host), programs=True)))
         if isinstance(found, Waiting):
             waiting = found
         else:
@@ -215,7 +217,7 @@ def _wants_another(host: Host, note: CredentialNote) -> bool:
     held = certificate_of(note)
     if held is None or is_due(held, host.clock.now()):
         return True
-    return root_of(host, held, programs=True) is None
+    return root_of(State(host), held, programs=True) is None
 
 
 def ask_signer(
@@ -223,9 +225,9 @@ def ask_signer(
 ) -> T | Waiting:
     """What the signer says about this member's programs, or what may change by itself until it can;
     its own no is Refused."""
-    signer = signer_member(host, node)
+    signer = signer_member(State(host, node))
     if signer is None:
-        return Waiting(what=what, waiting_for="a signer", why=why_none(host, node))
+        return Waiting(what=what, waiting_for="a signer", why=why_none(State(host, node)))
     if f"{CREDENTIALS}.v1" not in signer.versions:
         why = "its keel is older and signs none: upgrade it there"
         return Waiting(what=what, waiting_for=signer.display, why=why)

@@ -31,6 +31,7 @@ from keel.mesh.etcdstate import (
     tried,
 )
 from keel.mesh.etcdstate.signer import candidates, is_told, signer_member, why_none
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invitestate import Claim
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
@@ -53,18 +54,18 @@ HASTE = timedelta(days=1)
 """A pass every few seconds costs; who is gone for longer may wait five minutes when it is back."""
 
 
-def relay(host: Host, node: Node) -> StepResult:
+def relay(state: State) -> StepResult:
     """An inviter that is not the signer asks it for those that it let in, and hands each its grant.
     So a joiner gets one that the signer does not know or that it cannot reach itself."""
-    entries = _entries(host, Wanted.RELAY)
+    entries = _entries(state, Wanted.RELAY)
     if not entries:
         return nothing(RELAY, "nobody's request is to be relayed")
-    if not candidates(host, node):
-        return nothing(RELAY, why_none(host, node))
-    came_of = [_relay_one(host, node, entry) for entry in entries]
+    if not candidates(state):
+        return nothing(RELAY, why_none(state))
+    came_of = [_relay_one(state.host, state.node, entry) for entry in entries]
     left = tuple(one for one in came_of if isinstance(one, Waiting))
     if left:
-        return waits(RELAY, *left, is_open=is_open(host, node))
+        return waits(RELAY, *left, is_open=is_open(State(state.host, state.node)))
     return done(RELAY, "; ".join(one for one in came_of if isinstance(one, str)))
 
 
@@ -73,7 +74,7 @@ def to_relay(host: Host, claim: Claim) -> None:
     one or one that was granted in the answer. Hold the lock."""
     if claim.enrolment is None or claim.etcd.grant is not None:
         return
-    if files.load_authority(host) is not None:
+    if State(host).authority is not None:
         return
     entry = Queued(
         what=Wanted.RELAY,
@@ -85,13 +86,13 @@ def to_relay(host: Host, claim: Claim) -> None:
     files.save_queue(host, enqueue(files.load_queue(host), entry))
 
 
-def waiting(host: Host, node: Node) -> tuple[Waiting, ...]:
+def waiting(state: State) -> tuple[Waiting, ...]:
     """What is queued here and for whom it waits; nothing while no signer is known."""
-    entries = _entries(host, Wanted.ENROL, Wanted.RELAY)
-    holder = signer_member(host, node) if entries else None
+    entries = _entries(state, Wanted.ENROL, Wanted.RELAY)
+    holder = signer_member(state) if entries else None
     found = []
     for entry in entries:
-        subject = node.view.by_key(entry.subject)
+        subject = state.node.view.by_key(entry.subject)
         if subject is None or holder is None:
             continue
         what = (
@@ -105,10 +106,10 @@ def waiting(host: Host, node: Node) -> tuple[Waiting, ...]:
     return tuple(found)
 
 
-def is_open(host: Host, node: Node) -> bool:
+def is_open(state: State) -> bool:
     """Whether a request that somebody could serve was queued here within a day (Q3)."""
-    now = host.clock.now()
-    return any(one.since and now - one.since < HASTE for one in waiting(host, node))
+    now = state.host.clock.now()
+    return any(one.since and now - one.since < HASTE for one in waiting(state))
 
 
 def take(host: Host, node: Node, grant: Grant, giver: SigningKey) -> TakeGrantAnswer:
@@ -149,9 +150,10 @@ def _not_yet(host: Host, what: Wanted, subject: SigningKey, left: Waiting) -> Wa
     return replace(left, since=entry.since)
 
 
-def forget_request(host: Host, what: Wanted, subject: SigningKey) -> None:
+def forget_request(state: State, what: Wanted, subject: SigningKey) -> None:
     """It is done with; absent is fine."""
-    if entry_of(files.load_queue(host), what, subject) is None:
+    host = state.host
+    if entry_of(state.queue, what, subject) is None:
         return
     with store.locked(host, "the mesh"):
         files.save_queue(host, dequeue(files.load_queue(host), what, subject))
@@ -168,7 +170,7 @@ def _granted(
     to hold the root one that grants what is not believed says nothing for the others; alone it is
     Refused."""
     said = []
-    holders = candidates(host, node)
+    holders = candidates(State(host, node))
     for holder in holders:
         try:
             take(holder, ask(host, node, holder, request, subject))
@@ -191,7 +193,7 @@ def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
     """What one request came to: what it waits for still, or how it ended."""
     joiner = node.view.by_key(entry.subject)
     if joiner is None:
-        forget_request(host, Wanted.RELAY, entry.subject)
+        forget_request(State(host), Wanted.RELAY, entry.subject)
         return "who asked is no member any more"
 
     def hand_on(_holder: Member, grant: Grant) -> None:
@@ -202,22 +204,23 @@ def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
         if one.reason == NOT_YET or not one.reason.startswith(FINAL):
             what = f"the certificate of {joiner.display}"
             return _not_yet(host, Wanted.RELAY, joiner.key, _until(what, one))
-    forget_request(host, Wanted.RELAY, joiner.key)
+    forget_request(State(host), Wanted.RELAY, joiner.key)
     if said:
         return f"{said[-1].member} refused the request of {joiner.display}: {said[-1].text}"
     return f"relayed the request of {joiner.display}"
 
 
-def _entries(host: Host, *what: Wanted) -> tuple[Queued, ...]:
-    return tuple(one for one in files.load_queue(host).entries if one.what in what)
+def _entries(state: State, *what: Wanted) -> tuple[Queued, ...]:
+    return tuple(one for one in state.queue.entries if one.what in what)
 
 
-def get_certificate(host: Host, node: Node) -> StepResult:
+def get_certificate(state: State) -> StepResult:
     """A capable member without a grant asks the signer for one; the signer grants itself."""
-    if files.load_intermediate(host) is not None and files.load_roots(host):
-        forget_request(host, Wanted.ENROL, node.key)
+    host, node = state.host, state.node
+    if state.intermediate is not None and state.roots:
+        forget_request(state, Wanted.ENROL, node.key)
         return nothing(CREDENTIALS, "this node has its intermediate")
-    forming = files.load_authority(host) is not None and reservationfile.load(host) is not None
+    forming = State(host).authority is not None and reservationfile.load(host) is not None
     if forming and not is_told(host, node):
         why = "`keel mesh etcd form` was cut off: type it again"
         return waits(
@@ -225,21 +228,21 @@ def get_certificate(host: Host, node: Node) -> StepResult:
         )
     left = enrol(host, node, "a certificate")
     if left is None:
-        forget_request(host, Wanted.ENROL, node.key)
+        forget_request(State(host), Wanted.ENROL, node.key)
         return done(CREDENTIALS, "the signer granted this node's intermediate certificate")
-    if candidates(host, node):
+    if candidates(State(host, node)):
         left = _not_yet(host, Wanted.ENROL, node.key, left)
-    return waits(CREDENTIALS, left, is_open=is_open(host, node))
+    return waits(CREDENTIALS, left, is_open=is_open(State(host, node)))
 
 
 def enrol(host: Host, node: Node, what: str) -> Waiting | None:
     """This member's intermediate for its newest key from the signer, which may be itself; or for
     whom that waits. Refused when it is not believed."""
-    if files.load_authority(host) is not None:
+    if State(host).authority is not None:
         grant_oneself(host, node)
         return None
-    if not candidates(host, node):
-        return Waiting(what=what, waiting_for="a signer", why=why_none(host, node))
+    if not candidates(State(host, node)):
+        return Waiting(what=what, waiting_for="a signer", why=why_none(State(host, node)))
     said = _granted(host, node, node.key, enrolment(host, node), partial(_take_own, host, node))
     return _until(what, said[0]) if said else None
 

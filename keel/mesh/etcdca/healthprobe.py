@@ -9,6 +9,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcdca import stalesigner
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
@@ -22,16 +23,16 @@ def capable_others(node: Node) -> tuple[Member, ...]:
     return tuple(m for m in others(node) if m.capability is Capability.ETCD)
 
 
-def probe_capable(host: Host, node: Node) -> Answers:
+def probe_capable(state: State) -> Answers:
     """The signed answers of every capable member that answers now."""
-    return probe(host, node, capable_others(node))
+    return probe(state, capable_others(state.node))
 
 
-def probe(host: Host, node: Node, members: Collection[Member]) -> Answers:
+def probe(state: State, members: Collection[Member]) -> Answers:
     """The signed answers of those of the members that answer now; on the signer they also show
     whether it remembers less than they do."""
-    said = rpc.bodies(ask(host, node, members))
-    stalesigner.notice(host, said)
+    said = rpc.bodies(ask(state.host, state.node, members))
+    stalesigner.notice(state, said)
     return said
 
 

@@ -23,6 +23,7 @@ from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import signing_root
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.addressing import address_of
 from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.outcome import Plan
@@ -82,7 +83,7 @@ def _root(
     known = tuple(one for one in files.load_roots(host) if certs.mesh_of(one) == state.mesh)
     if not known:
         return own[0], tuple(one.certificate for one in own)
-    signs = signing_root(host, programs=True) or known[0]
+    signs = signing_root(State(host), programs=True) or known[0]
     for one in own:
         if one.certificate == signs:
             return one, known

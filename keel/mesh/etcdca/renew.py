@@ -27,11 +27,10 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
 from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.signer import algorithm, lost, root_of, signer_member, signing_root
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import store
-from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
-from keel.ports import Host
 
 RENEWAL = "renewal"
 SERVED = "served"
@@ -41,10 +40,11 @@ KEPT = 2
 HANDSHAKE_SECONDS = 8.0
 
 
-def renew(host: Host, node: Node) -> StepResult:
+def renew(state: State) -> StepResult:
     """Renew what is due of this member's own chain; Refused `renewal-late` once what is due could
     not be renewed for a day."""
-    view = observe(host, node)
+    host, node = state.host, state.node
+    view = observe(state)
     if view is None:
         return nothing(RENEWAL, "there is nothing to renew yet")
     now = host.clock.now()
@@ -58,7 +58,7 @@ def renew(host: Host, node: Node) -> StepResult:
         return _not_yet(view, left, now)
     if intermediate:
         with store.locked(host, "the mesh"):
-            files.begin_next(host, "intermediate", algorithm(host))  # N1
+            files.begin_next(host, "intermediate", algorithm(State(host)))  # N1
         left = enrol.enrol(host, node, WHAT)
     # a signer that is away keeps no leaf from its renewal; those of the intermediate before go, too
     if left is None or view.needs_leaves(now):
@@ -67,26 +67,26 @@ def renew(host: Host, node: Node) -> StepResult:
     if left is None:
         what = "the signer renewed its intermediate, and then " if intermediate else ""
         return done(RENEWAL, f"{what}this node renewed its own certificates")
-    if lost(host, node) is not None:
+    if lost(State(host, node)) is not None:
         return waits(RENEWAL, left)  # no failure that goes: status tells of the date at once
-    return _not_yet(observe(host, node) or view, left, now)
+    return _not_yet(observe(State(host, node)) or view, left, now)
 
 
 WHAT = "the renewal of this member's certificates"
 
 
-def observe(host: Host, node: Node) -> ChainView | None:
+def observe(state: State) -> ChainView | None:
     """This member's chain as it is on disk; None before its first grant."""
-    granted = files.load_intermediate(host)
+    granted = state.intermediate
     if granted is None:
         return None
     number, own = granted[0], granted[1].certificate
-    leaves = files.load_leaves(host)
-    roots = files.load_roots(host)
-    issuer, signs = own.issuer, signing_root(host)
-    wanted = None if signs is None else (signs.subject, algorithm(host))
-    waits_for_grant = numbered.newest(host, host.paths.etcd / "intermediate") > number
-    term = partial(Term, address=node.address)
+    leaves = state.leaves
+    roots = state.roots
+    issuer, signs = own.issuer, signing_root(state)
+    wanted = None if signs is None else (signs.subject, algorithm(state))
+    waits_for_grant = numbered.newest(state.host, state.host.paths.etcd / "intermediate") > number
+    term = partial(Term, address=state.node.address)
     root = next((one for one in roots if one.subject == issuer), None)
     pair = () if leaves is None else (leaves.member.leaf, leaves.client.leaf)
     return ChainView(
@@ -95,7 +95,7 @@ def observe(host: Host, node: Node) -> ChainView | None:
         anew=waits_for_grant or wanted not in (None, (issuer, certs.algorithm_of(own))),
         leaves_anew=leaves is None or leaves.member.chain[0] != own,
         # what etcd shows may be of a newer intermediate that this disk lost
-        revoked=localetcd.is_superseded(host, own),
+        revoked=localetcd.is_superseded(state, own),
     )
 
 
@@ -113,25 +113,26 @@ def _not_yet(view: ChainView, waiting: Waiting, now: datetime) -> StepResult:
     )
 
 
-def renew_client_port(host: Host, node: Node) -> StepResult:
+def renew_client_port(state: State) -> StepResult:
     """Have the signer sign the next one when there is none, or when a third of its life is left
     (N5)."""
-    signer = signer_member(host, node)
-    if files.load_cluster(host).stage is not Stage.FORMED or signer is None:
+    host = state.host
+    signer = signer_member(state)
+    if state.cluster.stage is not Stage.FORMED or signer is None:
         return nothing(CLIENT_PORT, "no etcd of keel's serves here, or there is no signer")
     if f"{CREDENTIALS}.v1" not in signer.versions:
         return nothing(CLIENT_PORT, f"{signer.display} runs a keel that does not sign it yet")
-    held = files.load_server(host)
+    held = state.server
     if held is not None:
         leaf = held[1].leaf
-        term = Term(certificate=leaf, issuer=root_of(host, leaf), address=node.address)
+        term = Term(certificate=leaf, issuer=root_of(state, leaf), address=state.node.address)
         if term.issuer is not None and not term.is_due(host.clock.now()):
             ends = codec.format_time(leaf.not_valid_after_utc)
             return nothing(CLIENT_PORT, f"the newest certificate ends {ends}")
     with store.locked(host, "the mesh"):
-        number, key = files.begin_next(host, "server", algorithm(host))
+        number, key = files.begin_next(host, "server", algorithm(State(host)))
     try:
-        found = credentials.certified(host, node, None, key)
+        found = credentials.certified(host, state.node, None, key)
     except Refused as error:
         found = Waiting(what=WHAT, waiting_for=signer.display, why=error.summary())
     if isinstance(found, Waiting):
@@ -141,16 +142,17 @@ def renew_client_port(host: Host, node: Node) -> StepResult:
     return done(CLIENT_PORT, f"{signer.display} signed the certificate of etcd's client port")
 
 
-def check_served(host: Host, node: Node) -> StepResult:
+def check_served(state: State) -> StepResult:
     """Whether etcd shows the newest leaf on both its ports (N3); Refused `renewal-not-served`."""
-    leaves = files.load_leaves(host)
-    if leaves is None or files.load_cluster(host).stage is Stage.IDLE:
+    host = state.host
+    leaves = state.leaves
+    if leaves is None or state.cluster.stage is Stage.IDLE:
         return nothing(SERVED, "no etcd of keel's runs here")
     try:
-        shown = host.etcd_at(node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
+        shown = host.etcd_at(state.node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
     except EtcdError:
         return nothing(SERVED, "etcd answers no handshake now")
-    member, server = certs.der(leaves.member.leaf), files.load_server(host)
+    member, server = certs.der(leaves.member.leaf), state.server
     # an etcd that an older keel let start shows the member's leaf on both until it is restarted
     of_client_port = {member} if server is None else {member, certs.der(server[1].leaf)}
     if shown[0] not in of_client_port or shown[1] != member:

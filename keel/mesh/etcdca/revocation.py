@@ -45,12 +45,12 @@ from keel.mesh.etcdpki.ledger import Event, GrantLine, ended, live_grant
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.bootstraps import cancel
 from keel.mesh.etcdstate.signer import signer_member, why_none
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Claim, Phase, claimed_members, open_at
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
 from keel.mesh.node import store
-from keel.mesh.node.clockcheck import clock_is_off, load_highest_time
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
@@ -90,7 +90,7 @@ def take_ended(host: Host, node: Node) -> None:
     """Programs' certificates that a CRL revokes, in a ledger that is older than it. Hold the
     lock."""
     ledger = files.load_ledger(host)
-    revoked = {one.serial: one.reason for crl in _known(host, node) for one in crl.revoked}
+    revoked = {one.serial: one.reason for crl in _known(State(host, node)) for one in crl.revoked}
     for line in ledger.lines:
         reason = revoked.get(line.serial) if line.serial else None
         if line.event is Event.CREDENTIAL and reason and line.serial not in ledger.revoked:
@@ -119,7 +119,7 @@ def note(
 def publish(host: Host, node: Node) -> int:
     """Bring the CRL on disk to what the ledger says (V1, V2); its number, which stays when nothing
     was missing. Hold the lock."""
-    whole = _whole(host, node)
+    whole = _whole(State(host, node))
     if whole is None:
         return issue(host, node)
     files.save_crl(host, whole.der)
@@ -139,9 +139,9 @@ def issue(
     (`restored`: it has asked its members). `root`: signed by that one, which does not count yet.
     Refused (crl-too-large). Hold the lock."""
     authority = root or signing.require_signer(host, restored=restored)
-    held = newest_known(host, node)
+    held = newest_known(State(host, node))
     number = 1 + max(held.number if held else 0, above)
-    der = crls.new_crl(authority, _wanted(host, node), number=number, now=host.clock.now())
+    der = crls.new_crl(authority, _wanted(State(host, node)), number=number, now=host.clock.now())
     if len(der) > MAX_CRL_BYTES:
         raise Refused(
             "crl-too-large",
@@ -158,34 +158,38 @@ def issue(
     return number
 
 
-def _wanted(host: Host, node: Node) -> list[Revoked]:
+def _wanted(state: State) -> list[Revoked]:
     """All that a CRL has to hold now (V2). Whose certificate ended long ago is left out, but only
     by the highest time that was vouched for, which no wrong clock moves."""
-    ledger, highest = files.load_ledger(host), load_highest_time(host)
+    ledger, highest = state.ledger, state.highest_time
     over = ended(ledger, highest.time - ENDED_FOR) if highest else frozenset()
-    found = unite(ledger.revoked.values(), *(one.revoked for one in _known(host, node)))
+    found = unite(ledger.revoked.values(), *(one.revoked for one in _known(state)))
     return [one for one in found if one.serial not in over]
 
 
-def _whole(host: Host, node: Node) -> Crl | None:
+def _whole(state: State) -> Crl | None:
     """The newest CRL, where it has all that it has to hold."""
-    held = newest_known(host, node)
+    held = newest_known(state)
     has = {one.serial for one in held.revoked} if held else set()
-    return held if all(one.serial in has for one in _wanted(host, node)) else None
+    return held if all(one.serial in has for one in _wanted(state)) else None
 
 
-def newest_known(host: Host, node: Node) -> Crl | None:
+def newest_known(state: State) -> Crl | None:
     """The CRL of the highest number that this node has anywhere: in its state, laid for etcd, in
     the roster; only what a root that it trusts has signed. None when there is none."""
-    return max(_known(host, node), key=lambda one: one.number, default=None)
+    return max(_known(state), key=lambda one: one.number, default=None)
 
 
-def _known(host: Host, node: Node) -> tuple[Crl, ...]:
-    roots = files.load_roots(host) or _own_root(host)
+def _known(state: State) -> tuple[Crl, ...]:
+    roots = state.roots or _own_root(state)
     raws = [
-        _on_disk(host),
-        _laid(host),
-        *(one.body.der for one in node.roster.entries.values() if isinstance(one.body, CrlRecord)),
+        state.raw_crl,
+        _laid(state.host),
+        *(
+            one.body.der
+            for one in state.node.roster.entries.values()
+            if isinstance(one.body, CrlRecord)
+        ),
     ]
     found = []
     for raw in raws:
@@ -196,10 +200,10 @@ def _known(host: Host, node: Node) -> tuple[Crl, ...]:
     return tuple(found)
 
 
-def _own_root(host: Host) -> tuple[x509.Certificate, ...]:
+def _own_root(state: State) -> tuple[x509.Certificate, ...]:
     """A signer whose root was just made has granted nothing to itself yet, and trusts no root."""
-    own = files.load_authority(host)
-    return (own[1].certificate,) if own else ()
+    own = state.authority
+    return (own.certificate,) if own else ()
 
 
 def _laid(host: Host) -> bytes | None:
@@ -209,11 +213,6 @@ def _laid(host: Host) -> bytes | None:
     except DiskTrouble:
         return None
     return laid.reveal() if laid else None
-
-
-def _on_disk(host: Host) -> bytes | None:
-    """The file as it is, damaged or not: here another copy may stand in for it."""
-    return host.files.read(host.paths.etcd_crl, max_bytes=files.MAX_CRL_BYTES)
 
 
 def obey(asked: Request) -> RevokeAnswer:
@@ -243,9 +242,9 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
     """Bring the signer the removal of this key: its CRL's number, or what that waits for. The
     signer hears of the removal by itself as well."""
     what = "the revocation of a removed member's certificates"
-    signer = signer_member(host, node)
+    signer = signer_member(State(host, node))
     if signer is None:
-        return Waiting(what=what, waiting_for="a signer", why=why_none(host, node))
+        return Waiting(what=what, waiting_for="a signer", why=why_none(State(host, node)))
     body = Revocation(
         mesh=node.mesh,
         address=node.roster.founding.address_of(key),
@@ -265,45 +264,47 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
         return Waiting(what=what, waiting_for=signer.display, why=error.text)
 
 
-def revoke_removed(host: Host, node: Node) -> StepResult:
+def revoke_removed(state: State) -> StepResult:
     """The signer's: revoke whoever was removed mesh-wide (V4), and finish what a kill left."""
-    if clock_is_off(host):
+    host, node = state.host, state.node
+    if state.clock_is_off:
         return waits(NAME, until_clock("the revocation of who was removed"))
-    whole = _whole(host, node)
-    if whole is not None and not _still_granted(host, node):
+    whole = _whole(state)
+    if whole is not None and not _still_granted(state):
         return nothing(NAME, f"CRL {whole.number} has all that was revoked")
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        for key in _still_granted(host, node):
+        for key in _still_granted(State(host, node)):
             revoke(host, node, key, Reason.CESSATION)
         number = publish(host, node)
     return done(NAME, f"CRL {number} revokes who was removed", is_open=True)
 
 
-def _still_granted(host: Host, node: Node) -> list[SigningKey]:
+def _still_granted(state: State) -> list[SigningKey]:
     """Who was removed, and has a certificate that counts."""
-    ledger = files.load_ledger(host)
-    return [key for key in node.view.removed if live_grant(ledger, key) is not None]
+    ledger = state.ledger
+    return [key for key in state.node.view.removed if live_grant(ledger, key) is not None]
 
 
-def revoke_unconfirmed(host: Host, node: Node) -> StepResult:
+def revoke_unconfirmed(state: State) -> StepResult:
     """On the signer: end what it granted to joins that were not confirmed in time."""
-    if not _lapsed(host, node):
+    host, node = state.host, state.node
+    if not _lapsed(state):
         return nothing(CLAIMS, "no join that was granted to has lapsed")
-    if host.files.exists(host.paths.behind) or clock_is_off(host):
+    if host.files.exists(host.paths.behind) or state.clock_is_off:
         return waits(CLAIMS, until_clock("the end of a claim"))
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        for claim in _lapsed(host, node):
+        for claim in _lapsed(State(host, node)):
             # the reservation first: the grant is what is looked for
             files.save_bootstrap_log(host, cancel(files.load_bootstrap_log(host), claim.ed25519))
             revoke(host, node, claim.ed25519, Reason.CESSATION)
     return done(CLAIMS, "revoked what was granted to joins that were not confirmed")
 
 
-def _lapsed(host: Host, node: Node) -> list[Claim]:
+def _lapsed(state: State) -> list[Claim]:
     """Claims that are over, of nodes that are no members and have a certificate that counts."""
-    invites, now, ledger = load_invites(host), host.clock.now(), files.load_ledger(host)
+    invites, now, ledger = load_invites(state.host), state.host.clock.now(), state.ledger
     claimed = {claim.ed25519 for claim in claimed_members(invites, now).values()}
     over = [one.claim for one in invites if one.phase is not Phase.SPENT and not open_at(one, now)]
     return [
@@ -311,26 +312,28 @@ def _lapsed(host: Host, node: Node) -> list[Claim]:
         for claim in over
         if claim is not None
         and claim.ed25519 not in claimed
-        and node.view.by_key(claim.ed25519) is None
+        and state.node.view.by_key(claim.ed25519) is None
         and live_grant(ledger, claim.ed25519) is not None
     ]
 
 
-def spread_crl(host: Host, node: Node, root: Authority | None) -> StepResult:
+def spread_crl(state: State) -> StepResult:
     """Take the newest CRL that this node knows of; the signer also keeps it fresh, with its
     root."""
-    if not files.load_roots(host):
+    host = state.host
+    if not state.roots:
         return nothing(CRL_NAME, "this node trusts no root yet")
-    held = _newest(host, node)
+    held = _newest(state)
     found = nothing(CRL_NAME, f"CRL {held.number} is the newest known here")
-    if _on_disk(host) != held.der:
-        with store.locked(host, "the mesh"):
-            held = _newest(host, store.require(host))
+    if state.raw_crl != held.der:
+        with state.locked() as current:
+            held = _newest(current)
             files.save_crl(host, held.der)
         found = done(CRL_NAME, f"took CRL {held.number}")
+    root = state.authority
     if root is None or not _is_due(host, held, root.certificate):
         return found
-    left = localetcd.held_up(host, node, "the next CRL")
+    left = localetcd.held_up(host, state.node, "the next CRL")
     if left is not None:
         return waits(CRL_NAME, left)
     with store.locked(host, "the mesh"):
@@ -338,8 +341,8 @@ def spread_crl(host: Host, node: Node, root: Authority | None) -> StepResult:
     return done(CRL_NAME, f"CRL {number} goes to every member", is_open=True)
 
 
-def _newest(host: Host, node: Node) -> Crl:
-    newest = newest_known(host, node)
+def _newest(state: State) -> Crl:
+    newest = newest_known(state)
     if newest is None:
         raise Refused(
             "crl-missing",

@@ -32,6 +32,7 @@ from keel.mesh.etcdca import healthprobe, signerrecord, signerstate, signing, st
 from keel.mesh.etcdca.signerstate import SignerState
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.membership.keypairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
 from keel.mesh.node import store
@@ -83,17 +84,17 @@ def last_export(host: Host) -> Exported | None:
     """Of the root that signs now; None when there is none."""
     path = host.paths.signer_exported
     found = codec.read_state(Exported, path, host.files.read(path))
-    authority = files.load_authority(host) if found else None
-    signs = authority and certs.fingerprint(authority[1].certificate)
+    authority = State(host).authority if found else None
+    signs = authority and certs.fingerprint(authority.certificate)
     return found if found and found.root == signs else None
 
 
-def is_missing(host: Host) -> bool:
+def is_missing(state: State) -> bool:
     """Whether this node signs, and there was time enough to export its keys."""
-    found = files.load_authority(host)
-    if found is None or last_export(host) is not None:
+    found = state.authority
+    if found is None or last_export(state.host) is not None:
         return False
-    return host.clock.now() - found[1].certificate.not_valid_before_utc > EXPORTED_WITHIN
+    return state.host.clock.now() - found.certificate.not_valid_before_utc > EXPORTED_WITHIN
 
 
 def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:
@@ -106,7 +107,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     with store.locked(host, "the mesh"):
         node = store.require(host)
         raw = signerrecord.sign_on(host, node, state)
-        now, before = host.clock.now(), signer.obeyed(host) or state.signer
+        now, before = host.clock.now(), signer.obeyed(State(host)) or state.signer
         files.save_restored(host, Restored(since=now, heard=(before,)))  # it says no more
         signerstate.keep(host, structs.replace(state, time=now))
         files.save_signing_record(host, raw)
@@ -124,7 +125,7 @@ def _begun(host: Host) -> None:
 
 def _refuse_answering(host: Host, node: Node) -> str:
     """What the signer is called that is gone; Refused when it is not, or is unknown here."""
-    key = signer.obeyed(host)
+    key = signer.obeyed(State(host))
     if key is None or not files.load_roots(host):
         raise Refused(
             "no-certificate",
@@ -164,7 +165,7 @@ def begin_new_root(host: Host, node: Node) -> None:
     )
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        old = signer.signing_root(host) or files.load_roots(host)[0]
+        old = signer.signing_root(State(host)) or files.load_roots(host)[0]
         number = signerrecord.next_epoch(host, node)
         stalesigner.ask_first(host)  # X5
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
@@ -175,10 +176,10 @@ def begin_new_root(host: Host, node: Node) -> None:
 def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     """X4; `name`: of the signer that is gone."""
     refuse_removed(host, node)
-    gone = signer.obeyed(host)
+    gone = signer.obeyed(State(host))
     others = [one for one in healthprobe.capable_others(node) if one.key != gone]
-    said = healthprobe.probe(host, node, others)
-    newer = [one.display for one in said if said[one].holder_epoch > signer.held_epoch(host)]
+    said = healthprobe.probe(State(host, node), others)
+    newer = [one.display for one in said if said[one].holder_epoch > signer.held_epoch(State(host))]
     if newer:
         raise Refused(
             "signer-newer",

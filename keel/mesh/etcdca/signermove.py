@@ -20,6 +20,7 @@ from keel.mesh.etcdca import signerrecord, signerstate, signing
 from keel.mesh.etcdca.signerstate import SignerState
 from keel.mesh.etcdmsg import RotationAnswer
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import roster
 from keel.mesh.membership.keypairs import seal, unseal
 from keel.mesh.membership.members import Member
@@ -101,8 +102,8 @@ def take(asked: Request) -> HandOverAnswer:
     node (M1). Refused unless the signer asks, or this node is it and lacks the keys (M3), or when
     they are none of this mesh."""
     host, node, body = asked.host, asked.node, asked.body
-    lacks = signer.obeyed(host) == node.key and files.load_authority(host) is None
-    if signer.obeyed(host) != asked.member.key and not lacks:
+    lacks = signer.obeyed(State(host)) == node.key and State(host).authority is None
+    if signer.obeyed(State(host)) != asked.member.key and not lacks:
         raise Refused(
             "handover-not-signer",
             f"{asked.member.display} is not the signer that this node knows",
@@ -132,12 +133,12 @@ def sign_on(asked: Request) -> RotationAnswer:
     signerrecord.follow(host)
     signing.require_authority(host)
     kick_tend(host)  # it asks the members what was signed since
-    return RotationAnswer(epoch=signer.held_epoch(host))
+    return RotationAnswer(epoch=signer.held_epoch(State(host)))
 
 
 def _refuse(host: Host, node: Node, to: Member) -> bool:
     """Whether it signs already, so that only what comes after that is left."""
-    if to.key == signer.obeyed(host) != node.key:
+    if to.key == signer.obeyed(State(host)) != node.key:
         return True
     signing.require_signer(host)
     if to.key == node.key:
@@ -175,7 +176,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
     with store.locked(host, "the mesh"):
         node = store.require(host)
         told = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
-        if signerrecord.newer(host, told) != raw:
+        if signerrecord.newer(State(host, told)) != raw:
             raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
         files.save_signing_record(host, raw)
         store.merge_held(host, node, (raw,))

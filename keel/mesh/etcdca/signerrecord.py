@@ -10,7 +10,7 @@ the node that made it.
      root it made (keel.mesh.etcdca.signerexport).
 (R3) The bundle on disk is the record's at once. Whoever still had something of a root that went was
      away while it was replaced: nobody believes that any more, and it is had again.
-(R4) Who is told of another signer signs nothing, whatever keys lie here (files.load_authority).
+(R4) Who is told of another signer signs nothing, whatever keys lie here (State.authority).
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SIGNING, Direction, SignerRecord, SigningRecord
 from keel.mesh.membership.truststore import may_ask
@@ -80,7 +81,7 @@ def draft(
 
 def next_epoch(host: Host, node: Node) -> int:
     """Of the next record, above all that are known here."""
-    return 1 + max(signer.held_epoch(host), *(body.epoch for body, _ in _told(node)), 0)
+    return 1 + max(signer.held_epoch(State(host)), *(body.epoch for body, _ in _told(node)), 0)
 
 
 def sign_on(host: Host, node: Node, state: SignerState) -> bytes:
@@ -125,20 +126,44 @@ def to_sign_with(host: Host, state: SignerState) -> Authority:
     )
 
 
+def check(state: State) -> StepResult:
+    """The tend's step: `follow`, unless this node has followed the newest record already."""
+    host, node, record = state.host, state.node, state.signing_record
+    if newer(state) is not None or host.files.exists(host.paths.signer_state):
+        return follow(host)
+    if record is None:
+        signing.expect_key(state)
+        return _unchanged(record)
+    published = [entry.body for entry in node.roster.entries.values()]
+    if record not in published or state.roots != signer.roots(record):
+        return follow(host)
+    if record.ed25519 == node.key:
+        statement = state.statement if state.statement in published else None
+        if state.authority is None or statement is None or statement.epoch < record.epoch:
+            return follow(host)
+    return _unchanged(record)
+
+
+def _unchanged(record: SigningRecord | None) -> StepResult:
+    if record is None:
+        return nothing(NAME, "the first root signs, where it was made")
+    return nothing(NAME, f"root g{record.signs} signs by record {record.epoch}")
+
+
 def follow(host: Host) -> StepResult:
     """Take the newest record that is believed (R2); on the signer also tell its own; and bring the
     trusted roots to what it says (R3)."""
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        taken = newer(host, node)
+        taken = newer(State(host, node))
         if taken is not None:
             files.save_signing_record(host, taken)
         record = files.load_signing_record(host)
         if record is None or record.ed25519 != node.key:
             signerstate.forget(host)
         if record is None:
-            signing.expect_key(host, node)
-            return nothing(NAME, "the first root signs, where it was made")
+            signing.expect_key(State(host, node))
+            return _unchanged(record)
         tells = [files.load_signing_envelope(host) or b""]  # also one that came by itself
         if record.ed25519 == node.key:
             signerstate.lay(host)
@@ -151,7 +176,7 @@ def follow(host: Host) -> StepResult:
         host.units.start(SYNC_UNIT, block=False)
     if told or taken is not None:
         return done(NAME, f"root g{record.signs} signs by record {record.epoch}", is_open=True)
-    return nothing(NAME, f"root g{record.signs} signs by record {record.epoch}")
+    return _unchanged(record)
 
 
 def newest_told(host: Host, node: Node) -> bytes | None:
@@ -171,12 +196,13 @@ def _told(node: Node) -> list[tuple[SigningRecord, bytes]]:
     return sorted(found, key=lambda pair: (pair[0].epoch, pair[0].ed25519))
 
 
-def newer(host: Host, node: Node) -> bytes | None:
+def newer(state: State) -> bytes | None:
     """The last record of the roster that this node believes, each by what the one before it says;
     None while that is its own already."""
-    record = files.load_signing_record(host)
-    epoch, obeyed = signer.held_epoch(host), signer.obeyed(host)
-    trusted = bundle.fingerprints(files.load_roots(host))
+    node = state.node
+    record = state.signing_record
+    epoch, obeyed = signer.held_epoch(state), signer.obeyed(state)
+    trusted = bundle.fingerprints(state.roots)
     found = None
     for body, raw in _told(node):
         # a grant or a cluster record may have brought the statement of that epoch before
@@ -213,13 +239,13 @@ def signing_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
 
 def _statement(host: Host, node: Node, record: SigningRecord) -> bytes:
     """What members without this signer's record go by."""
-    found = files.load_authority(host)
+    found = State(host).authority
     if found is None:
         raise signing.key_missing(record.signs)
     statement = files.load_signer_statement(host)
     if statement is None or dsse.reopen(SignerRecord, statement).epoch < record.epoch:
         statement = signing.signer_statement(
-            node, found[1], epoch=record.epoch, generations=signer.generations(record)
+            node, found, epoch=record.epoch, generations=signer.generations(record)
         )
         files.save_signer_statement(host, statement)
     return statement

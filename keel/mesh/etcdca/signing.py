@@ -38,6 +38,7 @@ from keel.mesh.etcdpki.ledger import (
 )
 from keel.mesh.etcdstate import RecordState, files, signer
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import claimed_members
 from keel.mesh.membership import dsse, records
@@ -51,7 +52,7 @@ from keel.types import EtcdMemberId, MeshId, SigningKey
 def make_root(host: Host, node: Node) -> None:
     """Generation 1 with its empty CRL and the signer's statement; already so is fine."""
     files.prepare(host)
-    expect_key(host, node)  # one that was lost is not made anew: nobody would trust it
+    expect_key(State(host, node))  # one that was lost is not made anew: nobody would trust it
     make_generation(host, node, 1)
     authority = require_authority(host)
     if files.load_crl(host) is None:
@@ -62,9 +63,9 @@ def make_root(host: Host, node: Node) -> None:
         files.save_signer_statement(host, statement)
 
 
-def expect_key(host: Host, node: Node) -> None:
+def expect_key(state: State) -> None:
     """Refused where this node is the signer, and the key of the first root was lost."""
-    if signer.obeyed(host) == node.key and files.load_authority(host) is None:
+    if signer.obeyed(state) == state.node.key and state.authority is None:
         raise key_missing(1)
 
 
@@ -100,9 +101,9 @@ def make_generation(
 
 def require_authority(host: Host) -> Authority:
     """The signing root; Refused on any node but the signer."""
-    found = files.load_authority(host)
+    found = State(host).authority
     if found is None:
-        there = signer.signer_member(host, store.require(host))
+        there = signer.signer_member(State(host, store.require(host)))
         raise Refused(
             "not-the-holder",
             "this node does not hold the etcd root",
@@ -110,7 +111,7 @@ def require_authority(host: Host) -> Authority:
             if there
             else "`keel mesh etcd signer` says who does",
         )
-    return found[1]
+    return found
 
 
 def require_signer(host: Host, *, restored: bool = False) -> Authority:

@@ -19,6 +19,7 @@ from keel import codec
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki import bundle, crls
 from keel.mesh.etcdstate import Restored, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.ports import Host
@@ -37,24 +38,25 @@ class UnprovenClaims(Struct, frozen=True, kw_only=True):
     since: Mapping[SigningKey, float]
 
 
-def notice(host: Host, said: Mapping[Member, ProbeAnswer]) -> None:
-    """Look at what members just said of themselves: the signer signs nothing more once one of them
-    claims to know more. Do not hold the lock."""
-    doubted = load_claims(host)
-    if any(member.key not in doubted for member in claimants(host, said)):
-        with store.locked(host, "the mesh"):
-            ask_first(host)
+def notice(state: State, answers: Mapping[Member, ProbeAnswer]) -> None:
+    """Stop signing once a member claims to hold more than this signer. Do not hold the lock."""
+    if not claimants(state, answers):
+        return
+    with state.locked() as current:  # it may have signed that since `state` was read
+        doubted = load_claims(state.host)
+        if any(member.key not in doubted for member in claimants(current, answers)):
+            ask_first(state.host)
 
 
-def claimants(host: Host, said: Mapping[Member, ProbeAnswer]) -> list[Member]:
+def claimants(state: State, said: Mapping[Member, ProbeAnswer]) -> list[Member]:
     """Who says that it holds more than this signer ever signed; nobody on any other node."""
-    authority = files.load_authority(host)
+    authority = state.authority
     if authority is None:
         return []
-    roots = bundle.fingerprints(files.load_roots(host) or (authority[1].certificate,))
-    epoch, crl = files.load_bootstrap_log(host).epoch, files.held_crl(host)
+    roots = bundle.fingerprints(state.roots or (authority.certificate,))
+    epoch, crl = state.bootstrap_log.epoch, state.crl
     number = crls.MAX_NUMBER if crl is None else crl.number  # without one nothing can be compared
-    serials = {None, *(line.serial for line in files.load_ledger(host).lines)}
+    serials = {None, *(line.serial for line in state.ledger.lines)}
     return [
         member
         for member, one in said.items()

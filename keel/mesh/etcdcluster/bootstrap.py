@@ -40,6 +40,7 @@ from keel.mesh.etcdstate.bootstraps import (
     under_way,
 )
 from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, why_none
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invitestate import Claim
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint
@@ -63,10 +64,10 @@ def give_etcd_part(host: Host, node: Node, claim: Claim) -> EtcdPart:
     cluster that is there the tend takes the joiner, once it has confirmed its join."""
     if claim.enrolment is None:
         return EtcdPart(state=EtcdHint.NONE)
-    if files.load_authority(host) is None:
+    if State(host).authority is None:
         return _signer_is_elsewhere(host, node)
     formed = files.load_bootstrap_log(host).formed is not None
-    answers = {} if formed else probe_capable(host, node)
+    answers = {} if formed else probe_capable(State(host, node))
     leader = formed or bool(memberlist.hearing(host, node, answers))
     with store.locked(host, "the mesh"):
         node = store.require(host)
@@ -81,7 +82,7 @@ def give_etcd_part(host: Host, node: Node, claim: Claim) -> EtcdPart:
 
 def joined(host: Host, key: SigningKey) -> None:
     """A joiner confirmed: its reservation becomes a formation, and the tend goes on with it."""
-    if files.load_authority(host) is not None:
+    if State(host).authority is not None:
         with store.locked(host, "the mesh"):
             files.save_bootstrap_log(host, confirm(files.load_bootstrap_log(host), key))
     kick_tend(host)
@@ -97,15 +98,17 @@ def _not_begun(
     host: Host, log: BootstrapLog, removed: frozenset[SigningKey]
 ) -> BootstrapAttempt | None:
     """The confirmed formation of which this node has no record yet."""
-    formation, held = under_way(log, removed), savereceived.current_record(host)
+    formation = under_way(log, removed)
+    held = savereceived.current_record(State(host)) if formation else None
     begun = formation and held and held.formation == formation.formation
     return None if begun else formation
 
 
-def bootstrap(host: Host, node: Node, start_own: Meanwhile) -> StepResult:
+def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
     """Bootstrap when it is time, and see to it that every member of a formation has its record, or
     that it is given up once it can have no leader. `start_own` starts this node's etcd."""
-    if files.load_bootstrap_log(host).formed is not None:
+    host, node = state.host, state.node
+    if state.bootstrap_log.formed is not None:
         return _told(())  # from then on the list is etcd's
     if clock_is_off(host):
         return waits(NAME, until_clock(BOOTSTRAP), is_open=True)
@@ -124,7 +127,7 @@ def bootstrap(host: Host, node: Node, start_own: Meanwhile) -> StepResult:
 
 def _go_on(host: Host, node: Node) -> StepResult:
     """By what the members say now."""
-    answers = probe_capable(host, node)
+    answers = probe_capable(State(host, node))
     leader = bool(memberlist.hearing(host, node, answers))
     record = None
     with store.locked(host, "the mesh"):
@@ -159,12 +162,13 @@ def _told(names: tuple[str, ...]) -> StepResult:
     return nothing(NAME, "no bootstrap is due")
 
 
-def ready(host: Host, node: Node, answers: Answers) -> tuple[Candidate, ...]:
+def ready(state: State, answers: Answers) -> tuple[Candidate, ...]:
     """Whom the signer may bring into a cluster, the earliest granted first: nobody with data that
     served, for which there is `keel mesh etcd recover --replace`."""
-    ledger = files.load_ledger(host)
+    node = state.node
+    ledger = state.ledger
     stages = {member.key: answer.stage for member, answer in answers.items()}
-    stages[node.key] = files.load_cluster(host).stage
+    stages[node.key] = state.cluster.stage
     found = []
     for one in node.view.members:
         granted = first_granted(ledger, one.key)
@@ -196,7 +200,7 @@ def _view(
 ) -> BootstrapView:
     """What the signer knows, as the planner takes it."""
     idle = {member.key for member, answer in answers.items() if answer.stage is Stage.IDLE}
-    able = ready(host, node, answers)
+    able = ready(State(host, node), answers)
     # what its own etcd took part in, by cluster.json and by the marker beside its data
     cluster, marker = files.load_cluster(host), files.load_marker(host)
     started = {cluster.formation, marker.formation if marker else None} - {None, *cluster.given_up}
@@ -221,7 +225,7 @@ def _bring_up(host: Host, node: Node) -> BootstrapLog:
     log = confirm(held, *(member.key for member in node.view.members))
     if log != held:
         files.save_bootstrap_log(host, log)
-    cluster, record = files.load_cluster(host), savereceived.current_record(host)
+    cluster, record = files.load_cluster(host), savereceived.current_record(State(host))
     if log.formed or cluster.stage is not Stage.FORMED or record is None:
         return log
     return note_formed(host, node, record) if record.formation == cluster.formation else log
@@ -290,13 +294,13 @@ def _bootstrap_at_admission(
 
 
 def _signer_is_elsewhere(host: Host, node: Node) -> EtcdPart:
-    member = signer_member(host, node)
+    member = signer_member(State(host, node))
     if member is not None:
         note = f"{member.display} is the signer"
         return EtcdPart(state=EtcdHint.WAITING, holder=member.key, note=note)
-    if signer_of(host, node) is None and lost(host, node) is None:
+    if signer_of(State(host, node)) is None and lost(State(host, node)) is None:
         return EtcdPart(state=EtcdHint.NONE, note="this mesh has no etcd root yet")
-    return EtcdPart(state=EtcdHint.NONE, note=why_none(host, node))
+    return EtcdPart(state=EtcdHint.NONE, note=why_none(State(host, node)))
 
 
 def sign(
@@ -321,7 +325,7 @@ def sign(
 def _record_for(host: Host, node: Node, formation: BootstrapAttempt) -> bytes:
     """The record that its members are to have, taken by the signer itself first: the one it has,
     or a new one when that has expired."""
-    held, raw = savereceived.current_record(host), files.load_record(host)
+    held, raw = savereceived.current_record(State(host)), files.load_record(host)
     if (
         held is None
         or raw is None

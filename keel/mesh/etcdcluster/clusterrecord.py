@@ -18,6 +18,7 @@ from keel.mesh.etcdcluster import bootstrap, memberlist, scaleplan
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import RecordState, Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -28,18 +29,23 @@ from keel.types import SigningKey
 EtcdMembers = tuple[EtcdMember, ...]
 
 
-def spread(host: Host, node: Node, listed: EtcdMembers, answers: Answers) -> tuple[str, ...]:
+def spread(state: State, listed: EtcdMembers, answers: Answers) -> tuple[str, ...]:
     """Sign what etcd's list calls for, and send it to every listed member that answered and lacks
     it; who was told. Nothing is signed or sent when nobody lacks anything (S4)."""
+    host, node = state.host, state.node
     has_started = {one.address: bool(one.client_urls) for one in listed}
     old = {
         member: answer
         for member, answer in answers.items()
         if has_started.get(member.address) and answer.stage is not Stage.IDLE  # S3
     }
+    held = savereceived.current_record(state)
+    is_current = held is not None and all(answer.epoch >= held.epoch for answer in old.values())
+    if held and is_current and all(has_started.values()) and not _differs(state, held, listed):
+        return ()
     with store.locked(host, "the mesh"):
         common, lacking = _common(host, node, listed, old)
-        held = savereceived.current_record(host)
+        held = savereceived.current_record(State(host))
         epoch = 0 if held is None else held.epoch
         records = dict.fromkeys(lacking, common) | {
             member: _sign(host, node, listed, place_of=member.key)
@@ -62,8 +68,8 @@ def _common(
     host: Host, node: Node, listed: EtcdMembers, answers: Answers
 ) -> tuple[bytes, tuple[Member, ...]]:
     """The record for everybody who has started, signed anew when it has to be, and who lacks it."""
-    held, raw = savereceived.current_record(host), files.load_record(host)
-    if held is None or raw is None or _differs(host, held, listed):
+    held, raw = savereceived.current_record(State(host)), files.load_record(host)
+    if held is None or raw is None or _differs(State(host), held, listed):
         return _sign_common(host, node, listed), tuple(answers)
     expired = held.expires <= host.clock.now()
     lacking = tuple(
@@ -76,11 +82,11 @@ def _common(
     return raw, lacking
 
 
-def _differs(host: Host, held: ClusterRecord, listed: EtcdMembers) -> bool:
+def _differs(state: State, held: ClusterRecord, listed: EtcdMembers) -> bool:
     return (held.formation, held.members, held.root) != (
-        files.load_bootstrap_log(host).formed,
+        state.bootstrap_log.formed,
         memberlist.addresses(listed),
-        certs.fingerprint(signing.require_authority(host).certificate),
+        certs.fingerprint((state.authority or signing.require_authority(state.host)).certificate),
     )
 
 

@@ -7,6 +7,7 @@ from keel.errors import DeadlinePassed, Refused
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdcluster import memberlist
 from keel.mesh.etcdcluster.memberlist import NoQuorum
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
 from keel.outcome import Plan
@@ -19,7 +20,9 @@ PAUSE_SECONDS = 0.5
 def move(host: Host, node: Node, name: str) -> bool:
     """Whether it leads by this call; False when it did before. Refused for who cannot lead."""
     wanted = find(node.view, name).address
-    hearing = [one.address for one in memberlist.hearing(host, node, probe_capable(host, node))]
+    hearing = [
+        one.address for one in memberlist.hearing(host, node, probe_capable(State(host, node)))
+    ]
     found = memberlist.read_list(host, hearing)
     if isinstance(found, NoQuorum):
         raise Refused("leader-none", f"etcd has no leader: {found.why}", "`keel mesh etcd status`")

@@ -27,6 +27,7 @@ from keel.mesh.etcdconf.localetcdplan import BARRED
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
@@ -103,7 +104,7 @@ def known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]) -> 
         with contextlib.suppress(EtcdError):  # a learner does not say, nor one about to stop
             copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=LOOK_SECONDS)
             return MemberList(members=copy, source=Source.STALE)
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     if record is None:
         return MemberList()
     is_new = record.state is RecordState.NEW

@@ -31,6 +31,7 @@ from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.removed import refuse_removed
@@ -55,13 +56,14 @@ OWN_STEPS = (
 )
 
 
-def ask_position(host: Host, node: Node) -> StepResult:
+def ask_position(state: State) -> StepResult:
     """Ask the signer for the place in the line while this node has its grant and is in no
     cluster."""
-    member = signer_member(host, node)
-    idle = files.load_cluster(host).stage is Stage.IDLE
-    if not idle or files.load_intermediate(host) is None or member is None:
-        enrol.forget_request(host, Wanted.LEARNER, node.key)
+    host, node = state.host, state.node
+    member = signer_member(state)
+    idle = state.cluster.stage is Stage.IDLE
+    if not idle or state.intermediate is None or member is None:
+        enrol.forget_request(state, Wanted.LEARNER, node.key)
         return nothing(PLACE, "this node waits for no place")
     if member.key == node.key:
         return nothing(PLACE, "the signer keeps the line")
@@ -71,7 +73,7 @@ def ask_position(host: Host, node: Node) -> StepResult:
         why = error.text
     else:
         if not said.cluster:
-            enrol.forget_request(host, Wanted.LEARNER, node.key)
+            enrol.forget_request(State(host), Wanted.LEARNER, node.key)
             return nothing(PLACE, "there is no cluster yet")
         line = f"place {said.place} of {said.of} in the line: " if said.place else ""
         why = f"{line}{said.why}"
@@ -109,20 +111,21 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
         return _go_on(host, node)
 
 
-def go_on_replacing(host: Host, node: Node) -> StepResult:
+def go_on_replacing(state: State) -> StepResult:
     """Go on with a replacement that was asked for here, if there is one."""
-    wish = etcdstate.entry_of(files.load_queue(host), Wanted.REPLACE, node.key)
+    host, node = state.host, state.node
+    wish = etcdstate.entry_of(state.queue, Wanted.REPLACE, node.key)
     if wish is None:
         return nothing(NAME, "no new place was asked for")
     if localstatus.serves(host):
         if host.clock.now() < wish.since + timedelta(seconds=REPLACE_SECONDS):  # R5
             return nothing(NAME, "the signer may be giving this member a new place just now")
-        enrol.forget_request(host, Wanted.REPLACE, node.key)
+        enrol.forget_request(State(host), Wanted.REPLACE, node.key)
         return done(NAME, "this member's etcd serves again; no new place is needed")
     try:
         came_to = _go_on(host, node)
     except PeerError as error:
-        member = signer_member(host, node)
+        member = signer_member(State(host, node))
         name = member.display if member else "the signer"
         return waits(NAME, Waiting(what=WHAT, waiting_for=name, why=error.text))
     if isinstance(came_to, Waiting):
@@ -161,10 +164,10 @@ def _go_on(host: Host, node: Node) -> Done[str] | Waiting:
 
 def _ask(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
     """The signer's answer; its refusals are this command's own."""
-    lost = lost_refusal(host, node)
+    lost = lost_refusal(State(host, node))
     if lost is not None:
         raise lost
-    member = signer_member(host, node)
+    member = signer_member(State(host, node))
     if member is None:
         raise Refused(
             "replace-no-holder",

@@ -36,6 +36,7 @@ from keel.mesh.etcdconf.localetcdplan import DATA_LOST
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, name_of
 from keel.mesh.membership.recordbuilder import Right, right_to_remove
 from keel.mesh.membership.records import Admission, Genesis, Removal, SelfRecord, Vote
@@ -80,7 +81,7 @@ def check_removal(
     removal-beside-another). Changes nothing but with consent to one voter: that member is out of
     etcd's list when this returns (R1). `command`: what was typed, without its options of
     consent."""
-    if means is Means.BLOCK and not _in_cluster(host):
+    if means is Means.BLOCK and not _in_cluster(State(host)):
         return ()
     if not (_was_capable(node, subject.key) or subject.address in _recorded(host)):
         return ()
@@ -108,7 +109,7 @@ def leave_last_of_two(host: Host, node: Node) -> None:
     gates, R1 holds for this one now. The others know that it goes, and answer nothing else. `node`
     is as it was before."""
     me = node.view.by_key(node.key)
-    seats = _take_view(host, node, {}) if _in_cluster(host) else ()
+    seats = _take_view(host, node, {}) if _in_cluster(State(host)) else ()
     if me is None or isinstance(seats, Waiting):
         return
     voters = [one.address for one in seats if not one.learner]
@@ -175,12 +176,13 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
     return Enforced(holds=tuple(holds), waiting=tuple(waiting))
 
 
-def take_out_removed(host: Host, node: Node) -> StepResult:
+def take_out_removed(state: State) -> StepResult:
     """Take out of etcd's list whoever a counting removal names (R3)."""
+    host, node = state.host, state.node
     did: list[str] = []
     waiting: tuple[Waiting, ...] = ()
-    while _in_cluster(host) and _is_listed(host, node):  # each step makes the list shorter
-        answers = probe_capable(host, node)  # the members' words decide who may go
+    while _in_cluster(state) and _is_listed(host, node):  # each step makes the list shorter
+        answers = probe_capable(State(host, node))  # the members' words decide who may go
         seats = _take_view(host, node, answers)
         if isinstance(seats, Waiting):
             return waits(NAME, seats, is_open=_is_fresh(host, node))
@@ -226,7 +228,7 @@ def refuse_unlisted(host: Host, node: Node) -> None:
         _refuse_lost(host, node, cluster)
     if cluster.stage is not Stage.FORMED:
         return
-    answers = probe_capable(host, node)
+    answers = probe_capable(State(host, node))
     found = memberlist.read_list(host, endpoints(answers))
     if isinstance(found, NoQuorum) or memberlist.by_address(found.members, node.address):
         return
@@ -240,7 +242,7 @@ def refuse_unlisted(host: Host, node: Node) -> None:
 def _refuse_lost(host: Host, node: Node, cluster: Cluster) -> None:
     """The guard's refusal (start-data-missing), told where people look: this member started once,
     and its data is gone."""
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     absent = host.overlay.data_state() is not DataState.PRESENT
     later = record is not None and record.state is RecordState.EXISTING
     if record is None or not (later and absent and prestart.begun(host, cluster)):
@@ -254,26 +256,26 @@ def _refuse_lost(host: Host, node: Node, cluster: Cluster) -> None:
 
 def _end_place(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
     """Its place in etcd's list, as far as this node can end it."""
-    if not _in_cluster(host):
+    if not _in_cluster(State(host)):
         return f"etcd: the cluster's members take {name} out of their list by themselves"
     host.console.waiting(f"taking {name} out of etcd's list of members")
     deadline = Deadline.after(host.clock, SETTLE_SECONDS)
-    found = take_out_removed(host, node)
+    found = take_out_removed(State(host, node))
     while found.waiting and not deadline.passed(host.clock):
         host.clock.sleep(PAUSE_SECONDS)
-        found = take_out_removed(host, node)
+        found = take_out_removed(State(host, node))
     address = node.roster.founding.address_of(key)
     mine = next((one for one in found.waiting if name in one.what), None)
     if mine is not None or found.waiting:
         return mine or found.waiting[0]
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     was = record is not None and address in record.members
     return f"etcd: {name} is {'out of' if was else 'not in'} the list of members"
 
 
 def _end_certificates(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
     """Its certificates: revoked here on the signer, asked of the signer elsewhere."""
-    if files.load_authority(host) is not None:
+    if State(host).authority is not None:
         with store.locked(host, "the mesh"):
             number = revocation.revoke(host, node, key, Reason.CESSATION)
         return f"etcd: CRL {number} revokes the certificates of {name}"
@@ -324,13 +326,13 @@ def _was_capable(node: Node, key: SigningKey) -> bool:
     )
 
 
-def _in_cluster(host: Host) -> bool:
-    return files.load_cluster(host).stage is not Stage.IDLE
+def _in_cluster(state: State) -> bool:
+    return state.cluster.stage is not Stage.IDLE
 
 
 def _recorded(host: Host) -> tuple[IPv6Address, ...]:
     """The members by the newest cluster record."""
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     return record.members if record is not None else ()
 
 
@@ -346,10 +348,10 @@ def _take_view(host: Host, node: Node, answers: Answers) -> tuple[ClusterMember,
 def _view_before(host: Host, node: Node, subject: Member) -> tuple[ClusterMember, ...]:
     """The best list that there is before `subject` goes, with who is cut off; () when this node
     knows of no cluster."""
-    answers = probe_capable(host, node)
+    answers = probe_capable(State(host, node))
     found = _take_view(host, node, answers)
     if isinstance(found, Waiting):
-        found = _unled(host, node) if _in_cluster(host) else _by_word(host, node, answers)
+        found = _unled(host, node) if _in_cluster(State(host)) else _by_word(host, node, answers)
     reached = {  # this node's blocks end when it goes itself
         one.address
         for one in node.view.members
@@ -363,7 +365,7 @@ def _unled(host: Host, node: Node) -> tuple[ClusterMember, ...]:
     known = memberlist.known(host, localstatus.status(host), ())
     found, record = (
         quorumpolicy.seats_of(node.roster, node.view, known.members, {}),
-        savereceived.current_record(host),
+        savereceived.current_record(State(host)),
     )
     if known.source is Source.RECORD and record and record.state is RecordState.EXISTING:
         # One of a grown cluster's members may be a learner, and no record tells which. That is as

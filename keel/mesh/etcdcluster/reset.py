@@ -39,6 +39,7 @@ from keel.mesh.etcdmsg.resetmessages import (
 )
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find
 from keel.mesh.node import store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
@@ -98,7 +99,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     if _begun(host, node) is not None:
         return Survey(plan=REST)
     commitconfirm.refuse_pending(host)  # no record counts here before that is decided
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     if record is None:
         raise Refused(
             "reset-no-cluster",
@@ -107,7 +108,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
         )
     gone = {find(node.view, one) for one in dead}
     host.console.waiting("asking the members how they are")
-    answers = probe_capable(host, node)
+    answers = probe_capable(State(host, node))
     leaders = memberlist.hearing(host, node, answers)
     me = next(one for one in node.view.members if one.key == node.key)
     listed = [one for one in node.view.members if one.address in record.members or one == me]
@@ -208,13 +209,14 @@ def reset(host: Host, node: Node, dead: Sequence[str]) -> Reset:
     return begun
 
 
-def go_on(host: Host, node: Node) -> StepResult:
+def go_on(state: State) -> StepResult:
     """The tend's part: a reset that was cut off here, or one that was made elsewhere."""
-    begun = _begun(host, node)
+    host = state.host
+    begun = _begun(host, state.node)
     if begun is None:
         for left in (host.paths.etcd_next_data, host.paths.etcd_reset):
             host.files.remove(left)  # of one that was cut off before it counted, or is over
-        return resetrecord.follow(host, node)
+        return resetrecord.follow(state)
     _take_place(host, begun)
     if not _serves(host):
         return done(resetrecord.NAME, "the new cluster's data has its place", is_open=True)
@@ -306,7 +308,7 @@ def _start_again(host: Host, *, was_active: bool) -> None:
 
 def _signed(host: Host, node: Node, formation: FormationId) -> bytes:
     """The signer's record of a cluster that has this member alone (N3)."""
-    signer = signer_member(host, node)
+    signer = signer_member(State(host, node))
     assert signer is not None  # noqa: S101  # the survey saw it
     if signer.key == node.key:
         return resetrecord.grant(host, node, signer, formation)
@@ -375,10 +377,10 @@ def _logs(
 
 
 def _refuse_without_signer(host: Host, node: Node, answers: Answers) -> None:
-    signer = signer_member(host, node)
+    signer = signer_member(State(host, node))
     if signer is not None and (signer in answers or signer.key == node.key):
         return
-    lost, name = lost_refusal(host, node), signer.display if signer else "the signer"
+    lost, name = lost_refusal(State(host, node)), signer.display if signer else "the signer"
     silent = f"{name} does not answer, and nobody else can sign a new cluster"
     raise Refused(
         "reset-no-signer",

@@ -28,6 +28,7 @@ from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Cluster, RecordState, bootstraps, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog, BootstrapMember
 from keel.mesh.etcdstate.learnerlog import LearnerLog
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import RESET, ResetRecord
 from keel.mesh.node import store
@@ -52,7 +53,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
     signing.require_signer(host)
     answers: Answers = {}
     if files.load_bootstrap_log(host).formed != formation:  # it looks itself, whatever that one saw
-        answers = probe_capable(host, node)
+        answers = probe_capable(State(host, node))
         refuse_living(memberlist.hearing(host, node, answers))
     with store.locked(host, "the mesh"):
         node = store.require(host)
@@ -72,7 +73,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             files.save_bootstrap_log(host, log)  # E1
             files.save_learner_log(host, LearnerLog())
         record = bootstrap.sign(host, node, RecordState.EXISTING)
-        if _newest(host, node, formation) is None:
+        if _newest(State(host, node), formation) is None:
             epoch = savereceived.parse_record(record).epoch
             body = ResetRecord(mesh=node.mesh, ed25519=node.key, formation=formation, epoch=epoch)
             root, pair = signing.require_signer(host), node.identity.signing
@@ -82,14 +83,17 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
     return record
 
 
-def follow(host: Host, node: Node) -> StepResult:
+def follow(state: State) -> StepResult:
     """Give up a cluster that another one took the place of (E2)."""
-    with store.locked(host, "the mesh"):
-        cluster = files.load_cluster(host)
-        if cluster.formation is None or not has_ended(host, node, cluster):
-            return nothing(NAME, "no cluster took the place of this one")
-        host.overlay.stop()
-        files.save_cluster(host, etcdstate.give_up(cluster, cluster.formation))
+    unchanged = nothing(NAME, "no cluster took the place of this one")
+    if not has_ended(state, state.cluster):
+        return unchanged
+    with state.locked() as current:
+        cluster = current.cluster
+        if cluster.formation is None or not has_ended(current, cluster):
+            return unchanged
+        state.host.overlay.stop()
+        files.save_cluster(state.host, etcdstate.give_up(cluster, cluster.formation))
     return done(
         NAME,
         "the cluster began anew without this member: its etcd was stopped, and its data is moved"
@@ -98,9 +102,9 @@ def follow(host: Host, node: Node) -> StepResult:
     )
 
 
-def has_ended(host: Host, node: Node, cluster: Cluster) -> bool:
+def has_ended(state: State, cluster: Cluster) -> bool:
     """Whether another cluster took the place of this one, by the signer's word."""
-    newest = _newest(host, node)
+    newest = _newest(state)
     return (
         newest is not None
         and newest.formation != cluster.formation
@@ -110,7 +114,7 @@ def has_ended(host: Host, node: Node, cluster: Cluster) -> bool:
 
 def is_over(host: Host, node: Node, record: ClusterRecord) -> bool:
     """Whether the cluster began anew once more after this record of a reset."""
-    newest = _newest(host, node)
+    newest = _newest(State(host, node))
     return newest is not None and newest.epoch > record.epoch
 
 
@@ -150,10 +154,10 @@ def _refuse_older(
         )
 
 
-def _newest(host: Host, node: Node, formation: FormationId | None = None) -> ResetRecord | None:
+def _newest(state: State, formation: FormationId | None = None) -> ResetRecord | None:
     """In the roster, signed by a root that this node trusts; of that formation if one is named."""
-    roots, found = files.load_roots(host), []
-    for entry in node.roster.entries.values():
+    roots, found = state.roots, []
+    for entry in state.node.roster.entries.values():
         if entry.kind == RESET:
             try:
                 found.append(read_reset(entry.raw, roots))

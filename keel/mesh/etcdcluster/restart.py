@@ -29,6 +29,7 @@ from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import healthprobe
 from keel.mesh.etcdconf import localstatus, prestart
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
@@ -191,7 +192,7 @@ def _ask(
         RestartAnswer,
         timeout_seconds=PROBE_SECONDS,
     )
-    older = healthprobe.probe(host, node, [one for one in members if one not in newer])  # T5
+    older = healthprobe.probe(State(host, node), [one for one in members if one not in newer])  # T5
     said: dict[IPv6Address | None, str | None] = {one.address: SILENT for one in members}
     for member, reply in heard.items():
         if isinstance(reply, KeelError):

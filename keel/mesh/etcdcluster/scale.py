@@ -26,9 +26,10 @@ from keel.mesh.etcdconf.localetcdplan import until_clock, until_window
 from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Wanted, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import selfrecord, store
-from keel.mesh.node.clockcheck import clock_is_off, refuse_wrong_clock
+from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
@@ -37,7 +38,7 @@ from keel.ports import Host
 from keel.ports.etcd import EtcdMember
 from keel.ports.etcderrors import NAMELESS
 from keel.ports.etcdids import id_text
-from keel.types import EtcdMemberId, SigningKey
+from keel.types import Capability, EtcdMemberId, SigningKey
 
 NAME = "membership"
 GROWTH = "the cluster's growth"
@@ -62,18 +63,19 @@ class ClusterSnapshot(Struct, frozen=True, kw_only=True):
         return self.etcd.members
 
 
-def take_snapshot(host: Host, node: Node) -> ClusterSnapshot | Waiting:
+def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
     """Ask everybody, read etcd's list, and note what is new of its learner."""
-    answers = probe_capable(host, node)
+    host, node = state.host, state.node
+    answers = probe_capable(state)
     found = memberlist.read_list(host, endpoints(answers))
     if isinstance(found, NoQuorum):
         return Waiting(what=GROWTH, waiting_for="the cluster's leader", why=found.why)
     members = memberlist.seats(host, node, found.members, answers)
-    waiters = [
-        one
-        for one in bootstrap.ready(host, node, answers)
-        if memberlist.by_address(found.members, one.member.address) is None
-    ]
+    listed = memberlist.addresses(found.members)
+    waiters = []
+    if any(m.capability is Capability.ETCD and m.address not in listed for m in node.view.members):
+        ready = bootstrap.ready(State(host, node), answers)  # a grant may be revoked by now
+        waiters = [one for one in ready if one.member.address not in listed]
     with store.locked(host, "the mesh"):
         before = files.load_learner_log(host)
         log = scaleplan.follow(before, members, host.clock.now())
@@ -84,16 +86,16 @@ def take_snapshot(host: Host, node: Node) -> ClusterSnapshot | Waiting:
     return ClusterSnapshot(etcd=found, answers=answers, view=view)
 
 
-def scale(host: Host, node: Node) -> StepResult:
+def scale(state: State) -> StepResult:
     """Bring the next one in, promote who has caught up, and see to it that every member has the
     record that it needs; at the signer of a cluster only."""
-    if files.load_bootstrap_log(host).formed is None:
+    if state.bootstrap_log.formed is None:
         return nothing(NAME, "there is no cluster yet")
-    if clock_is_off(host):
+    if state.clock_is_off:
         return waits(NAME, until_clock(GROWTH))
-    if store.change_is_pending(host):
+    if store.change_is_pending(state.host):
         return waits(NAME, until_window(GROWTH))
-    return _go_on(host, node)
+    return _go_on(state)
 
 
 def place(host: Host, key: SigningKey) -> PlaceAnswer:
@@ -199,14 +201,15 @@ def replace_learner(host: Host, node: Node, name: str, *, dry_run: bool = False)
     return f"{name} was taken out; the next in line is added by the tend"
 
 
-def _go_on(host: Host, node: Node) -> StepResult:
+def _go_on(state: State) -> StepResult:
     """Steps until one waits or nothing is left."""
+    host = state.host
     did: list[str] = []
     while True:
-        snapshot = take_snapshot(host, node)
+        snapshot = take_snapshot(state)
         if isinstance(snapshot, Waiting):
             return waits(NAME, snapshot)
-        told = clusterrecord.spread(host, node, snapshot.listed, snapshot.answers)
+        told = clusterrecord.spread(state, snapshot.listed, snapshot.answers)
         if told:
             did.append(f"told {', '.join(told)}")
         did += [
@@ -217,13 +220,14 @@ def _go_on(host: Host, node: Node) -> StepResult:
         _report_silent(host, snapshot)
         now = host.clock.now()
         decided = scaleplan.plan_change(snapshot.view, now)
-        came_to = _execute(host, node, decided, snapshot)
+        came_to = _execute(host, state.node, decided, snapshot)
         if isinstance(came_to, str):
             did.append(came_to)
+            state = State(host, state.node)
             if len(did) < MAX_STEPS:
                 continue
         is_open = not isinstance(decided, Waiting | None) or _moves(snapshot, now)
-        waiting = _tell_line(host, snapshot, came_to if isinstance(came_to, Waiting) else None)
+        waiting = _tell_line(state, snapshot, came_to if isinstance(came_to, Waiting) else None)
         if did:
             return replace(done(NAME, "; ".join(did), is_open=is_open), waiting=waiting)
         if waiting:
@@ -260,7 +264,7 @@ def _add(
 def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
     """Once the gate is open in a second look as well."""
     host.clock.sleep(LOOK_SECONDS)
-    snapshot = take_snapshot(host, node)
+    snapshot = take_snapshot(State(host, node))
     if isinstance(snapshot, Waiting):
         return snapshot
     learner = next((one for one in snapshot.view.members if one.id == learner.id), learner)
@@ -291,7 +295,7 @@ def _retire(host: Host, key: SigningKey, member_id: EtcdMemberId) -> None:
 
 def _look(host: Host, node: Node) -> ClusterSnapshot:
     """For a command; Refused without a leader."""
-    snapshot = take_snapshot(host, node)
+    snapshot = take_snapshot(State(host, node))
     if isinstance(snapshot, Waiting):
         if files.load_bootstrap_log(host).formed is None:
             raise Refused(
@@ -303,20 +307,22 @@ def _look(host: Host, node: Node) -> ClusterSnapshot:
     return snapshot
 
 
-def _tell_line(host: Host, snapshot: ClusterSnapshot, stuck: Waiting | None) -> tuple[Waiting, ...]:
+def _tell_line(
+    state: State, snapshot: ClusterSnapshot, stuck: Waiting | None
+) -> tuple[Waiting, ...]:
     """What is waited for, the line behind it included; each one's reason is kept for whoever asks
     for its place."""
+    host = state.host
     line = snapshot.view.line
     first = stuck.text if stuck else AT_NEXT_LOOK
     reasons = {
         one.member.key: scaleplan.ONE_AT_A_TIME if place else first
         for place, one in enumerate(line)
     }
-    with store.locked(host, "the mesh"):
-        before = files.load_queue(host)
-        queue = scaleplan.queue_of(before, reasons, host.clock.now())
-        if queue != before:
-            files.save_queue(host, queue)
+    now = host.clock.now()
+    if scaleplan.queue_of(state.queue, reasons, now) != state.queue:
+        with state.locked() as current:
+            files.save_queue(host, scaleplan.queue_of(current.queue, reasons, now))
     if stuck is None:
         return ()
     behind = (

@@ -37,6 +37,7 @@ from keel.mesh.etcdpki.chain import check_grant, issuer_of
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -65,10 +66,11 @@ def _held(host: Host) -> TellAnswer:
     )
 
 
-def catch_up(host: Host, node: Node) -> StepResult:
+def catch_up(state: State) -> StepResult:
     """Once a boot the signer asks whether it knows less than its members; if so it unites what they
     hold with its own, as soon as enough of them answered (U1)."""
-    if not _is_behind(host, node):
+    host, node = state.host, state.node
+    if not _is_behind(state):
         _tell_doubts(host, node)
         return nothing(NAME, "nobody knows more than this signer")
     others = capable_others(node)
@@ -87,7 +89,7 @@ def catch_up(host: Host, node: Node) -> StepResult:
         if unready is not None:
             return waits(NAME, unready, is_open=True)
         number = _sign_on(host, node, note)
-    stalesigner.doubt(host, stalesigner.claimants(host, rpc.bodies(ask(host, node, others))))
+    stalesigner.doubt(host, stalesigner.claimants(State(host), rpc.bodies(ask(host, node, others))))
     return done(NAME, f"this disk was put back; what was signed since is known again: CRL {number}")
 
 
@@ -105,28 +107,29 @@ def _unready(host: Host, members: Iterable[Member]) -> Waiting | None:
     return None
 
 
-def _is_behind(host: Host, node: Node) -> bool:
+def _is_behind(state: State) -> bool:
+    host = state.host
     if files.load_restored(host) is not None:
         return True
-    if _lacks_own_grant(host):
+    if _lacks_own_grant(state):
         with store.locked(host, "the mesh"):
             stalesigner.ask_first(host)
         return True
     if host.files.exists(host.paths.holder_compared):
         return False
-    answers = probe_capable(host, node)
+    answers = probe_capable(State(host, state.node))
     if files.load_restored(host) is not None:
         return True
-    others = capable_others(node)
+    others = capable_others(state.node)
     if len(answers) * 2 > len(others):
         store.keep_hint(host, host.paths.holder_compared, b"")
     return False
 
 
-def _lacks_own_grant(host: Host) -> bool:
+def _lacks_own_grant(state: State) -> bool:
     """Its first grant is its own, so a ledger without it was emptied, or is an old one."""
-    own = files.load_intermediate(host)
-    granted = {line.serial for line in files.load_ledger(host).lines}
+    own = state.intermediate
+    granted = {line.serial for line in state.ledger.lines}
     return own is not None and certs.serial_of(own[1].certificate) not in granted
 
 

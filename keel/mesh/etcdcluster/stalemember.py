@@ -15,11 +15,11 @@ from keel.mesh.etcdcluster import resetrecord
 from keel.mesh.etcdconf import localstatus, prestart
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.store import Node, others
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Deadline, Host
-from keel.spec.model import Spec
 from keel.unitnames import SYNC_UNIT
 
 NAME = "lived"
@@ -28,9 +28,10 @@ ASK_SECONDS = 60.0
 PAUSE_SECONDS = 2.0
 
 
-def count_disk_age(host: Host, node: Node, spec: Spec) -> StepResult:
+def count_disk_age(state: State) -> StepResult:
     """Count the hours that this disk lives through, and its starts: a restored one knows fewer
     than its peers were told. Only while etcd runs: its guard asks the peers first."""
+    host, node = state.host, state.node
     start = prestart.allowed_start(host)
     counted = _counted_lately(host, start)
     if counted and _is_told(host, node):
@@ -45,7 +46,7 @@ def count_disk_age(host: Host, node: Node, spec: Spec) -> StepResult:
             # the start that was looked at: one that came meanwhile has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.keep_hint(host, host.paths.lived_counted, stamp)
-        node = selfrecord.refresh(host, spec, store.require(host), lived=lived.counter)
+        node = selfrecord.refresh(host, state.spec, store.require(host), lived=lived.counter)
     if not _is_told(host, node):
         text = f"counted {lived.counter}; told once the others were asked what is new"
         return done(NAME, text, is_open=True)
@@ -84,7 +85,7 @@ def highest_lived(host: Host, *, patient: bool = True) -> int | None:
 
 def _refuse_ended(host: Host, heard: Iterable[ProbeAnswer]) -> None:
     mine = files.load_cluster(host)
-    if resetrecord.has_ended(host, store.require(host), mine) or any(
+    if resetrecord.has_ended(State(host, store.require(host)), mine) or any(
         one.stage is Stage.FORMED and one.formation != mine.formation and one.epoch > mine.epoch
         for one in heard
     ):

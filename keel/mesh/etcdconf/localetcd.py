@@ -18,6 +18,7 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.files import Leaves
 from keel.mesh.etcdstate.numbered import whole_leaves
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import selfrecord, specfile, store
 from keel.mesh.node.clockcheck import clock_is_off, clock_is_unheard, refuse_wrong_clock
 from keel.mesh.node.store import Node
@@ -44,18 +45,19 @@ DONE: Mapping[Action, str] = {
 UNHEARD = "no member was heard since the boot, nor does NTP keep it: `keel mesh doctor`"
 
 
-def observe(host: Host, spec: Spec, node: Node, own: LocalStatus, unit: UnitState) -> MemberView:
+def observe(state: State, own: LocalStatus, unit: UnitState) -> MemberView:
     """This node's own etcd as it is now, which just answered `own`; asks nobody else."""
-    cluster = files.load_cluster(host)
-    record = savereceived.current_record(host)
-    leaves, granted = files.load_leaves(host), files.load_intermediate(host)
-    wanted = prestart.files_to_install(host, node.address)
+    host, node, spec = state.host, state.node, state.spec
+    cluster = state.cluster
+    record = savereceived.current_record(state)
+    leaves, granted = state.leaves, state.intermediate
+    wanted = prestart.files_to_install(state, node.address)
     return MemberView(
         address=node.address,
         capable=selfrecord.own_capability(host, spec) is Capability.ETCD,
         confirmed=not host.files.exists(host.paths.pending_join(node.mesh)),
         window_open=store.change_is_pending(host),
-        clock_off=clock_is_off(host),
+        clock_off=state.clock_is_off,
         cluster=cluster,
         record=record,
         has_grant=granted is not None,
@@ -63,7 +65,7 @@ def observe(host: Host, spec: Spec, node: Node, own: LocalStatus, unit: UnitStat
         and granted is not None
         and (
             leaves.member.chain[0] == granted[1].certificate
-            or is_superseded(host, granted[1].certificate)  # the renewal sees to it
+            or is_superseded(state, granted[1].certificate)  # the renewal sees to it
         ),
         spec_enabled=spec.etcd_enabled,
         stray=host.overlay.stray(),
@@ -80,12 +82,14 @@ def observe(host: Host, spec: Spec, node: Node, own: LocalStatus, unit: UnitStat
 
 def plan(host: Host, spec: Spec, node: Node) -> Plan:
     """What this member's etcd needs next."""
-    return plan_for(host, spec, node, localstatus.ask_local(host), host.units.state(ETCD_UNIT))
+    return plan_for(
+        State(host, node, spec), localstatus.ask_local(host), host.units.state(ETCD_UNIT)
+    )
 
 
-def plan_for(host: Host, spec: Spec, node: Node, own: LocalStatus, unit: UnitState) -> Plan:
+def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
     """The same for what it just answered, and its unit."""
-    return localetcdplan.decide(observe(host, spec, node, own, unit), host.clock.now())
+    return localetcdplan.decide(observe(state, own, unit), state.host.clock.now())
 
 
 def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
@@ -94,7 +98,7 @@ def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
     for _ in range(MAX_STEPS):
         spec = specfile.load(host)
         own = own or localstatus.ask_local(host)
-        left = plan_for(host, spec, node, own, host.units.state(ETCD_UNIT))
+        left = plan_for(State(host, node, spec), own, host.units.state(ETCD_UNIT))
         own = None
         if not left.steps:
             return left
@@ -122,7 +126,7 @@ def execute(host: Host, spec: Spec, node: Node, step: Step) -> None:
         case Action.WRITE_DROP_IN:
             host.overlay.write_drop_in(_drop_in(host, spec, node))
         case Action.LAY_FILES:
-            host.overlay.lay(prestart.files_to_install(host, node.address))
+            host.overlay.lay(prestart.files_to_install(State(host), node.address))
         case Action.START_ETCD:
             host.overlay.start()
         case Action.MARK_FORMED:
@@ -153,10 +157,10 @@ def issue_leaves(host: Host, node: Node) -> None:
     files.save_leaves(host, Leaves(number=number, member=member, client=client))
 
 
-def is_superseded(host: Host, intermediate: x509.Certificate) -> bool:
+def is_superseded(state: State, intermediate: x509.Certificate) -> bool:
     """Whether the CRL here says that a newer grant replaced this node's intermediate: it was put
     back from an older copy."""
-    held, serial = files.held_crl(host), certs.serial_of(intermediate)
+    held, serial = state.crl, certs.serial_of(intermediate)
     return held is not None and any(
         one.serial == serial and one.reason is Reason.SUPERSEDED for one in held.revoked
     )

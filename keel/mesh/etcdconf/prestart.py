@@ -20,10 +20,11 @@ from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
 from keel.mesh.etcdconf.startpolicy import Allowed, StartView, judge_start
 from keel.mesh.etcdmsg import ClusterRecord, savereceived
 from keel.mesh.etcdmsg.verifygrants import read_record
-from keel.mesh.etcdpki import Credential, encode_credential
+from keel.mesh.etcdpki import Credential, bundle, encode_credential
 from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import Cluster, Lived, RecordState, Stage, files, matches
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.ports import Deadline, Host, UnitState
 from keel.ports.etcd import DataState, EtcdAt, EtcdMember
@@ -78,7 +79,7 @@ def guard(
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.files.write(host.paths.etcd_marker, codec.dumps(allowed.marker))
     begins = view.data is not DataState.PRESENT  # else etcd reads no initial state
-    wanted = files_to_install(host, view.address, allowed.state if begins else None)
+    wanted = files_to_install(State(host), view.address, allowed.state if begins else None)
     if wanted:  # the record may be lost; systemd reads etcd.env after this guard has ended
         host.overlay.lay(wanted)
     if not invocation or (unit is not None and unit.main_pid):
@@ -231,7 +232,7 @@ def _observe(host: Host) -> StartView:
             "run `keel spec apply`; etcd is started again by itself",
         )
     roots, leaves = files.load_roots(host), files.load_leaves(host)
-    if not roots or leaves is None or files.held_crl(host) is None:
+    if not roots or leaves is None or State(host).crl is None:
         raise Refused(
             "start-no-trust",
             "this node lacks its certificate for the cluster, or the roots or the CRL beside it",
@@ -269,33 +270,34 @@ def _record(
 
 
 def files_to_install(
-    host: Host, address: IPv6Address, state: RecordState | None = None
+    state: State, address: IPv6Address, initial: RecordState | None = None
 ) -> dict[str, Secret]:
-    """Exactly what belongs under /etc/etcd/keel; nothing before a record was taken. `state`: of the
-    cluster, where this start knows better than the record."""
-    record, leaves = savereceived.current_record(host), files.load_leaves(host)
-    cluster = files.load_cluster(host)
+    """Exactly what belongs under /etc/etcd/keel; nothing before a record was taken. `initial`: the
+    cluster's state, where this start knows better than the record."""
+    record, leaves = savereceived.current_record(state), state.leaves
+    cluster = state.cluster
     if record is None or leaves is None or cluster.stage is Stage.IDLE:
         return {}
+    crl = state.crl.der if state.crl else files.load_crl(state.host)  # raises if it is damaged
     settings = EtcdSettings(
         address=address,
         members=record.members,
-        state=state or (RecordState.EXISTING if cluster.stage is Stage.FORMED else record.state),
+        state=initial or (RecordState.EXISTING if cluster.stage is Stage.FORMED else record.state),
         token=record.token,
     )
     return {
         etcdconf.MEMBER_FILE: encode_credential(leaves.member),
-        etcdconf.SERVER_FILE: encode_credential(_of_client_port(host, address) or leaves.member),
-        etcdconf.TRUST_FILE: Secret(host.files.read(host.paths.etcd_trust) or b""),
-        etcdconf.CRL_FILE: Secret(files.load_crl(host) or b""),
+        etcdconf.SERVER_FILE: encode_credential(_of_client_port(state, address) or leaves.member),
+        etcdconf.TRUST_FILE: Secret(bundle.encode_bundle(state.roots) if state.roots else b""),
+        etcdconf.CRL_FILE: Secret(crl or b""),
         etcdconf.ENV_FILE: Secret(etcdconf.render_env(settings)),
     }
 
 
-def _of_client_port(host: Host, address: IPv6Address) -> Credential | None:
+def _of_client_port(state: State, address: IPv6Address) -> Credential | None:
     """What the root signed for it; None when there is none, or when it ended while the signer was
     away: the member's own leaf does as well."""
-    held, roots, now = files.load_server(host), files.load_roots(host), host.clock.now()
+    held, roots, now = state.server, state.roots, state.host.clock.now()
     try:
         if held is not None:
             check_credential(held[1], roots, kind=Kind.SERVER, now=now, address=address)

@@ -45,6 +45,7 @@ from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Reservation, Stage, files, reservationfile
 from keel.mesh.etcdstate.bootstraps import standing_attempt
 from keel.mesh.etcdstate.signer import is_told, lost_refusal, signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find
 from keel.mesh.node import selfrecord, specfile, store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
@@ -170,7 +171,7 @@ def _release(host: Host, node: Node, reserved: Iterable[Member], *, through: boo
     a root hangs on it, unless the form is through (O2)."""
     asked = dict.fromkeys(reserved, Reserve(release=True))
     rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
-    if through or files.load_authority(host) is None:
+    if through or State(host).authority is None:
         with store.locked(host, "the mesh"):
             reservationfile.release(host, node.key)
 
@@ -291,7 +292,7 @@ def _view(
     pinned = files.load_roots(host)
     reservation = reservationfile.load(host)
     book, cluster = files.load_bootstrap_log(host), files.load_cluster(host)
-    holder = signer_of(host, node)
+    holder = signer_of(State(host, node))
     begun = cluster.stage is not Stage.IDLE or standing_attempt(book, host.clock.now()) is not None
     # a pass of the tend has yet to note the leader that this node's etcd follows
     led = cluster.stage is Stage.STARTING and localstatus.sees_leader(host)
@@ -304,7 +305,7 @@ def _view(
         window_open=store.change_is_pending(host),
         holder=holder,
         holder_name=_name(node, holder),
-        lost=lost_refusal(host, node),
+        lost=lost_refusal(State(host, node)),
         root=root,
         pinned=certs.fingerprint(pinned[0]) if pinned else None,
         established=root is not None and _established(root, reservation, node, peers),
@@ -330,9 +331,9 @@ def _established(
 
 def _own_root(host: Host, node: Node) -> Fingerprint | None:
     """The root that this node holds, once it is whole and in the roster."""
-    authority = files.load_authority(host)
+    authority = State(host).authority
     whole = files.load_crl(host) is not None and is_told(host, node)
-    return certs.fingerprint(authority[1].certificate) if authority and whole else None
+    return certs.fingerprint(authority.certificate) if authority and whole else None
 
 
 def _listed(host: Host) -> frozenset[IPv6Address]:

@@ -41,6 +41,7 @@ from keel.mesh.etcdstate import (
     signer,
     state_older,
 )
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.addressing import address_of
 from keel.mesh.membership.keypairs import SigningPair
@@ -78,13 +79,13 @@ def store_grant(host: Host, node: Node, grant: Grant, *, trusted: bool) -> Check
             request_key=request.key,
             pinned=held or pinned,
             trusted=trusted,
-            held=signer.obeyed_statement(host),
+            held=signer.obeyed_statement(State(host)),
         ),
         host.clock.now(),
     )
     if not held:  # later the record that decides changes them, and nothing else
         files.save_roots(host, checked.roots)
-    crl = files.held_crl(host)
+    crl = State(host).crl
     if crl is None or crl.number < checked.crl_number:
         files.save_crl(host, grant.crl)
     files.save_signer_statement(host, grant.holder)
@@ -104,7 +105,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     marker, wished = files.load_marker(host), wants_replacement(host, node.key)
     if cluster.stage is not Stage.FORMED and not wished and is_behind(cluster, marker):
         raise state_older()  # begun anew it would forget what its data has acknowledged
-    if checked.holder.epoch > signer.held_epoch(host):
+    if checked.holder.epoch > signer.held_epoch(State(host)):
         files.save_signer_statement(host, checked.record.holder)
     files.save_record(host, raw)
     record = checked.record
@@ -155,7 +156,7 @@ def _checked(host: Host, node: Node, cluster: Cluster, raw: bytes) -> CheckedRec
         address=node.address,
         roots=files.load_roots(host),
         cluster=cluster,
-        held=signer.obeyed_statement(host),
+        held=signer.obeyed_statement(State(host)),
         window_open=store.change_is_pending(host),
     )
     return check_record(raw, context, host.clock.now())
@@ -184,9 +185,9 @@ def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
     return dsse.encode(dsse.seal(KIND_GIVEN_UP, statement, node.identity.signing))
 
 
-def current_record(host: Host) -> ClusterRecord | None:
+def current_record(state: State) -> ClusterRecord | None:
     """The newest record that was taken; it was believed then and may have expired since."""
-    raw = files.load_record(host)
+    raw = state.raw_record
     if raw is None:
         return None
     return parse_record(raw)

@@ -20,7 +20,6 @@ from keel.mesh import etcdpki
 from keel.mesh.channel.workerapi import WorkerRequest
 from keel.mesh.etcdpki import Credential, bundle, certs, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority
-from keel.mesh.etcdpki.crls import Crl
 from keel.mesh.etcdpki.ledger import GrantLine, Ledger, read_ledger
 from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Reset, Restored, Stage
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
@@ -109,20 +108,15 @@ def save_roots(host: Host, roots: tuple[x509.Certificate, ...]) -> None:
 
 
 def load_crl(host: Host) -> bytes | None:
-    raw = host.files.read(host.paths.etcd_crl, max_bytes=MAX_CRL_BYTES)
+    raw = read_crl(host)
     if raw is not None and not crls.is_crl(raw):
         raise StateCorrupt(host.paths.etcd_crl, "not one DER CRL")
     return raw
 
 
-def held_crl(host: Host) -> Crl | None:
-    """The same as it reads; None when it is missing, damaged or no trusted root's: the duty `crl`
-    mends it."""
-    raw = host.files.read(host.paths.etcd_crl, max_bytes=MAX_CRL_BYTES)
-    try:
-        return crls.read_crl(raw or b"", load_roots(host))
-    except PkiRejected:
-        return None
+def read_crl(host: Host) -> bytes | None:
+    """The file's bytes, damaged or not."""
+    return host.files.read(host.paths.etcd_crl, max_bytes=MAX_CRL_BYTES)
 
 
 def save_crl(host: Host, der: bytes) -> None:
@@ -244,25 +238,6 @@ def save_leaves(host: Host, leaves: Leaves) -> None:
         (host.paths.client_credential(leaves.number), leaves.client),
     ):
         host.files.write(path, etcdpki.encode_credential(credential).reveal())
-
-
-def load_authority(host: Host) -> tuple[int, Authority] | None:
-    """The root that this node signs with, and its generation; None when it is not the signer. A key
-    that lies here says nothing by itself."""
-    record = load_signing_record(host)
-    if record is not None and record.ed25519 != store.own_key(host):
-        return None
-    number = 1 if record is None else record.signs
-    found = load_generation(host, number)
-    if found is not None:
-        return number, found
-    statement, key = load_statement(host), host.paths.generation(number) / "root.key"
-    signs = record or (statement is not None and statement.ed25519 == store.own_key(host))
-    if signs and host.files.exists(key):
-        raise StateCorrupt(
-            key.with_name("root.pem"), "missing, though this node signs with its key"
-        )
-    return None
 
 
 def load_generation(host: Host, number: int) -> Authority | None:

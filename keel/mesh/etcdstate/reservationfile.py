@@ -12,6 +12,7 @@ from keel import codec
 from keel.errors import Refused
 from keel.mesh.etcdstate import Reservation, Stage, files
 from keel.mesh.etcdstate.signer import signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.truststore import may_ask
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
@@ -57,8 +58,8 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
         raise Refused(
             "reserve-in-cluster", "it is in a cluster already", "look at `keel mesh etcd status`"
         )
-    has_root = files.load_authority(host) is not None
-    if (has_root and by != node.key) or signer_of(host, node) not in (None, by):
+    has_root = State(host).authority is not None
+    if (has_root and by != node.key) or signer_of(State(host, node)) not in (None, by):
         raise Refused(
             "reserve-root-known",
             "it knows of an etcd root already",

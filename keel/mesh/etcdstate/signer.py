@@ -9,6 +9,7 @@ from keel.errors import Refused
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import Generation, SignerRecord, SigningRecord
@@ -21,78 +22,80 @@ MOST_ASKED = 8
 """Of those that claim to hold the root, while this node can tell none from the others."""
 
 
-def signer_of(host: Host, node: Node) -> SigningKey | None:
+def signer_of(state: State) -> SigningKey | None:
     """The signer's signing key; None when this mesh has no root that this node has heard of.
 
     Before a node's first grant it has no root to judge a statement by; the roster's is then only
     a hint whom to ask, and the grant that comes back is judged by its own rules.
     """
-    return obeyed(host) or next((one.key for one in candidates(host, node)), None)
+    return obeyed(state) or next((one.key for one in candidates(state)), None)
 
 
-def lost(host: Host, node: Node) -> SigningKey | None:
+def lost(state: State) -> SigningKey | None:
     """The signer that was removed from the mesh, with no other in its place: nobody can grant,
     renew or revoke. None as well on a node that is no member itself."""
+    node = state.node
     if node.is_removed:
         return None
-    held = obeyed(host)
+    held = obeyed(state)
     named = _named(node) if held is None else (held,)
     if any(node.view.by_key(key) is not None for key in named):
         return None
     return next((key for key in named if key in node.view.removed), None)
 
 
-def why_none(host: Host, node: Node) -> str:
+def why_none(state: State) -> str:
     """Why there is no signer to be asked."""
-    gone = lost(host, node)
-    return UNKNOWN if gone is None else f"{_removed(node, gone)}, and nobody else has the key"
+    gone = lost(state)
+    return UNKNOWN if gone is None else f"{_removed(state.node, gone)}, and nobody else has the key"
 
 
-def lost_refusal(host: Host, node: Node) -> Refused | None:
+def lost_refusal(state: State) -> Refused | None:
     """What is to be said to whoever wants what a signer alone can give; None while there is one."""
-    gone = lost(host, node)
+    gone = lost(state)
     if gone is None:
         return None
     return Refused(
         "signer-lost",
-        f"{_removed(node, gone)}: nobody can grant a certificate any more",
+        f"{_removed(state.node, gone)}: nobody can grant a certificate any more",
         "`keel mesh etcd signer replace` on a member of the cluster: it signs instead;"
         " docs/trouble.md says more under signer-lost",
     )
 
 
-def candidates(host: Host, node: Node) -> tuple[Member, ...]:
+def candidates(state: State) -> tuple[Member, ...]:
     """Whom to ask for a grant: the signer that this node obeys; before it has a root, every other
     member that the roster's statements name, the highest epoch first. Any member can say so, and
     nobody can tell who lies: ask the next one as well."""
-    held = obeyed(host)
+    node = state.node
+    held = obeyed(state)
     # this node's own would be its held one, unless its root gave way to another's
     keys = (held,) if held else [key for key in _named(node) if key != node.key]
     found = (node.view.by_key(key) for key in keys)
     return tuple(one for one in found if one is not None)[:MOST_ASKED]
 
 
-def signer_member(host: Host, node: Node) -> Member | None:
+def signer_member(state: State) -> Member | None:
     """The signer as a live member; None when none is known here, or it is a member no more."""
-    key = signer_of(host, node)
-    return None if key is None else node.view.by_key(key)
+    key = signer_of(state)
+    return None if key is None else state.node.view.by_key(key)
 
 
-def held_epoch(host: Host) -> int:
+def held_epoch(state: State) -> int:
     """The epoch of the statement that this node obeys; an older one is never obeyed again."""
-    held = obeyed_statement(host)
+    held = obeyed_statement(state)
     return 0 if held is None else held.epoch
 
 
-def obeyed(host: Host) -> SigningKey | None:
+def obeyed(state: State) -> SigningKey | None:
     """Whom the statement names that this node obeys."""
-    held = obeyed_statement(host)
+    held = obeyed_statement(state)
     return None if held is None else held.ed25519
 
 
-def obeyed_root(host: Host) -> Fingerprint | None:
+def obeyed_root(state: State) -> Fingerprint | None:
     """The newest root that the statement names which this node obeys."""
-    held = obeyed_statement(host)
+    held = obeyed_statement(state)
     return None if held is None else max(held.generations, key=lambda one: one.number).root
 
 
@@ -114,9 +117,9 @@ def _named(node: Node) -> tuple[SigningKey, ...]:
     return tuple(dict.fromkeys(one.ed25519 for one in found))
 
 
-def obeyed_statement(host: Host) -> SignerRecord | None:
+def obeyed_statement(state: State) -> SignerRecord | None:
     """The statement, or what the record comes to where that is the newer one."""
-    statement, record = files.load_statement(host), files.load_signing_record(host)
+    statement, record = state.statement, state.signing_record
     if record is None or (statement is not None and statement.epoch > record.epoch):
         return statement
     return SignerRecord(
@@ -135,10 +138,10 @@ def generations(record: SigningRecord) -> tuple[Generation, ...]:
     )
 
 
-def signing_root(host: Host, *, programs: bool = False) -> x509.Certificate | None:
+def signing_root(state: State, *, programs: bool = False) -> x509.Certificate | None:
     """The root that signs now (programs' certificates, if wanted), by the record; None where there
     is none: there is one root then."""
-    record = files.load_signing_record(host)
+    record = state.signing_record
     if record is None:
         return None
     signs = record.programs if programs and record.programs else record.signs
@@ -146,17 +149,17 @@ def signing_root(host: Host, *, programs: bool = False) -> x509.Certificate | No
 
 
 def root_of(
-    host: Host, certificate: x509.Certificate, *, programs: bool = False
+    state: State, certificate: x509.Certificate, *, programs: bool = False
 ) -> x509.Certificate | None:
     """The root that signed this; None when it signs no more, or this node does not trust it."""
-    signs = signing_root(host, programs=programs)
-    signing = files.load_roots(host) if signs is None else (signs,)
+    signs = signing_root(state, programs=programs)
+    signing = state.roots if signs is None else (signs,)
     return next((one for one in signing if certs.issued(certificate, one)), None)
 
 
-def algorithm(host: Host, *, programs: bool = False) -> Algorithm:
+def algorithm(state: State, *, programs: bool = False) -> Algorithm:
     """Of the keys that are made now: that of the root that signs them."""
-    root = signing_root(host, programs=programs)
+    root = signing_root(state, programs=programs)
     return Algorithm.P256 if root is None else certs.algorithm_of(root)
 
 

@@ -40,6 +40,7 @@ from keel.mesh.etcdmsg.resetmessages import LOG, AskReset, LogAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import held_epoch, signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART, ROTATION, TYPED
 from keel.mesh.membership.truststore import may_ask
 from keel.mesh.monitoring.commandlog import TypedAnswer
@@ -99,7 +100,7 @@ def own_state(host: Host, spec: Spec, node: Node) -> etcdmsg.ProbeAnswer:
     cluster = files.load_cluster(host)
     roots = files.load_roots(host)
     granted = files.load_intermediate(host)
-    crl = files.held_crl(host)
+    crl = State(host).crl
     word = localstatus.health(host)
     return etcdmsg.ProbeAnswer(
         capability=selfrecord.own_capability(host, spec),
@@ -107,7 +108,7 @@ def own_state(host: Host, spec: Spec, node: Node) -> etcdmsg.ProbeAnswer:
         window_open=store.change_is_pending(host),
         stage=cluster.stage,
         epoch=cluster.epoch if savereceived.record_is_newest(host, cluster) else 0,
-        holder_epoch=held_epoch(host),
+        holder_epoch=held_epoch(State(host)),
         crl_number=crl.number if crl else 0,
         sees_leader=word is not None and bool(word.leader),
         formation=cluster.formation,
@@ -243,7 +244,7 @@ def _obey(host: Host, node: Node, asker: SigningKey) -> None:
             "`keel mesh trust add --root` on this member, naming the node that forms",
         )
     found = reservationfile.held(host)
-    if signer_of(host, node) != asker and (found is None or found.by != asker):
+    if signer_of(State(host, node)) != asker and (found is None or found.by != asker):
         raise Refused(
             "form-not-reserved",
             "this member is not reserved for the node that forms",

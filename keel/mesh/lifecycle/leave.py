@@ -15,7 +15,7 @@ from keel.mesh.channel import broadcast
 from keel.mesh.etcdca import credentials
 from keel.mesh.etcdcluster import memberremoval, quorumpolicy
 from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removalpolicy
 from keel.mesh.membership import recordbuilder
 from keel.mesh.membership.members import Member
@@ -133,7 +133,7 @@ def _end_etcd(host: Host) -> None:
 
 def _refuse_holder(host: Host, others: tuple[Member, ...]) -> None:
     """The root's key would go with it, and nobody could be granted or revoked any more."""
-    if others and files.load_authority(host) is not None:
+    if others and State(host).authority is not None:
         raise Refused(
             "leave-holder",
             "this node is the signer, which the other members need",

@@ -23,6 +23,7 @@ from keel.mesh.etcdcluster.memberremoval import Enforced
 from keel.mesh.etcdcluster.quorumpolicy import Override
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import removalpolicy
 from keel.mesh.lifecycle.removalpolicy import Mode, RemovalView
 from keel.mesh.membership import members, recordbuilder
@@ -158,12 +159,12 @@ def _say_cost(host: Host, view: RemovalView) -> None:
 
 def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
     answers = mode is Mode.LOST and bool(broadcast.answered(broadcast.ping(host, node, (member,))))
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     return RemovalView(
         is_self=member.key == node.key,
         name=member.display,
         right=recordbuilder.right_to_remove(node.roster, node.key, member.key),
-        is_holder=signer.signer_of(host, node) == member.key,
+        is_holder=signer.signer_of(State(host, node)) == member.key,
         answers=answers,
         blocked=member.key in node.blocked,
         voted=_own_vote(node, member.key) is not None,
@@ -202,7 +203,7 @@ def _spread(
     )
     found = _removed(node, removing)
     enforced = memberremoval.finish_removal(host, node, removing.subject, removing.name)
-    record = savereceived.current_record(host)
+    record = savereceived.current_record(State(host))
     stays = not found.counts and record is not None and removing.address in record.members
     found = replace(
         found,

@@ -24,6 +24,7 @@ from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdstate import Failure, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import signer_member, signer_of
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import signerview
@@ -182,7 +183,7 @@ def take_status(host: Host, spec: Spec, seen: MeshSeen, own: LocalStatus) -> Etc
     among the failures: a look fails for nothing that it is there to show."""
     roles = {key: Role(said) for key, said in seen.etcd_roles.items() if said in set(Role)}
     try:
-        return _look(host, spec, seen.node, roles, own, seen.units.etcd)
+        return _look(State(host, seen.node, spec), roles, own, seen.units.etcd)
     except StateCorrupt as error:
         return _unreadable(host, roles, error)
 
@@ -203,51 +204,51 @@ def _unreadable(host: Host, roles: Mapping[SigningKey, Role], error: StateCorrup
 
 
 def _look(
-    host: Host,
-    spec: Spec,
-    node: Node,
+    state: State,
     roles: Mapping[SigningKey, Role],
     own: LocalStatus,
     unit: UnitState,
 ) -> EtcdSeen:
-    cluster = files.load_cluster(host)
-    crl = files.load_crl(host)
-    read = crls.read_crl(crl, files.load_roots(host)) if crl else None
+    host, node = state.host, state.node
+    cluster = state.cluster
+    read = state.crl
+    if read is None and (raw := files.load_crl(host)):
+        read = crls.read_crl(raw, state.roots)  # raises what is wrong with it
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
     known = (
         MemberList() if cluster.stage is Stage.IDLE else memberlist.known(host, own.status, voters)
     )
     phase = _in_list(node, cluster.stage, known) or _phase(
-        host, spec, node, cluster.stage, own.status
+        host, state.spec, node, cluster.stage, own.status
     )
     roles = {**roles, node.key: _role(cluster.stage, own.status)}
     in_cluster = [key for key, role in roles.items() if role is not Role.NONE]
-    lost = signerview.find(host, node, in_cluster)
-    able = selfrecord.own_capability(host, spec) is Capability.ETCD
-    planned = _plan_waits(host, spec, node, own, unit) if able else ()
-    left = (*planned, *enrol.waiting(host, node))
+    lost = signerview.find(state, in_cluster)
+    able = selfrecord.own_capability(host, state.spec) is Capability.ETCD
+    planned = _plan_waits(state, own, unit) if able else ()
+    left = (*planned, *enrol.waiting(state))
     if lost is None:
-        left = left or _idle_waits(host, node, phase, roles)
+        left = left or _idle_waits(state, phase, roles)
     return EtcdSeen(
         phase=phase,
         cluster_id=cluster.cluster_id,
         formation=cluster.formation,
-        holder=signer_of(host, node),
+        holder=signer_of(state),
         lost=lost,
         status=own.status,
         barred=own.barred,
         known=known,
         seats=_seats(node, known, roles),
         roles=roles,
-        certificates=certificates(host),
+        certificates=certificates(state),
         crl_number=read.number if read else 0,
         crl_next_update=read.next_update if read else None,
         waiting=tuple(one for one in left if _holds(one, phase, known)),
         failures=files.load_failures(host).entries,
         restored=cluster.stage is not Stage.IDLE and stalemember.is_restored(host, node),
         corrupt=localstatus.corrupt_by(host, own.status) if own.status else frozenset(),
-        successor=_successor(host, node),
-        unexported=cluster.stage is Stage.FORMED and signerexport.is_missing(host),
+        successor=_successor(state),
+        unexported=cluster.stage is Stage.FORMED and signerexport.is_missing(state),
         programs=credentials.issued(host),
         ignored=localetcd.settings_without_effect(host, unit) if able else (),
         starting=cluster.stage is Stage.FORMED and _starts(own, unit),
@@ -255,11 +256,15 @@ def _look(
     )
 
 
-def _successor(host: Host, node: Node) -> str | None:
-    record = files.load_signing_record(host)
-    if record is None or record.ed25519 == node.key or not host.files.names(host.paths.roots):
+def _successor(state: State) -> str | None:
+    record = state.signing_record
+    if (
+        record is None
+        or record.ed25519 == state.node.key
+        or not state.host.files.names(state.host.paths.roots)
+    ):
         return None
-    return signer_name(host, node)
+    return signer_name(state)
 
 
 def _seats(node: Node, known: MemberList, roles: Mapping[SigningKey, Role]) -> tuple[Seat, ...]:
@@ -313,7 +318,7 @@ def _phase(host: Host, spec: Spec, node: Node, stage: Stage, status: EtcdStatus 
             if files.load_intermediate(host) is not None:
                 return Phase.READY
             could = sum(one.capability is Capability.ETCD for one in node.view.members)
-            known = signer_of(host, node) is not None
+            known = signer_of(State(host, node)) is not None
             return Phase.WAITING if known or could >= BOOTSTRAP_SIZE else Phase.NONE
         case Stage.STARTING if status is None or status.leader == 0:
             return Phase.FORMING
@@ -327,27 +332,25 @@ def _starts(own: LocalStatus, unit: UnitState) -> bool:
     return not answers and unit.comes_up
 
 
-def _plan_waits(
-    host: Host, spec: Spec, node: Node, own: LocalStatus, unit: UnitState
-) -> tuple[Waiting, ...]:
+def _plan_waits(state: State, own: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
     try:
-        return localetcd.plan_for(host, spec, node, own, unit).waiting
+        return localetcd.plan_for(state, own, unit).waiting
     except Refused as error:  # a look fails for nothing that it is there to show
         why, remedy = error.summary(), error.remedy()
         return (Waiting(what=HERE, waiting_for=OPERATOR, why=why, remedy=remedy),)
 
 
-def signer_name(host: Host, node: Node) -> str:
-    member = signer_member(host, node)
+def signer_name(state: State) -> str:
+    member = signer_member(state)
     return member.display if member else "a signer of the etcd root"
 
 
 def _idle_waits(
-    host: Host, node: Node, phase: Phase, roles: Mapping[SigningKey, Role]
+    state: State, phase: Phase, roles: Mapping[SigningKey, Role]
 ) -> tuple[Waiting, ...]:
     """What a capable node that is in no cluster waits for."""
-    holder = signer_name(host, node)
-    if phase is Phase.WAITING and signer_of(host, node) is None:
+    holder = signer_name(state)
+    if phase is Phase.WAITING and signer_of(state) is None:
         why = "this mesh has no etcd root: `keel mesh etcd form` makes one"
         return (Waiting(what="the cluster", waiting_for=OPERATOR, why=why),)
     if phase is Phase.WAITING:
@@ -355,7 +358,7 @@ def _idle_waits(
         return (Waiting(what="a place in the cluster", waiting_for=holder, why=why),)
     if phase is not Phase.READY:
         return ()
-    told = memberplace.own_wait(host, node.key, holder)
+    told = memberplace.own_wait(state.host, state.node.key, holder)
     if told is not None:
         return (told,)
     if any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
@@ -364,16 +367,16 @@ def _idle_waits(
     return ()  # too few for a cluster: nobody keeps it waiting
 
 
-def certificates(host: Host) -> tuple[Certificate, ...]:
+def certificates(state: State) -> tuple[Certificate, ...]:
     found: list[tuple[str, x509.Certificate]] = []
-    found += [(ROOT, root) for root in files.load_roots(host)]
-    granted = files.load_intermediate(host)
+    found += [(ROOT, root) for root in state.roots]
+    granted = state.intermediate
     if granted is not None:
         found.append((INTERMEDIATE, granted[1].certificate))
-    leaves = files.load_leaves(host)
+    leaves = state.leaves
     if leaves is not None:
         found += [("member", leaves.member.leaf), ("client", leaves.client.leaf)]
-    server = files.load_server(host)
+    server = state.server
     if server is not None:
         found.append(("server", server[1].leaf))
     return tuple(

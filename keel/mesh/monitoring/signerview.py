@@ -19,6 +19,7 @@ from keel.mesh.etcdca.stalesigner import TELL, TELL_SECONDS
 from keel.mesh.etcdmsg import Tell, TellAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
@@ -43,7 +44,7 @@ class SignerView(Struct, frozen=True, kw_only=True):
 
 def look(host: Host, node: Node) -> SignerView:
     """Refused (no-signer) in a mesh without a root."""
-    key = signer.signer_of(host, node)
+    key = signer.signer_of(State(host, node))
     if key is None:
         raise Refused(
             "no-signer", "this mesh has no etcd root, and no signer", "`keel mesh etcd form`"
@@ -75,14 +76,14 @@ class SignerLoss(Struct, frozen=True, kw_only=True):
     ends: tuple[datetime, str] | None
 
 
-def find(host: Host, node: Node, in_cluster: Collection[SigningKey]) -> SignerLoss | None:
+def find(state: State, in_cluster: Collection[SigningKey]) -> SignerLoss | None:
     """None while there is a signer, and where there is no cluster: there a new root can be made.
     `in_cluster`: who said just now that it runs etcd, this node too."""
-    gone = signer.lost(host, node)
+    gone = signer.lost(state)
     if gone is None or not in_cluster:
         return None
-    name = members.name_of(node.roster, gone)
-    return SignerLoss(name=name, ends=first_end(host, node, in_cluster))
+    name = members.name_of(state.node.roster, gone)
+    return SignerLoss(name=name, ends=first_end(state.host, state.node, in_cluster))
 
 
 def first_end(

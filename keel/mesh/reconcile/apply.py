@@ -14,6 +14,7 @@ from keel.mesh.etcdca import renew
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import localetcd, localetcdplan, prestart
 from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import netsettings, selfrecord, specfile, store
@@ -65,7 +66,7 @@ def _certificates(host: Host) -> tuple[Difference, ...]:
     ]
     ends = {  # a root's is a warning: nothing makes it so
         one.kind: one.not_after
-        for one in etcdstatus.certificates(host)
+        for one in etcdstatus.certificates(State(host))
         if one.kind != etcdstatus.ROOT
     }
     return diff.certificate_differences(failures, ends, host.clock.now())

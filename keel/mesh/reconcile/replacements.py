@@ -23,6 +23,7 @@ from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdmsg.verifygrants import check_signer
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.node import setaside, store
 from keel.ports import Host
@@ -104,7 +105,7 @@ def _root_anew(host: Host, _found: StateCorrupt) -> None:
     """Only the root that the obeyed statement names is taken from whoever grants; without one, the
     token's."""
     with contextlib.suppress(StateCorrupt):
-        root = signer.obeyed_root(host)
+        root = signer.obeyed_root(State(host))
         if root is not None:
             host.files.write(host.paths.etcd_pinned, root.encode())
 

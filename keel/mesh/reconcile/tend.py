@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from keel.errors import Internal, KeelError, Refused, StateCorrupt
@@ -29,18 +28,17 @@ from keel.mesh.etcdcluster import (
 )
 from keel.mesh.etcdconf import localetcd, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
-from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
-from keel.mesh.node import lastpass, selfrecord, specfile, store
+from keel.mesh.node import lastpass, selfrecord
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile.damage import mended
 from keel.mesh.rotation import member, signer
-from keel.outcome import Plan, Result, StepResult, done, nothing, waits
+from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
-from keel.spec.model import Spec
 from keel.types import Capability
-from keel.unitnames import FAST_TIMER
+from keel.unitnames import ETCD_UNIT, FAST_TIMER
 
 STAGES = {
     etcdstate.Stage.IDLE: "no etcd runs here yet",
@@ -50,10 +48,10 @@ STAGES = {
 """How far this node is in its cluster, for whoever watches a pass."""
 
 ASKS_FIRST = "holder-restored"
-"""The signer's refusal while it asks its members. The duty `memory` says for whom that waits."""
+"""The signer's refusal while it asks its members. The step `memory` says for whom that waits."""
 
 AT_ONCE = 3
-"""Rounds of the duties in one pass; what is left after them the fast timer goes on with."""
+"""Rounds of the steps in one pass; what is left after them the fast timer goes on with."""
 AT_ONCE_SECONDS = 30.0
 """After that no further one begins: its unit gives a pass two minutes."""
 
@@ -64,114 +62,98 @@ BESIDE_ANOTHER = "a pass of the timer is at work just now and goes on with it"
 """Said by a command that is done, but for a pass of its own."""
 
 
-class Pass(Struct, frozen=True, kw_only=True, dict=True):
-    """What the duties of one pass work with. Its state is read when the first duty asks for it, and
-    again after one that changed something. `failing`: the duties of which a failure is kept."""
+class Pass:
+    """Runs steps over one State, which is read again only after this pass changed something."""
 
-    host: Host
-    failing: set[str]
-
-    @cached_property
-    def node(self) -> Node:
-        return store.require(self.host)
+    def __init__(self, host: Host) -> None:
+        self.host = host
+        self._failing = {entry.subject for entry in _failures(host).entries}
+        self._read_again()
 
     @cached_property
-    def spec(self) -> Spec:
-        return specfile.load(self.host)
-
-    @cached_property
-    def root(self) -> Authority | None:
-        """What this node signs with; None on any but the signer."""
-        found = files.load_authority(self.host)
-        return None if found is None else found[1]
-
-    @cached_property
-    def own(self) -> LocalStatus:
-        """What this node's own etcd answers."""
+    def local_status(self) -> LocalStatus:
         return localstatus.ask_local(self.host)
 
-    def read_again(self) -> None:
-        self.__dict__.clear()
+    def run(self, name: str) -> StepResult:
+        """Run one step. Its failure stays in failures.json until it succeeds."""
+        try:
+            result = mended(self.host, lambda: self._call(name))
+        except KeelError as error:
+            code = error.rule if isinstance(error, Refused) else error.code
+            if code != ASKS_FIRST:
+                _keep(self.host, name, (code, error.summary(), error.remedy()))
+                self._failing.add(name)
+                return StepResult(name=name, result=Result.FAILED, text=error.summary())
+            result = nothing(name, error.summary())
+        if name in self._failing:
+            _keep(self.host, name, None)
+        if result.result is Result.DONE:
+            self._read_again()
+            vars(self).pop("local_status", None)
+        return result
+
+    def _call(self, name: str) -> StepResult:
+        if self._changes != self.host.files.changes:
+            self._read_again()
+        try:
+            if name in SIGNERS and self.state.authority is None:
+                return nothing(name, "this node is not the signer")
+            return _stop_removed(self.state) if name == REMOVED else STEPS[name](self)
+        except KeelError:
+            raise
+        except Exception as bug:  # it must stop no other step; its message might quote a secret
+            import traceback
+
+            last = traceback.extract_tb(bug.__traceback__)[-1]
+            raise Internal(f"{type(bug).__name__} at {last.filename}:{last.lineno}") from bug
+
+    def _read_again(self) -> None:
+        self.state = State(self.host)
+        self._changes = self.host.files.changes
 
 
 def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
-    """One pass. A duty that fails is kept as a failure and does not stop the next. LockHeld when
-    another pass is at work and does not end within that time."""
+    """Run one pass. A step that fails is recorded and does not stop the next. LockHeld when another
+    pass does not end within `wait_seconds`."""
     with host.locks.hold(host.paths.tend_lock, what="the tend", wait_seconds=wait_seconds):
-        one = Pass(host=host, failing={entry.subject for entry in _failures(host).entries})
-        node = one.node
-        duties: tuple[StepResult, ...]
+        this = Pass(host)
+        node = this.state.node
+        results: tuple[StepResult, ...]
         if node.is_removed:
-            duties = (_try(one, REMOVED), _try(one, notify.NAME))
-        elif selfrecord.own_capability(host, one.spec) is not Capability.ETCD:
+            results = (this.run(REMOVED), this.run(notify.NAME))
+        elif selfrecord.own_capability(host, this.state.spec) is not Capability.ETCD:
             unable = nothing("etcd", "this node cannot run etcd")
-            duties = (unable, _try(one, enrol.RELAY), _try(one, notify.NAME))
+            results = (unable, this.run(enrol.RELAY), this.run(notify.NAME))
         else:
-            duties = _duties(one)
+            results = _run_all(this)
         lastpass.note(host)
-        _pace(host, node, duties)
-    return duties
+        _pace(host, node, results)
+    return results
 
 
-def _duties(one: Pass) -> tuple[StepResult, ...]:
-    """All of them, and again at once where one did what an earlier one may have waited for."""
-    came: tuple[StepResult, ...] = ()
-    deadline = Deadline.after(one.host.clock, AT_ONCE_SECONDS)
+def _run_all(this: Pass) -> tuple[StepResult, ...]:
+    """Run every step, and again at once if one did what an earlier one may have waited for."""
+    results: tuple[StepResult, ...] = ()
+    deadline = Deadline.after(this.host.clock, AT_ONCE_SECONDS)
     for _ in range(AT_ONCE):
-        found = tuple(_try(one, name) for name in DUTIES)
-        came = tuple(map(_together, came, found)) if came else found
-        is_over = not any(duty.result is Result.DONE and duty.open for duty in found)
-        if is_over or deadline.passed(one.host.clock):
+        latest = tuple(this.run(name) for name in STEPS)
+        results = tuple(map(_together, results, latest)) if results else latest
+        goes_on = any(step.result is Result.DONE and step.open for step in latest)
+        if not goes_on or deadline.passed(this.host.clock):
             break
-    return came
+    return results
 
 
 def _together(before: StepResult, after: StepResult) -> StepResult:
-    """What one duty came to in two rounds: what it did, and what it waits for now."""
+    """What one step came to in two rounds: what it did, and what it waits for now."""
     if before.result is not Result.DONE or after.result is Result.FAILED:
         return after
     text = f"{before.text}; {after.text}" if after.result is Result.DONE else before.text
     return replace(before, text=text, waiting=after.waiting, open=before.open or after.open)
 
 
-def _try(one: Pass, name: str) -> StepResult:
-    """One duty behind its own boundary; its failure is kept until it is gone."""
-    host = one.host
-    try:
-        duty = mended(host, lambda: _done(one, name))
-    except KeelError as error:
-        code = error.rule if isinstance(error, Refused) else error.code
-        if code != ASKS_FIRST:
-            _keep(host, name, (code, error.summary(), error.remedy()))
-            one.failing.add(name)
-            return StepResult(name=name, result=Result.FAILED, text=error.summary())
-        duty = nothing(name, error.summary())
-    if name in one.failing:
-        _keep(host, name, None)
-    return duty
-
-
-def _done(one: Pass, name: str) -> StepResult:
-    """The duty; a bug in it is Internal with its type and place alone: a message might quote a
-    secret."""
-    try:
-        if name in SIGNERS and one.root is None:
-            return nothing(name, "this node is not the signer")
-        duty = _end(one) if name == REMOVED else DUTIES[name](one)
-    except KeelError:
-        raise
-    except Exception as bug:  # one of the three broad ones: a bug stops no other duty
-        import traceback
-
-        last = traceback.extract_tb(bug.__traceback__)[-1]
-        raise Internal(f"{type(bug).__name__} at {last.filename}:{last.lineno}") from bug
-    if duty.result is Result.DONE:
-        one.read_again()
-    return duty
-
-
 def _keep(host: Host, name: str, failed: tuple[str, str, str] | None) -> None:
-    """What a duty fails with now (code, text, remedy) in place of what it failed with before."""
+    """What a step fails with now (code, text, remedy) in place of what it failed with before."""
     before = _failures(host)
     after = before
     for entry in before.entries:
@@ -186,7 +168,7 @@ def _keep(host: Host, name: str, failed: tuple[str, str, str] | None) -> None:
 
 
 def _failures(host: Host) -> etcdstate.Failures:
-    """What fails by the last pass. A damaged list is begun anew, so that it stops no duty: it says
+    """What fails by the last pass. A damaged list is begun anew, so that it stops no step: it says
     only what fails now, which this pass finds again."""
     try:
         return files.load_failures(host)
@@ -195,31 +177,35 @@ def _failures(host: Host) -> etcdstate.Failures:
         return etcdstate.Failures()
 
 
-def _own_etcd(one: Pass) -> StepResult:
-    host = one.host
-    vars(one).pop("own", None)  # a bootstrap may have started it since it was asked
-    if one.own.status is None:
-        memberremoval.refuse_unlisted(host, one.node)
+def _own_etcd(this: Pass) -> StepResult:
+    host, state = this.host, this.state
+    own = this.local_status = localstatus.ask_local(host)  # a bootstrap may have started it
+    if own.status is None:
+        memberremoval.refuse_unlisted(host, state.node)
+    elif state.cluster.stage is etcdstate.Stage.FORMED:
+        plan = localetcd.plan_for(state, own, host.units.state(ETCD_UNIT))
+        if not plan.steps and not plan.waiting:
+            return nothing("etcd", STAGES[state.cluster.stage])
     before = files.load_cluster(host)
-    left: Plan = localetcd.reconcile(host, one.node, one.own)
+    left = localetcd.reconcile(host, state.node, own)
     after = files.load_cluster(host)
     if left.waiting:
         return waits("etcd", *left.waiting)
-    if before != after:  # what came before it in this pass has not seen it: another one follows
+    if before != after:  # the earlier steps have not seen this: another round follows
         return done("etcd", STAGES[after.stage], is_open=True)
     return nothing("etcd", STAGES[after.stage])
 
 
-def _end(one: Pass) -> StepResult:
-    """Of a member that was removed nothing is to serve or to be used any more."""
-    credentials.drop(one.host)
-    memberremoval.stop_removed(one.host, one.node)
+def _stop_removed(state: State) -> StepResult:
+    """Nothing of a removed member may serve or be used any more."""
+    credentials.drop(state.host)
+    memberremoval.stop_removed(state.host, state.node)
 
 
-def _pace(host: Host, node: Node, duties: tuple[StepResult, ...]) -> None:
+def _pace(host: Host, node: Node, steps: tuple[StepResult, ...]) -> None:
     """The fast timer runs while a transition is open on this node. Its own pass stops it: to ask
-    systemd costs as much CPU as a duty."""
-    if any(duty.open for duty in duties) or _is_open(host, node):
+    systemd costs as much CPU as a step."""
+    if any(step.open for step in steps) or _is_open(host, node):
         host.units.start(FAST_TIMER, block=False)
         return
     if host.units.woken_by() != FAST_TIMER:
@@ -231,42 +217,43 @@ def _pace(host: Host, node: Node, duties: tuple[StepResult, ...]) -> None:
 
 
 def _is_open(host: Host, node: Node) -> bool:
+    """Reads the disk again: a message may have opened something while this pass ran."""
     removed = frozenset(node.view.removed)
     try:
-        return bootstrap.is_open(host, removed) or enrol.is_open(host, node)
+        return bootstrap.is_open(host, removed) or enrol.is_open(State(host, node))
     except KeelError:
-        return False  # the duties met the same, and tell it: a person is needed, and no hurry
+        return False  # the steps met the same, and tell it: a person is needed, and no hurry
 
 
-DUTIES: dict[str, Callable[[Pass], StepResult]] = {
-    signerrecord.NAME: lambda one: signerrecord.follow(one.host),
-    signercatchup.NAME: lambda one: signercatchup.catch_up(one.host, one.node),
-    enrol.CREDENTIALS: lambda one: enrol.get_certificate(one.host, one.node),
-    revocation.CLAIMS: lambda one: revocation.revoke_unconfirmed(one.host, one.node),
-    renew.RENEWAL: lambda one: renew.renew(one.host, one.node),
-    renew.CLIENT_PORT: lambda one: renew.renew_client_port(one.host, one.node),
-    revocation.NAME: lambda one: revocation.revoke_removed(one.host, one.node),
-    revocation.CRL_NAME: lambda one: revocation.spread_crl(one.host, one.node, one.root),
-    resetrecord.NAME: lambda one: reset.go_on(one.host, one.node),
-    bootstrap.NAME: lambda one: bootstrap.bootstrap(one.host, one.node, lambda: _try(one, "etcd")),
+STEPS: dict[str, Callable[[Pass], StepResult]] = {
+    signerrecord.NAME: lambda this: signerrecord.check(this.state),
+    signercatchup.NAME: lambda this: signercatchup.catch_up(this.state),
+    enrol.CREDENTIALS: lambda this: enrol.get_certificate(this.state),
+    revocation.CLAIMS: lambda this: revocation.revoke_unconfirmed(this.state),
+    renew.RENEWAL: lambda this: renew.renew(this.state),
+    renew.CLIENT_PORT: lambda this: renew.renew_client_port(this.state),
+    revocation.NAME: lambda this: revocation.revoke_removed(this.state),
+    revocation.CRL_NAME: lambda this: revocation.spread_crl(this.state),
+    resetrecord.NAME: lambda this: reset.go_on(this.state),
+    bootstrap.NAME: lambda this: bootstrap.bootstrap(this.state, lambda: this.run("etcd")),
     "etcd": _own_etcd,
-    member.NAME: lambda one: member.follow(one.host, one.node),
-    signer.NAME: lambda one: signer.advance(one.host, one.node),
-    renew.SERVED: lambda one: renew.check_served(one.host, one.node),
-    enrol.RELAY: lambda one: enrol.relay(one.host, one.node),
-    credentials.NAME: lambda one: credentials.keep(one.host, one.node),
-    memberremoval.NAME: lambda one: memberremoval.take_out_removed(one.host, one.node),
-    scale.NAME: lambda one: scale.scale(one.host, one.node),
-    memberplace.NAME: lambda one: memberplace.go_on_replacing(one.host, one.node),
-    memberplace.PLACE: lambda one: memberplace.ask_position(one.host, one.node),
-    space.NAME: lambda one: space.tend(one.host, one.node, one.own.status),
-    stalemember.NAME: lambda one: stalemember.count_disk_age(one.host, one.node, one.spec),
-    daily.NAME: lambda one: daily.snapshot_daily(one.host, one.node, one.spec.backup),
-    notify.NAME: lambda one: notify.send_alerts(one.host, one.spec),
+    member.NAME: lambda this: member.follow(this.state),
+    signer.NAME: lambda this: signer.advance(this.state),
+    renew.SERVED: lambda this: renew.check_served(this.state),
+    enrol.RELAY: lambda this: enrol.relay(this.state),
+    credentials.NAME: lambda this: credentials.keep(this.state),
+    memberremoval.NAME: lambda this: memberremoval.take_out_removed(this.state),
+    scale.NAME: lambda this: scale.scale(this.state),
+    memberplace.NAME: lambda this: memberplace.go_on_replacing(this.state),
+    memberplace.PLACE: lambda this: memberplace.ask_position(this.state),
+    space.NAME: lambda this: space.tend(this.host, this.state.node, this.local_status.status),
+    stalemember.NAME: lambda this: stalemember.count_disk_age(this.state),
+    daily.NAME: lambda this: daily.snapshot_daily(this.state),
+    notify.NAME: lambda this: notify.send_alerts(this.host, this.state.spec),
 }
-"""Every duty of a pass, in its order: what comes later may lean on what came before."""
+"""Every step of a pass, in its order: what comes later may lean on what came before."""
 
 SIGNERS = frozenset(
     {signercatchup.NAME, revocation.CLAIMS, revocation.NAME, bootstrap.NAME, scale.NAME}
 )
-"""The duties of the signer alone."""
+"""The steps of the signer alone."""

@@ -29,6 +29,7 @@ from keel.mesh.etcdmsg.verifygrants import read_record
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots, signer_member, signing_root
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -42,13 +43,15 @@ WHAT = "the rotation of etcd's root"
 OTHER_ROOTS = "its running etcd has loaded other roots"
 
 
-def follow(host: Host, node: Node) -> StepResult:
+def follow(state: State) -> StepResult:
     """One step towards what the record wants of this member's etcd."""
-    record = files.load_signing_record(host)
-    if record is None or files.load_cluster(host).stage is not Stage.FORMED:
+    host, node = state.host, state.node
+    record = state.signing_record
+    if record is None or state.cluster.stage is not Stage.FORMED:
         return nothing(NAME, "etcd has one root, or does not run here")
     if progress(host) == RotationAnswer(epoch=record.epoch) and _runs_by(host, node, record):
         return nothing(NAME, f"etcd runs by record {record.epoch}")
+    record = files.load_signing_record(host) or record
     left = _step(host, node, record)
     # the signer says it as this member's reason: "here" and the rotation's name would mislead there
     why = None if left is None else f"it waits for {left.waiting_for}: {left.why}"
@@ -62,7 +65,7 @@ def follow(host: Host, node: Node) -> StepResult:
 
 def _tell_signer(host: Host, node: Node) -> None:
     """Asked how far it is itself, the signer looks how far all are, while a rotation is open."""
-    signs = signer_member(host, node)
+    signs = signer_member(State(host, node))
     if signs is not None and signs.key != node.key:
         rpc.poll(host, node, [signs], Ask(), ROTATION, RotationAnswer)
 
@@ -116,7 +119,7 @@ def fits(record: SigningRecord, accepted: frozenset[bytes]) -> bool:
 
 def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     etcd = host.etcd_at(node.address)
-    signing = signing_root(host)
+    signing = signing_root(State(host))
     assert signing is not None  # noqa: S101  # there is a record
     old = _kept_of_another(host, signing)
     try:

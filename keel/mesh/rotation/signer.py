@@ -36,6 +36,7 @@ from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
 from keel.mesh.etcdpki.certs import Algorithm, generation_of
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots, signer_member
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store
@@ -83,15 +84,10 @@ ENDS = {
 
 
 def look(host: Host, node: Node) -> Standing:
-    """Where it stands now: asks every member of etcd while one is open. Refused but on the
-    signer."""
+    """Where the rotation stands; asks every member while one is open. Refused but on the signer."""
     signing.require_authority(host)
     record = files.load_signing_record(host)
-    if record is None or not (
-        len(record.roots) > 1
-        or generations.spare_keys(host, record)
-        or lastlook.load(host) is not None  # no pass has seen the end yet
-    ):
+    if record is None or not _is_open(host, record):
         return Standing(phase=Phase.IDLE, record=record)
     standing = phases.judge(
         record,
@@ -102,6 +98,14 @@ def look(host: Host, node: Node) -> Standing:
     return replace(standing, record=record)
 
 
+def _is_open(host: Host, record: SigningRecord) -> bool:
+    return bool(
+        len(record.roots) > 1
+        or generations.spare_keys(host, record)
+        or lastlook.load(host) is not None  # no pass has seen the end yet
+    )
+
+
 def rests(standing: Standing) -> bool:
     """Whether it is over, or a person's turn."""
     left = standing.waiting
@@ -110,12 +114,15 @@ def rests(standing: Standing) -> bool:
     )
 
 
-def advance(host: Host, node: Node) -> StepResult:
+def advance(state: State) -> StepResult:
     """The next step, if one is due by itself."""
-    if files.load_authority(host) is None:
+    host = state.host
+    if state.authority is None:
         lastlook.forget(host)  # it may have been until now
         return nothing(NAME, "this node is not the signer")
-    standing = look(host, node)
+    if state.signing_record is None or not _is_open(host, state.signing_record):
+        return nothing(NAME, Phase.IDLE.value)
+    standing = look(host, state.node)
     record = standing.record
     if record is not None:
         lastlook.note(host, standing, record.time)
@@ -295,9 +302,9 @@ def _open(host: Host, node: Node) -> Standing:
 
 
 def refuse_elsewhere(host: Host, node: Node) -> None:
-    if files.load_authority(host) is not None:
+    if State(host).authority is not None:
         return
-    holder = signer_member(host, node)
+    holder = signer_member(State(host, node))
     raise Refused(
         "rotation-elsewhere",
         "this node is not the signer" if holder is None else f"{holder.display} is the signer",
@@ -373,7 +380,9 @@ def _refuse_older(others: Iterable[Member]) -> None:
 
 
 def _refuse_unhealthy(host: Host, node: Node, listed: Mapping[IPv6Address, Member]) -> None:
-    said = healthprobe.probe(host, node, [one for one in listed.values() if one.key != node.key])
+    said = healthprobe.probe(
+        State(host, node), [one for one in listed.values() if one.key != node.key]
+    )
     well = {one.key for one, state in said.items() if state.sees_leader and not state.window_open}
     own = localstatus.status(host)
     if own is not None and own.leader and not own.errors:
