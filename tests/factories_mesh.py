@@ -102,11 +102,8 @@ class Mesh:
             nonce=nonce("admission", by, who, n),
         )
 
-    def admission(
-        self, by: str, who: str, *, minutes: float = 1, wireguard: WgKey | None = None, n: int = 0
-    ) -> bytes:
-        body = self.admission_body(by, who, minutes=minutes, wireguard=wireguard, n=n)
-        return seal("admission", body, by)
+    def admission(self, by: str, who: str, **fields) -> bytes:
+        return seal("admission", self.admission_body(by, who, **fields), by)
 
     def self_body(
         self,
@@ -131,23 +128,8 @@ class Mesh:
             time=at(counter),
         )
 
-    def said(
-        self,
-        who: str,
-        *,
-        counter: int = 1,
-        roots: Iterable[str] = (),
-        wireguard: WgKey | None = None,
-        since: float = 1,
-    ) -> bytes:
-        body = self.self_body(
-            who,
-            counter=counter,
-            roots=roots,
-            wireguard=wireguard,
-            since=since,
-        )
-        return seal("self", body, who)
+    def said(self, who: str, **fields) -> bytes:
+        return seal("self", self.self_body(who, **fields), who)
 
     def removal_body(
         self,
@@ -171,12 +153,9 @@ class Mesh:
     def removal(
         self, by: str, who: str, *, standing: Iterable[bytes] = (), mutual: bool = False, n: int = 0
     ) -> bytes:
-        grounds = self.grounds(by, who) if mutual else ()
+        grounds = (self.said(by, roots=[who]), self.said(who, roots=[by])) if mutual else ()
         body = self.removal_body(by, who, standing=standing, grounds=grounds, n=n)
         return seal("removal", body, by)
-
-    def grounds(self, by: str, who: str) -> tuple[bytes, ...]:
-        return self.said(by, roots=[who]), self.said(who, roots=[by])
 
     def vote(
         self,
@@ -215,7 +194,7 @@ class Mesh:
         return address_of(self.id, key(who))
 
     def entry(self, raw: bytes) -> VerifiedRecord:
-        return read(raw, self.empty.founding)
+        return read(raw, self.id)
 
     def hashes(self, *raws: bytes) -> tuple[RecordHash, ...]:
         return tuple(dsse.record_hash(dsse.decode(raw, max_bytes=1 << 20)) for raw in raws)
@@ -230,14 +209,13 @@ def seal(kind: str, body: object, *names: str) -> bytes:
     return dsse.encode(dsse.seal(kind, body, *(pair(name) for name in names)))
 
 
-def respelled(raw: bytes) -> Envelope:
-    """The envelope in these bytes, to be changed with `dataclasses.replace`."""
+def envelope_of(raw: bytes) -> Envelope:
     return dsse.decode(raw, max_bytes=1 << 20)
 
 
-def spoilt(raw: bytes) -> bytes:
+def forged(raw: bytes) -> bytes:
     """The same record with a signature that is not good."""
-    envelope = respelled(raw)
+    envelope = envelope_of(raw)
     (first, *rest) = envelope.signatures
     bad = replace(first, sig=bytes(64))
     return dsse.encode(replace(envelope, signatures=(bad, *rest)))

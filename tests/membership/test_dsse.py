@@ -1,4 +1,4 @@
-"""Envelopes: rules W1 to W5."""
+"""Signed envelopes."""
 
 import base64
 import hashlib
@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, keypairs
-from keel.mesh.membership.dsse import Envelope, Signature
+from keel.mesh.membership.dsse import Signature
 from keel.types import Fingerprint, Secret
 from tests.cases import cases
 from tests.records import replace
@@ -26,19 +26,6 @@ class Note(Struct, frozen=True, kw_only=True):
 SEALED = dsse.seal("note", Note(text="hello"), PAIR)
 
 
-def test_what_is_sealed_opens_for_the_right_kind_and_key():
-    back = dsse.decode(dsse.encode(SEALED), max_bytes=1000)
-    assert dsse.open_as(Note, back, "note", PAIR.public) == Note(text="hello")
-
-
-@pytest.mark.parametrize("padding", [0, dsse.REMEMBERED_BYTES], ids=["small", "large"])
-def test_an_envelope_that_was_read_is_remembered_unless_it_is_large(padding):
-    raw = dsse.encode(dsse.seal("note", Note(text="x" * padding), PAIR))
-    found, again = (dsse.decode(raw, max_bytes=len(raw)) for _ in range(2))
-    assert found == again
-    assert (found is again) == (padding == 0)
-
-
 def test_a_bound_holds_also_for_bytes_that_were_read_before():
     raw = dsse.encode(SEALED)
     assert dsse.decode(raw, max_bytes=len(raw)) == dsse.decode(raw, max_bytes=len(raw)) == SEALED
@@ -49,7 +36,8 @@ def test_a_bound_holds_also_for_bytes_that_were_read_before():
 def test_the_signed_bytes_are_those_of_dsse():
     # the example of the DSSE specification, protocol.md
     expected = b"DSSEv1 29 http://example.com/HelloWorld 11 hello world"
-    assert dsse.pae("http://example.com/HelloWorld", b"hello world") == expected
+    example = replace(SEALED, payloadType="http://example.com/HelloWorld", payload=b"hello world")
+    assert dsse.message(example) == expected
 
 
 @cases(
@@ -97,12 +85,8 @@ def test_nothing_is_parsed_before_it_is_verified():
     },
 )
 def test_a_well_signed_payload_is_still_parsed_strictly(payload):
-    signature = keypairs.sign(PAIR, dsse.pae(dsse.payload_type("note"), payload))
-    signed = dsse.with_signature(
-        Envelope(payloadType=dsse.payload_type("note"), payload=payload, signatures=()),
-        PAIR.public,
-        signature,
-    )
+    unsigned = replace(SEALED, payload=payload, signatures=())
+    signed = dsse.with_signature(unsigned, PAIR.public, keypairs.sign(PAIR, dsse.message(unsigned)))
     with pytest.raises(BadValue):
         dsse.open_as(Note, signed, "note", PAIR.public)
 

@@ -13,17 +13,6 @@ SEED = Secret(bytes(range(32)))
 PAIR = keypairs.signing_pair(SEED)
 
 
-def test_a_signature_is_judged_by_key_and_message():
-    other = keypairs.signing_pair(Secret(bytes(32)))
-    signature = keypairs.sign(PAIR, b"message")
-    judged = (
-        keypairs.verify(PAIR.public, b"message", signature),
-        keypairs.verify(PAIR.public, b"massage", signature),
-        keypairs.verify(other.public, b"message", signature),
-    )
-    assert judged == (True, False, False)
-
-
 @cases(
     "public, signature",
     {

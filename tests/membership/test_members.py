@@ -1,4 +1,4 @@
-"""What members claim: rules N1 to N4, and how a person names one."""
+"""Members' names and WireGuard keys, and how an operator names a member."""
 
 import pytest
 
@@ -110,14 +110,8 @@ def test_who_claims_anothers_key_is_a_member_without_one_and_named():
     assert warning.text == "b claims the WireGuard key of a"
 
 
-def named(by, who, name):
-    body = MESH.admission_body(by, who)
-    return seal("admission", replace(body, name=NodeName(name)), by)
-
-
-def later(by, who, name):
-    body = MESH.admission_body(by, who, minutes=9)
-    return seal("admission", replace(body, name=NodeName(name)), by)
+def named(by, who, name, **fields):
+    return seal("admission", replace(MESH.admission_body(by, who, **fields), name=name), by)
 
 
 TWINS = (named("f", "a", "web"), named("f", "b", "web"))
@@ -178,8 +172,8 @@ def test_who_renames_a_member_by_admitting_it_anew_frees_its_name_for_no_puppet(
 
 
 def test_an_admitters_newer_word_takes_its_older_name_away():
-    renamed = seen(A, MESH.admission("f", "b"), later("f", "b", "other"))
-    assert find(renamed, "other").called == {"other"}
+    renamed = seen(A, MESH.admission("f", "b"), named("f", "b", "other", minutes=9))
+    assert find(renamed, "other").names == {"other"}
 
 
 @cases(

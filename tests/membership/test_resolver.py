@@ -1,8 +1,7 @@
 """Who is in and who is out: one named case per rule S1 to S6 and V1 to V4."""
 
-from keel.mesh.membership import roster, votes
+from keel.mesh.membership import roster
 from keel.mesh.membership.members import chain, view
-from keel.mesh.membership.resolver import resolve
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key
 
@@ -17,12 +16,6 @@ NAMES = {key(name): name for name in "fabcdxyzs"}
 def live(*raws):
     """The names of the live members, in order."""
     return "".join(sorted(NAMES[one.key] for one in view(MESH.roster(*raws)).members))
-
-
-def lower_hash(first, second):
-    """The two, the one with the lower hash first."""
-    lower, upper = sorted((first, second), key=lambda raw: MESH.hashes(raw))
-    return lower, upper
 
 
 A_REMOVES_X = removes("a", "x")
@@ -125,7 +118,7 @@ def test_who_is_live(raws, expected):
 
 
 def test_of_mutual_removals_at_one_distance_the_lower_hash_counts():
-    lower, upper = lower_hash(*A_AND_B)
+    lower, upper = sorted(A_AND_B, key=MESH.hashes)
     winner = "a" if lower == A_AND_B[0] else "b"
     assert live(A, B, lower, upper) == live(A, B, upper, lower) == "".join(sorted(winner + "f"))
 
@@ -231,18 +224,12 @@ def test_what_a_vote_that_does_not_suffice_lists_does_not_stand():
     },
 )
 def test_the_admission_that_speaks_for_a_member_is_one_that_stands(raws, signer):
-    held = MESH.roster(*raws)
-    found = resolve(held).admission
-    assert found[key("y")].signer == key(signer)
+    assert view(MESH.roster(*raws)).by_key(key("y")).admission.admitted_by == key(signer)
 
 
 def test_whoever_admits_the_founder_again_is_not_in_its_chain():
     held = MESH.roster(A, admits("a", "f"))
     assert list(chain(held, key("f"))) == [MESH.genesis_raw]
-
-
-def test_votes_on_nobody_are_no_tally():
-    assert votes.tallies([], {}, MESH.empty.founding.record) == {}
 
 
 @cases(

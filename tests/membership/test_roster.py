@@ -1,13 +1,13 @@
-"""Merging rosters: rules R1 to R5 and the bounds."""
+"""Merging rosters, and their bounds."""
 
 from keel.errors import Refused
 from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.members import view
-from keel.mesh.membership.records import KINDS, MAX_CRL_BYTES, MAX_LISTED, UNKNOWN, Vote
+from keel.mesh.membership.records import KINDS, MAX_CRL_BYTES, MAX_LISTED, UNKNOWN
 from keel.mesh.membership.roster import MAX_BATCH, MAX_KIND_BYTES
 from keel.types import RecordHash
 from tests.cases import cases
-from tests.factories_mesh import Mesh, at, genesis, key, nonce, respelled, seal, spoilt
+from tests.factories_mesh import Mesh, envelope_of, forged, genesis, key, seal
 from tests.raises import raises
 from tests.records import replace
 
@@ -32,7 +32,7 @@ FOREIGN = Mesh(genesis("g"))
         "older": [MESH.said("a", counter=1)],
         "foreign": [FOREIGN.genesis_raw, FOREIGN.admission("g", "z")],
         "foreign-removal": [FOREIGN.removal("g", "a")],
-        "forged-removal": [spoilt(MESH.removal("f", "a"))],
+        "forged-removal": [forged(MESH.removal("f", "a"))],
         "wrongly-signed": [seal("removal", MESH.removal_body("f", "a"), "x")],
         "removal-by-a-stranger": [MESH.removal("z", "a")],
         "removal-without-a-right": [MESH.removal("x", "a")],
@@ -40,15 +40,15 @@ FOREIGN = Mesh(genesis("g"))
     },
 )
 def test_no_such_answer_removes_anybody_or_anything(sent):
-    held = MESH.roster(*ALL, MESH.said("a", counter=2))
-    after = roster.merge(held, sent).roster
-    assert view(after) == view(held)
-    assert set(held.raws.values()) <= set(after.raws.values())
+    ours = MESH.roster(*ALL, MESH.said("a", counter=2))
+    after = roster.merge(ours, sent).roster
+    assert view(after) == view(ours)
+    assert set(ours.raws.values()) <= set(after.raws.values())
 
 
 def test_each_flaw_is_named_and_the_others_are_taken():
     merged = roster.merge(
-        MESH.empty, [b"", spoilt(A), FOREIGN.admission("g", "z"), B, MESH.genesis_raw]
+        MESH.empty, [b"", forged(A), FOREIGN.admission("g", "z"), B, MESH.genesis_raw]
     )
     rules = [getattr(why, "rule", why.code) for why in merged.refused.values()]
     assert rules == ["bad-value", "bad-signature", "foreign-mesh"]
@@ -56,17 +56,17 @@ def test_each_flaw_is_named_and_the_others_are_taken():
 
 
 def test_what_is_known_is_not_read_again():
-    held = MESH.roster(A)
-    assert roster.merge(held, [A, MESH.genesis_raw]).roster is held
+    ours = MESH.roster(A)
+    assert roster.merge(ours, [A, MESH.genesis_raw]).roster is ours
 
 
 def test_one_record_in_two_envelopes_is_kept_once():
     """What is signed names a record: here the same two signatures stand in the other order."""
     made = MESH.holder("a")
-    envelope = respelled(made)
+    envelope = envelope_of(made)
     turned = dsse.encode(replace(envelope, signatures=envelope.signatures[::-1]))
-    held = MESH.roster(A, made)
-    assert roster.merge(held, [turned]).roster is held
+    ours = MESH.roster(A, made)
+    assert roster.merge(ours, [turned]).roster is ours
 
 
 def test_the_genesis_is_pinned_by_the_mesh_id():
@@ -84,8 +84,8 @@ def test_a_record_counts_only_after_the_admissions_that_lead_to_its_signer():
 
 
 def test_of_a_members_self_records_the_highest_counter_stays():
-    held = MESH.roster(A, *(MESH.said("a", counter=n) for n in (2, 3, 1)))
-    assert kept(held, "self") == {MESH.said("a", counter=3)}
+    ours = MESH.roster(A, *(MESH.said("a", counter=n) for n in (2, 3, 1)))
+    assert kept(ours, "self") == {MESH.said("a", counter=3)}
 
 
 def test_two_self_records_of_one_counter_are_both_kept_as_proof_and_no_more():
@@ -97,8 +97,8 @@ def test_two_self_records_of_one_counter_are_both_kept_as_proof_and_no_more():
 def test_of_lists_and_statements_the_newest_stay():
     crls = [MESH.crl("a", number=n) for n in range(6)]
     holders = [MESH.holder("a", epoch=n) for n in range(6)]
-    held = MESH.roster(A, *crls, *holders)
-    assert (kept(held, "crl"), kept(held, "holder")) == (set(crls[2:]), set(holders[2:]))
+    ours = MESH.roster(A, *crls, *holders)
+    assert (kept(ours, "crl"), kept(ours, "holder")) == (set(crls[2:]), set(holders[2:]))
 
 
 def test_numbers_alone_order_revocation_lists():
@@ -113,13 +113,13 @@ def unknown(who, n):
 
 
 def test_unknown_kinds_are_passed_on_unread():
-    held = MESH.roster(A, unknown("a", 0))
-    assert unknown("a", 0) in roster.missing(held, ())
-    assert view(held) == view(MESH.roster(A))
+    ours = MESH.roster(A, unknown("a", 0))
+    assert unknown("a", 0) in roster.missing(ours, ())
+    assert view(ours) == view(MESH.roster(A))
 
 
 def test_a_copy_of_an_unknown_kind_with_a_spoilt_root_signature_keeps_no_good_one_out():
-    good = respelled(unknown("a", 0))
+    good = envelope_of(unknown("a", 0))
     copies = [
         dsse.encode(dsse.with_signature(good, "root:" + "ab" * 32, value)) for value in (b"0", b"1")
     ]
@@ -149,9 +149,9 @@ def test_one_signer_adds_only_so_many_whatever_the_order(made, limit):
 def test_one_signer_admits_only_so_many():
     limit = KINDS["admission"].per_signer
     many = [MESH.admission("a", "x", n=n) for n in range(limit + 5)]
-    held = MESH.roster(A, *many)
-    assert len(held.entries) == limit + 1
-    assert roster.merge(held, many).roster == held
+    ours = MESH.roster(A, *many)
+    assert len(ours.entries) == limit + 1
+    assert roster.merge(ours, many).roster == ours
 
 
 def test_what_hangs_on_an_admission_that_is_not_kept_goes_with_it():
@@ -162,9 +162,9 @@ def test_what_hangs_on_an_admission_that_is_not_kept_goes_with_it():
     last = MESH.entry(many[-1])
     name = getattr(last.body, "name", "")
     child = MESH.admission(name, "y")
-    held = MESH.roster(A, *many, child)
-    assert last.record not in held.entries
-    assert MESH.hashes(child)[0] not in held.entries
+    ours = MESH.roster(A, *many, child)
+    assert last.record not in ours.entries
+    assert MESH.hashes(child)[0] not in ours.entries
 
 
 def test_one_kind_weighs_only_so_much():
@@ -177,30 +177,18 @@ def test_one_kind_weighs_only_so_much():
         for name in names
         for n in range(3)
     ]
-    held = MESH.roster(*admitted, *large)
-    size = sum(len(raw) for raw in kept(held, "crl"))
+    ours = MESH.roster(*admitted, *large)
+    size = sum(len(raw) for raw in kept(ours, "crl"))
     assert MAX_KIND_BYTES - 100_000 < size <= MAX_KIND_BYTES
 
 
 def _fillers(kind):
-    """More than a bound takes of what b alone can sign, each as heavy as it may be."""
+    """Large records by b, more than the roster keeps of their kind."""
     hashes = tuple(RecordHash(f"{n:064x}") for n in range(MAX_LISTED))
-    if kind == "removal":
-        bodies: list[object] = [
-            replace(MESH.removal_body("b", f"n{n}"), standing=hashes) for n in range(60)
-        ]
-    else:
-        vote = Vote(
-            mesh=MESH.id,
-            subject=key("n"),
-            standing=(),
-            electorate=hashes,
-            voter=key("b"),
-            time=at(1),
-            nonce=nonce("vote"),
-        )
-        bodies = [replace(vote, subject=key(f"n{n}")) for n in range(60)]
-    made = [seal(kind, body, "b") for body in bodies]
+    body = MESH.entry(MESH.removal("b", "n") if kind == "removal" else MESH.vote("b", "n", [])).body
+    made = [
+        seal(kind, replace(body, subject=key(f"n{n}"), standing=hashes), "b") for n in range(60)
+    ]
     assert sum(map(len, made)) > MAX_KIND_BYTES
     return made
 
@@ -218,9 +206,9 @@ BY_VOTES = tuple(MESH.vote(by, "y", [A, B, X, Y]) for by in "fax")
     },
 )
 def test_who_was_removed_stays_so_however_much_a_nearer_member_signs(kind, evidence):
-    held = MESH.roster(A, B, X, Y, *evidence)
-    assert key("y") in view(held).removed
-    flooded = roster.merge(held, _fillers(kind)).roster
+    ours = MESH.roster(A, B, X, Y, *evidence)
+    assert key("y") in view(ours).removed
+    flooded = roster.merge(ours, _fillers(kind)).roster
     assert key("y") in view(flooded).removed
     again = MESH.roster(A, B, X, Y, *_fillers(kind), *evidence)
     assert roster.digest(again) == roster.digest(flooded)
@@ -234,11 +222,11 @@ def test_a_batch_has_an_end():
 
 
 def test_what_is_sent_first_is_of_use_by_itself():
-    held = MESH.roster(*ALL, MESH.removal("a", "x"), MESH.vote("b", "x", [A, B, X]))
-    sent = roster.missing(held, ())
+    ours = MESH.roster(*ALL, MESH.removal("a", "x"), MESH.vote("b", "x", [A, B, X]))
+    sent = roster.missing(ours, ())
     for count in range(len(sent) + 1):
         assert len(roster.merge(MESH.empty, sent[:count]).added) == count
-    assert [dsse.kind_of(respelled(raw)) for raw in sent] == [
+    assert [dsse.kind_of(envelope_of(raw)) for raw in sent] == [
         *["admission"] * 3,
         "removal",
         *["self"] * 2,

@@ -13,10 +13,9 @@ from hypothesis import HealthCheck, given, settings, strategies as st
 
 from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import Removal
-from tests.factories_mesh import Mesh, genesis, key, seal, wg
+from tests.factories_mesh import Mesh, key, seal, wg
 
 MESH = Mesh()
-FOREIGN = Mesh(genesis("g"))
 NAMES = "fabcde"
 NODES = 5
 
@@ -28,8 +27,8 @@ SITUATIONS = {
     "mutual removal",
     "votes",
     "fallen with its admitter",
-    members.CLONE,
-    members.WIREGUARD_KEY_TWICE,
+    "clone",
+    "wireguard-key-twice",
 }
 
 BOUNDED = settings(

@@ -1,13 +1,12 @@
-"""The trust store: rules T1 to T3, and its form on disk."""
+"""Trust roots, blocks, and their form on disk."""
 
 import json
 
 from keel import codec
 from keel.mesh.membership import truststore
 from keel.mesh.membership.truststore import Origin, TrustRoot, TrustStore
-from tests.factories_mesh import Mesh, at, key
+from tests.factories_mesh import at, key
 
-MESH = Mesh()
 A, B = (
     TrustRoot(key=key(name), origin=origin, since=at(0))
     for name, origin in (("a", Origin.JOINED), ("b", Origin.OPERATOR))

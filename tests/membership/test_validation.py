@@ -1,8 +1,7 @@
-"""The door of the roster: one rejected record per check, D1 to D8."""
+"""Validation of single records: one rejected record for each check."""
 
 import base64
 import json
-from ipaddress import IPv6Address
 
 import pytest
 
@@ -14,7 +13,7 @@ from keel.mesh.membership.validation import read, read_genesis, record_names
 from keel.mesh.wireguard.firewall import invite_range
 from keel.types import MeshId, SigningKey
 from tests.cases import cases
-from tests.factories_mesh import Mesh, at, genesis, key, pair, respelled, seal, spoilt
+from tests.factories_mesh import Mesh, at, envelope_of, forged, genesis, key, pair, seal
 from tests.raises import raises
 from tests.records import replace
 
@@ -29,18 +28,18 @@ def rule_of(error):
 
 def resigned(raw, payload, by):
     """The record with another payload, signed well."""
-    envelope = replace(respelled(raw), payload=payload, signatures=())
+    envelope = replace(envelope_of(raw), payload=payload, signatures=())
     signature = keypairs.sign(pair(by), dsse.message(envelope))
     return dsse.encode(dsse.with_signature(envelope, key(by), signature))
 
 
 def with_field(raw, by, **changes):
-    fields = json.loads(respelled(raw).payload) | changes
+    fields = json.loads(envelope_of(raw).payload) | changes
     return resigned(raw, json.dumps(fields).encode(), by)
 
 
 def with_root_signature(raw):
-    return dsse.encode(dsse.with_signature(respelled(raw), "root:" + "ab" * 32, b"0"))
+    return dsse.encode(dsse.with_signature(envelope_of(raw), "root:" + "ab" * 32, b"0"))
 
 
 def signing(*roots):
@@ -57,92 +56,51 @@ def signing(*roots):
     return with_root_signature(with_field(seal("signing", body, "a"), "a", roots=encoded))
 
 
-REFUSED = [
-    pytest.param(signing(), "bad-value", id="D4-no-root"),
-    pytest.param(signing(b"1", b"2", b"3"), "bad-value", id="D4-three-roots"),
-    pytest.param(signing(bytes(MAX_ROOT_BYTES + 1)), "bad-value", id="D4-a-root-too-large"),
-    pytest.param(b"", "bad-value", id="D2-empty"),
-    pytest.param(b"{}", "bad-value", id="D2-no-envelope"),
-    pytest.param(GOOD.replace(b'":"', b'": "', 1), "bad-value", id="D2-another-spelling"),
-    pytest.param(GOOD + b" " * MAX_RECORD_BYTES, "bad-value", id="D1-larger-than-any"),
-    pytest.param(with_field(GOOD, "f", name="a" * 4000), "record-too-large", id="D1-of-its-kind"),
-    pytest.param(
-        resigned(seal("new", MESH.self_body("a"), "a"), b"x" * 20000, "a"),
-        "record-too-large",
-        id="D1-of-an-unknown-kind",
-    ),
-    pytest.param(spoilt(GOOD), "bad-signature", id="D3-forged"),
-    pytest.param(
-        spoilt(seal("new", MESH.self_body("a"), "a")), "bad-signature", id="D3-forged-unknown-kind"
-    ),
-    pytest.param(
-        dsse.encode(
-            dsse.with_signature(replace(respelled(GOOD), signatures=()), "root:" + "ab" * 32, b"0")
-        ),
+UNKNOWN = seal("new", MESH.self_body("a"), "a")
+UNSIGNED = dsse.encode(
+    replace(envelope_of(GOOD), signatures=envelope_of(MESH.holder("a")).signatures[1:])
+)
+REFUSED = {
+    "no root": (signing(), "bad-value"),
+    "three roots": (signing(b"1", b"2", b"3"), "bad-value"),
+    "a root too large": (signing(bytes(MAX_ROOT_BYTES + 1)), "bad-value"),
+    "no envelope": (b"{}", "bad-value"),
+    "another spelling": (GOOD.replace(b'":"', b'": "', 1), "bad-value"),
+    "larger than any": (GOOD + b" " * MAX_RECORD_BYTES, "bad-value"),
+    "large for its kind": (with_field(GOOD, "f", name="a" * 4000), "record-too-large"),
+    "large for an unknown kind": (resigned(UNKNOWN, b"x" * 20000, "a"), "record-too-large"),
+    "forged": (forged(GOOD), "bad-signature"),
+    "forged, of an unknown kind": (forged(UNKNOWN), "bad-signature"),
+    "no member signed": (UNSIGNED, "bad-signature"),
+    "one of two forged": (
+        dsse.encode(dsse.with_signature(envelope_of(GOOD), key("a"), bytes(64))),
         "bad-signature",
-        id="D3-no-member-signed",
     ),
-    pytest.param(
-        dsse.encode(dsse.with_signature(respelled(GOOD), key("a"), bytes(64))),
-        "bad-signature",
-        id="D3-one-of-two-forged",
-    ),
-    pytest.param(resigned(GOOD, b"{", "f"), "bad-value", id="D4-not-json"),
-    pytest.param(with_field(GOOD, "f", more=1), "bad-value", id="D4-unknown-field"),
-    pytest.param(
-        resigned(GOOD, respelled(GOOD).payload[:-1] + b',"name":"b"}', "f"),
+    "not JSON": (resigned(GOOD, b"{", "f"), "bad-value"),
+    "unknown field": (with_field(GOOD, "f", more=1), "bad-value"),
+    "key twice": (
+        resigned(GOOD, envelope_of(GOOD).payload[:-1] + b',"name":"b"}', "f"),
         "bad-value",
-        id="D4-duplicate-key",
     ),
-    pytest.param(with_field(GOOD, "f", name="A"), "bad-value", id="D4-bad-name"),
-    pytest.param(FOREIGN.said("f"), "foreign-mesh", id="D5-another-mesh"),
-    pytest.param(FOREIGN.genesis_raw, "foreign-mesh", id="D5-another-genesis"),
-    pytest.param(
-        seal("admission", MESH.admission_body("f", "a"), "b"),
-        "bad-signature",
-        id="D6-admitted-by-another",
-    ),
-    pytest.param(
-        seal("self", MESH.self_body("a"), "a", "b"), "bad-signature", id="D6-one-signature-too-many"
-    ),
-    pytest.param(seal("self", MESH.self_body("a"), "b"), "bad-signature", id="D6-self-by-another"),
-    pytest.param(
-        seal("removal", MESH.removal_body("a", "b"), "c"), "bad-signature", id="D6-removal"
-    ),
-    pytest.param(
-        dsse.encode(
-            replace(
-                respelled(MESH.holder("a")), signatures=respelled(MESH.holder("a")).signatures[:1]
-            )
-        ),
-        "bad-signature",
-        id="D6-holder-without-the-root",
-    ),
-    pytest.param(
-        with_root_signature(MESH.said("a")), "bad-signature", id="D6-root-where-it-has-no-say"
-    ),
-    pytest.param(
-        seal(
-            "admission",
-            replace(MESH.admission_body("f", "a"), address=IPv6Address("fd00::1")),
-            "f",
-        ),
-        "address-not-of-key",
-        id="D7-chosen-address",
-    ),
-    pytest.param(MESH.admission("a", "a"), "self-admission", id="D7-admits-itself"),
-    pytest.param(
-        seal("removal", MESH.removal_body("a", "b", grounds=(b"1", b"2")), "a"),
-        "bad-value",
-        id="D8-no-records",
-    ),
-]
+    "bad name": (with_field(GOOD, "f", name="A"), "bad-value"),
+    "another mesh": (FOREIGN.said("f"), "foreign-mesh"),
+    "another genesis": (FOREIGN.genesis_raw, "foreign-mesh"),
+    "admitted by another": (seal("admission", MESH.admission_body("f", "a"), "b"), "bad-signature"),
+    "one signature too many": (seal("self", MESH.self_body("a"), "a", "b"), "bad-signature"),
+    "self record by another": (seal("self", MESH.self_body("a"), "b"), "bad-signature"),
+    "removal by another": (seal("removal", MESH.removal_body("a", "b"), "c"), "bad-signature"),
+    "root signature missing": (with_field(MESH.holder("a"), "a"), "bad-signature"),
+    "root signature too many": (with_root_signature(MESH.said("a")), "bad-signature"),
+    "chosen address": (with_field(GOOD, "f", address="fd00::1"), "address-not-of-key"),
+    "admits itself": (MESH.admission("a", "a"), "self-admission"),
+    "bad grounds": (with_field(MESH.removal("a", "b"), "a", grounds=["MQ==", "Mg=="]), "bad-value"),
+}
 
 
-@pytest.mark.parametrize(("raw", "rule"), REFUSED)
-def test_the_door_refuses_each_flaw_by_its_own_rule(raw, rule):
+@cases("raw, rule", REFUSED)
+def test_each_flaw_is_refused_by_its_own_rule(raw, rule):
     with pytest.raises(KeelError) as refused:
-        read(raw, MESH.empty.founding)
+        read(raw, MESH.id)
     assert rule_of(refused.value) == rule
     assert refused.value.remedy()
 
@@ -161,13 +119,13 @@ def test_the_door_refuses_each_flaw_by_its_own_rule(raw, rule):
 def test_grounds_that_do_not_hold_are_refused(first, second):
     raw = seal("removal", MESH.removal_body("a", "b", grounds=(first, second)), "a")
     with raises(Refused, "grounds-do-not-hold"):
-        read(raw, MESH.empty.founding)
+        read(raw, MESH.id)
 
 
 @cases(
     "second",
     {
-        "forged": spoilt(MESH.said("b", roots=["a"])),
+        "forged": forged(MESH.said("b", roots=["a"])),
         "signed-by-somebody-else": seal("self", MESH.self_body("b", roots=["a"]), "c"),
     },
 )
@@ -175,7 +133,7 @@ def test_grounds_are_verified_like_any_record(second):
     grounds = (MESH.said("a", roots=["b"]), second)
     raw = seal("removal", MESH.removal_body("a", "b", grounds=grounds), "a")
     with pytest.raises(BadSignature):
-        read(raw, MESH.empty.founding)
+        read(raw, MESH.id)
 
 
 @cases(
@@ -191,21 +149,21 @@ def test_grounds_are_verified_like_any_record(second):
     },
 )
 def test_every_kind_has_a_form_and_keeps_the_received_bytes(raw):
-    entry = read(raw, MESH.empty.founding)
-    assert (entry.raw, entry.kind) == (raw, dsse.kind_of(respelled(raw)))
+    entry = read(raw, MESH.id)
+    assert (entry.raw, entry.kind) == (raw, dsse.kind_of(envelope_of(raw)))
     assert entry.body is not None
 
 
 def test_a_later_version_of_a_known_kind_is_kept_unread():
     later = replace(
-        respelled(MESH.said("a")),
+        envelope_of(MESH.said("a")),
         payloadType="application/vnd.keel.self.v2+json",
         payload=b"whatever",
         signatures=(),
     )
     signature = keypairs.sign(pair("a"), dsse.message(later))
     raw = dsse.encode(dsse.with_signature(later, key("a"), signature))
-    entry = read(raw, MESH.empty.founding)
+    entry = read(raw, MESH.id)
     assert (entry.kind, entry.signer, entry.body) == ("self.v2", key("a"), None)
 
 
@@ -228,7 +186,7 @@ def test_a_record_has_limits_of_its_own(body, changes):
     "raw, error",
     {
         "another-kind": (GOOD, BadSignature),
-        "forged": (spoilt(MESH.genesis_raw), BadSignature),
+        "forged": (forged(MESH.genesis_raw), BadSignature),
         "signed-besides": (with_root_signature(MESH.genesis_raw), BadSignature),
         "empty": (b"", BadValue),
     },
@@ -254,12 +212,6 @@ def test_an_address_is_never_one_that_invites_use():
     assert address not in invite_range(prefix_of(mesh))
 
 
-@cases(
-    "raw",
-    {
-        "known": GOOD,
-        "unknown": seal("new", MESH.self_body("a"), "a"),
-    },
-)
+@cases("raw", {"known": GOOD, "unknown": UNKNOWN})
 def test_a_record_is_kept_under_the_name_that_follows_from_its_bytes(raw):
-    assert read(raw, MESH.empty.founding).record in record_names(raw)
+    assert read(raw, MESH.id).record in record_names(raw)

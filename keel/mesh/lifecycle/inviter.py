@@ -274,7 +274,7 @@ def _join_view(node: Node) -> JoinView:
     return JoinView(
         mesh=node.mesh,
         prefix=node.prefix,
-        names={name: member.key for member in members for name in member.called},
+        names={name: member.key for member in members for name in member.names},
         wireguard={member.wireguard: member.key for member in members if member.wireguard},
         removed=node.view.removed.keys(),
     )

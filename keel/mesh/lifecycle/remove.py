@@ -239,7 +239,7 @@ def _admitter(node: Node, subject: SigningKey) -> str:
 
 def _gone(node: Node, text: str) -> Removed | None:
     """A former member by that name, address or key, when no live one is meant by it."""
-    if any(text in (m.display, m.key, m.address.compressed, *m.called) for m in node.view.members):
+    if any(text in (m.display, m.key, m.address.compressed, *m.names) for m in node.view.members):
         return None
     founding = node.roster.founding
     bodies = (founding.genesis, *(entry.body for entry in node.roster.entries.values()))

@@ -1,7 +1,7 @@
-"""Key pairs: Ed25519 for signing, X25519 for WireGuard.
+"""Key pairs: Ed25519 for signatures, X25519 for WireGuard.
 
-One library judges every Ed25519 signature (libsodium: it refuses non-canonical signatures and keys
-of small order), so that all nodes agree.
+Only libsodium verifies Ed25519 signatures. Libraries differ on non-canonical signatures and on keys
+of small order, and all nodes have to agree.
 """
 
 from __future__ import annotations
@@ -19,38 +19,27 @@ from keel.types import Secret, SigningKey, WgKey, parse_hex
 
 KEY_BYTES = 32
 SALT_BYTES = pwhash.argon2id.SALTBYTES
-KDF_BYTES = 64 << 20
-"""Of memory: a small server has it."""
 
 
 class SigningPair(Struct, frozen=True, kw_only=True):
-    """An Ed25519 key pair; the seed is what is kept on disk."""
-
     public: SigningKey
     seed: Secret
 
 
 class WgPair(Struct, frozen=True, kw_only=True):
-    """An X25519 key pair; `private` is clamped, as `wg` shows it."""
-
     public: WgKey
     private: Secret
 
 
 def signing_pair(seed: Secret) -> SigningPair:
-    """The Ed25519 pair of a 32-byte seed; BadValue for another length."""
-    _expect_key_bytes(seed)
-    public, _ = _signer(seed.reveal())
-    return SigningPair(public=public, seed=seed)
+    _check_length(seed)
+    key, _ = _expand_seed(seed.reveal())
+    return SigningPair(public=key, seed=seed)
 
 
 def wg_pair(private: Secret) -> WgPair:
-    """The X25519 pair of 32 secret bytes, clamped first; BadValue for another length.
-
-    The kernel clamps what it is given and shows the result, so an unclamped key would look
-    changed at every comparison.
-    """
-    _expect_key_bytes(private)
+    """The private key is clamped as the kernel does it, so that it equals what `wg` shows."""
+    _check_length(private)
     scalar = bytearray(private.reveal())
     scalar[0] &= 248
     scalar[31] = (scalar[31] & 127) | 64
@@ -58,24 +47,23 @@ def wg_pair(private: Secret) -> WgPair:
 
 
 def passphrase_pair(passphrase: Secret, salt: bytes) -> WgPair:
-    """The pair that follows from a passphrase, after as much work as a person waits for."""
     seed = pwhash.argon2id.kdf(
         KEY_BYTES,
         passphrase.reveal(),
         salt,
         opslimit=pwhash.argon2id.OPSLIMIT_MODERATE,
-        memlimit=KDF_BYTES,
+        memlimit=64 << 20,  # even a small server has that much
     )
     return wg_pair(Secret(seed))
 
 
 def seal(recipient: WgKey, data: bytes) -> bytes:
-    """What only the private half of that key opens."""
+    """Encrypt to a public key."""
     return public.SealedBox(public.PublicKey(base64.b64decode(recipient))).encrypt(data)
 
 
 def unseal(private: Secret, data: bytes) -> bytes:
-    """BadSignature when it is for another key, or not whole."""
+    """Decrypt. Raises BadSignature if the data is damaged, or for another key."""
     try:
         return public.SealedBox(public.PrivateKey(private.reveal())).decrypt(data)
     except (nacl.exceptions.CryptoError, ValueError, TypeError) as error:
@@ -83,13 +71,12 @@ def unseal(private: Secret, data: bytes) -> bytes:
 
 
 def sign(pair: SigningPair, message: bytes) -> bytes:
-    """The 64-byte Ed25519 signature over a message."""
-    _, signer = _signer(pair.seed.reveal())
+    _, signer = _expand_seed(pair.seed.reveal())
     return signer.sign(message).signature
 
 
 def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
-    """Whether the signature is this key's over this message; never raises for bad input."""
+    """Malformed input gives False, too."""
     try:
         key = nacl.signing.VerifyKey(bytes.fromhex(parse_hex(public, size=KEY_BYTES)))
         key.verify(message, signature)
@@ -99,8 +86,7 @@ def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
 
 
 @secretcache.remembered
-def _signer(seed: bytes) -> tuple[SigningKey, nacl.signing.SigningKey]:
-    """The public key of a seed and what signs with it: they take as long as a signature does."""
+def _expand_seed(seed: bytes) -> tuple[SigningKey, nacl.signing.SigningKey]:
     signer = nacl.signing.SigningKey(seed)
     return SigningKey(signer.verify_key.encode().hex()), signer
 
@@ -110,6 +96,6 @@ def _wg_public(scalar: bytes) -> WgKey:
     return WgKey(base64.b64encode(bytes(public.PrivateKey(scalar).public_key)).decode())
 
 
-def _expect_key_bytes(secret: Secret) -> None:
+def _check_length(secret: Secret) -> None:
     if len(secret.reveal()) != KEY_BYTES:
         raise BadValue("", f"a key has {KEY_BYTES} bytes")

@@ -1,28 +1,18 @@
-"""Who the members are: the view that every node has of equal records.
+"""The live members with their names and WireGuard keys, the same on all nodes with equal rosters.
 
-Who is one at all is keel.mesh.membership.resolver's.
-
-(N1) What a member says of itself comes from its self record of the highest counter; before it made
-     one, from its admission. Two of one counter: the lower hash, and the warning `clone`.
-(N2) A WireGuard key that two live members claim stays with the one that had it: first whoever's
-     admission names it, the nearer to the founder, then the lower key of the admitter, and only of
-     one admitter's the earlier; then whoever has it longer by `wireguard_since` (never before the
-     admission), the nearer, the lower hash. Only records decide, so every node decides alike. An
-     admission goes first because somebody else attests it, and its time last because whoever
-     admits can write any: so by a puppet only that member takes another's key which, by admitting
-     it once more, could remove it as well (keel.mesh.membership.resolver, S4). Every join makes a
-     fresh key, so an honest member never claims one that another's admission names.
-(N3) A member whose claim loses stays a member without a WireGuard key, and both are warned of.
-(N4) Two live members of one name both stay, shown as name~hex of their signing keys. A member has
-     every name that an admitter gave it: whoever admits another's member once more, under another
-     name, does not free the first one for a puppet.
+(N1) A member's properties come from its self record with the highest counter, or from its admission
+     until it has one. Of two with the same counter the lower hash wins, with the warning `clone`.
+(N2) Of two members that claim one WireGuard key, the one that had it first keeps it
+     (`_claim_rank`). The other stays a member without a key. Every join makes a new key, so honest
+     members never collide.
+(N3) Two members with one name both stay, shown as name~hex. A member has every name that one of its
+     admitters gave it, so admitting it again under another name does not free the first.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import datetime
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -30,40 +20,24 @@ from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.membership.records import Admission, Genesis, SelfRecord
-from keel.mesh.membership.resolver import Standing, resolve
+from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
 from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey
 
-CLONE = "clone"
-WIREGUARD_KEY_TWICE = "wireguard-key-twice"
-NAME_TWICE = "name-twice"
-ENDPOINT_TWICE = "endpoint-twice"
-
-_SHORTEST_MARK = 4
-"""Hex digits after the ~: two of 200 equal names share them in one mesh of three hundred; then
-more are shown."""
-
 
 class Member(Struct, frozen=True, kw_only=True):
-    """A live member: the admission that speaks for it, its newest self record once it made one, and
-    what stands of them beside the others'. `wireguard` is None while its key belongs to another
-    member (N3); `called` are all its names, `display` is the name, or name~hex when another live
-    member has the same one (N4); `remover` is the admitter that may remove it, when one lives;
-    `distance` that from the founder; `records` are the hashes of the two; `cloned`:
-    it made two of one counter."""
-
     key: SigningKey
     address: IPv6Address
     admission: Admission | Genesis
-    said: SelfRecord | None
-    called: frozenset[NodeName]
-    display: str
-    wireguard: WgKey | None
-    remover: SigningKey | None
-    distance: int
-    records: tuple[RecordHash, RecordHash]
-    cloned: bool
+    admission_hash: RecordHash
+    said: SelfRecord | None  # its newest self record
+    self_hashes: tuple[RecordHash, ...]  # that record's, and a clone's after it
+    names: frozenset[NodeName]
+    remover: SigningKey | None  # the live admitter that may remove it
+    distance: int  # in admissions from the founder
+    display: str = ""  # its name, or name~hex (N3)
+    wireguard: WgKey | None = None  # None while the key that it claims is another's (N2)
 
     @property
     def name(self) -> NodeName:
@@ -71,7 +45,6 @@ class Member(Struct, frozen=True, kw_only=True):
 
     @property
     def claimed(self) -> WgKey:
-        """The WireGuard key that it says it has, in any case."""
         return (self.said or self.admission).wireguard
 
     @property
@@ -95,17 +68,14 @@ class Member(Struct, frozen=True, kw_only=True):
         return self.said.versions if self.said else ()
 
 
-class RosterWarning(Struct, frozen=True, kw_only=True):
-    """Something in the records that a person must look at; `code` is of the warnings table."""
-
+class RosterWarning(Struct, frozen=True):
     code: str
     subject: SigningKey
     text: str
 
 
 class View(Struct, frozen=True, kw_only=True):
-    """What equal records show on every node: members by address, removed keys with what removed
-    them, votes that are under way."""
+    """`members` are sorted by address. `removed` has the records that removed each key."""
 
     members: tuple[Member, ...]
     removed: Mapping[SigningKey, tuple[RecordHash, ...]]
@@ -113,71 +83,67 @@ class View(Struct, frozen=True, kw_only=True):
     warnings: tuple[RosterWarning, ...]
 
     def by_key(self, key: SigningKey) -> Member | None:
-        return next((one for one in self.members if one.key == key), None)
+        return next((member for member in self.members if member.key == key), None)
 
     def by_address(self, address: IPv6Address) -> Member | None:
-        return next((one for one in self.members if one.address == address), None)
+        return next((member for member in self.members if member.address == address), None)
 
     def named(self, name: NodeName) -> tuple[Member, ...]:
-        """The live members of this name; a claim to a taken name is refused."""
-        return tuple(one for one in self.members if name in one.called)
+        return tuple(member for member in self.members if name in member.names)
 
 
 def view(roster: Roster) -> View:
-    """The members by these records; the same for the same records in any order."""
-    standing = resolve(roster)
-    claims = _claims(roster, standing)
+    resolution = resolve(roster)
+    live = sorted(_live_members(roster, resolution), key=lambda member: member.address)
     owners: dict[WgKey, SigningKey] = {}
-    for one in sorted(claims, key=_rank):
-        owners.setdefault(one.claimed, one.key)
-    displays = _displays(claims)
-    members = sorted(
-        (
-            replace(
-                one,
-                display=displays[one.key],
-                wireguard=one.claimed if owners[one.claimed] == one.key else None,
-            )
-            for one in claims
-        ),
-        key=lambda one: one.address,
+    namesakes = defaultdict(list)
+    for member in sorted(live, key=_claim_rank):
+        owners.setdefault(member.claimed, member.key)
+        for name in member.names:
+            namesakes[name].append(member.key)
+    members = tuple(
+        replace(
+            member,
+            display=_display_name(member, namesakes[member.name]),
+            wireguard=member.claimed if owners[member.claimed] == member.key else None,
+        )
+        for member in live
     )
     return View(
-        members=tuple(members),
-        removed=standing.removed,
-        tallies=standing.tallies,
-        warnings=tuple(_warnings(members, owners)),
+        members=members,
+        removed={key: tuple(sorted(by)) for key, by in sorted(resolution.removed.items())},
+        tallies=resolution.tallies,
+        warnings=tuple(_warnings(members)),
     )
 
 
-def find(seen: View, text: str) -> Member:
-    """A live member by name, name~hex, overlay address or signing key; Refused
-    (member-unknown, or member-ambiguous naming all addresses)."""
-    name, tilde, mark = text.partition("~")
-    found = [
-        one
-        for one in seen.members
-        if text in (one.key, one.address.compressed, *one.called)
-        or (tilde and mark and name in one.called and one.key.startswith(mark))
+def find(view: View, text: str) -> Member:
+    """The live member with this name, name~hex, address or signing key; else Refused."""
+    name, _, digits = text.partition("~")
+    matches = [
+        member
+        for member in view.members
+        if text in (member.key, member.address.compressed, *member.names)
+        or (digits and name in member.names and member.key.startswith(digits))
     ]
-    if not found:
+    if not matches:
         raise Refused(
             "member-unknown",
             f"no live member is called {text}",
             "`keel mesh status` lists the members with their names and addresses",
         )
-    if len(found) > 1:
-        which = ", ".join(f"{one.display} is {one.address.compressed}" for one in found)
+    if len(matches) > 1:
+        which = ", ".join(f"{member.display} is {member.address.compressed}" for member in matches)
         raise Refused(
             "member-ambiguous",
-            f"{len(found)} members are called {text}: {which}",
+            f"{len(matches)} members are called {text}: {which}",
             "name the one you mean by its address",
         )
-    return found[0]
+    return matches[0]
 
 
 def name_of(roster: Roster, key: SigningKey) -> str:
-    """What a member was called, that may be one no more."""
+    """The name of a key, also after it was removed."""
     founder = roster.founding.genesis
     names = {
         entry.body.ed25519: entry.body.name
@@ -188,95 +154,76 @@ def name_of(roster: Roster, key: SigningKey) -> str:
 
 
 def chain(roster: Roster, key: SigningKey) -> tuple[bytes, ...]:
-    """The records that prove a live member, genesis first; Refused (member-unknown).
-
-    Records that removed a signer on the way but left its admission standing are no part of it.
-    """
-    standing = resolve(roster)
-    if key not in standing.live:
+    """The genesis, and the admissions that lead from it to a live member."""
+    resolution = resolve(roster)
+    if key not in resolution.live:
         raise Refused(
             "member-unknown",
             f"no live member has the key {key}",
             "`keel mesh sync` asks the other members for what this node may lack",
         )
-    return (roster.founding.raw, *(one.raw for one in standing.chain(key)))
+    return (roster.founding.raw, *(entry.raw for entry in resolution.chain(key)))
 
 
-def _claims(roster: Roster, standing: Standing) -> list[Member]:
-    """Each live member by itself, before what they claim is weighed against each other."""
-    said: dict[SigningKey, list[tuple[RecordHash, SelfRecord]]] = defaultdict(list)
-    for record in sorted(roster.entries):
-        entry = roster.entries[record]
+def _live_members(roster: Roster, resolution: Resolution) -> Iterator[Member]:
+    """Each by its own records: `view` settles the names and WireGuard keys that collide."""
+    self_records: dict[SigningKey, dict[RecordHash, SelfRecord]] = defaultdict(dict)
+    for record, entry in sorted(roster.entries.items()):
         if isinstance(entry.body, SelfRecord):
-            said[entry.signer].append((record, entry.body))
-    found = []
-    for key in sorted(standing.live):
-        admitted, newest = standing.admission.get(key), said.get(key, [])
-        admission = admitted.admission if admitted else roster.founding.genesis
-        record = admitted.record if admitted else roster.founding.record
-        found.append(
-            Member(
-                key=key,
-                address=roster.founding.address_of(key),
-                admission=admission,
-                said=newest[0][1] if newest else None,
-                called=standing.called.get(key, frozenset((admission.name,))),
-                display=admission.name,
-                wireguard=None,
-                remover=standing.remover[key],
-                distance=roster.distance[key],
-                records=(record, newest[0][0] if newest else record),
-                cloned=len(newest) > 1,
-            )
+            self_records[entry.signer][record] = entry.body
+    for key in sorted(resolution.live):
+        admissions = resolution.admissions(key)
+        admission = admissions[0].admission if admissions else roster.founding.genesis
+        yield Member(
+            key=key,
+            address=roster.founding.address_of(key),
+            admission=admission,
+            admission_hash=admissions[0].record if admissions else roster.founding.record,
+            said=next(iter(self_records[key].values()), None),
+            self_hashes=tuple(self_records[key]),
+            names=frozenset({admission.name, *(entry.admission.name for entry in admissions)}),
+            remover=resolution.remover(key),
+            distance=roster.distance[key],
         )
-    return found
 
 
-def _rank(one: Member) -> tuple[bool, int, str, datetime, int, RecordHash]:
-    """The order in which claims to one WireGuard key win (N2)."""
-    admission, said = one.admission, one.said
-    if said is None or said.wireguard == admission.wireguard:
-        by = admission.admitted_by if isinstance(admission, Admission) else one.key
-        return False, one.distance, by, admission.time, one.distance, one.records[0]
-    since = max(said.wireguard_since, admission.time)
-    return True, 0, "", since, one.distance, one.records[1]
+def _claim_rank(member: Member) -> tuple[object, ...]:
+    """The lowest claim to a WireGuard key wins.
+
+    An admission beats a self record, because somebody else attests it. Its time counts only among
+    those of one admitter, who can write any. So a member can take another's key through a puppet
+    only if it could remove that one anyway (keel.mesh.membership.resolver, S4).
+    """
+    admission, own = member.admission, member.said
+    if own is None or own.wireguard == admission.wireguard:
+        admitter = admission.admitted_by if isinstance(admission, Admission) else member.key
+        return 0, member.distance, admitter, admission.time, member.admission_hash
+    return 1, max(own.wireguard_since, admission.time), member.distance, member.self_hashes[0]
 
 
-def _displays(claims: Sequence[Member]) -> dict[SigningKey, str]:
-    """The names, with as many digits of the key behind as tell equal names apart (N4)."""
-    by_name: dict[NodeName, list[SigningKey]] = defaultdict(list)
-    for one in claims:
-        for name in one.called:
-            by_name[name].append(one.key)
-    shown: dict[SigningKey, str] = {}
-    for one in claims:
-        name = one.admission.name
-        found = by_name[name]
-        digits = _SHORTEST_MARK
-        while len({key[:digits] for key in found}) < len(found):
-            digits += 1
-        shown[one.key] = f"{name}~{one.key[:digits]}" if len(found) > 1 else name
-    return shown
+def _display_name(member: Member, namesakes: Sequence[SigningKey]) -> str:
+    digits = 4
+    while len({key[:digits] for key in namesakes}) < len(namesakes):
+        digits += 1
+    return f"{member.name}~{member.key[:digits]}" if len(namesakes) > 1 else member.name
 
 
-def _warnings(
-    members: Sequence[Member], owners: Mapping[WgKey, SigningKey]
-) -> Iterator[RosterWarning]:
-    displays = {one.key: one.display for one in members}
-    first: dict[Endpoint, Member] = {}
-    for one in members:
-        me, owner = one.display, owners[one.claimed]
-        if one.cloned:
-            text = f"{me} signed two self records of one number: two machines run with its key"
-            yield RosterWarning(code=CLONE, subject=one.key, text=text)
-        if owner != one.key:
-            text = f"{me} claims the WireGuard key of {displays[owner]}"
-            yield RosterWarning(code=WIREGUARD_KEY_TWICE, subject=one.key, text=text)
-        if me != one.name:
-            text = f"{me} at {one.address.compressed} has the name of another member"
-            yield RosterWarning(code=NAME_TWICE, subject=one.key, text=text)
-        for endpoint in one.endpoints:
-            other = first.setdefault(endpoint, one)
-            if other is not one and endpoint.host.is_global:  # else another host elsewhere
+def _warnings(members: Sequence[Member]) -> Iterator[RosterWarning]:
+    owners = {member.wireguard: member.display for member in members}
+    first_user: dict[Endpoint, Member] = {}
+    for member in members:
+        name = member.display
+        if len(member.self_hashes) > 1:
+            text = f"{name} signed two self records of one number: two machines run with its key"
+            yield RosterWarning("clone", member.key, text)
+        if member.wireguard is None:
+            text = f"{name} claims the WireGuard key of {owners[member.claimed]}"
+            yield RosterWarning("wireguard-key-twice", member.key, text)
+        if name != member.name:
+            text = f"{name} at {member.address.compressed} has the name of another member"
+            yield RosterWarning("name-twice", member.key, text)
+        for endpoint in member.endpoints:
+            other = first_user.setdefault(endpoint, member)
+            if other is not member and endpoint.host.is_global:  # private ones repeat across sites
                 text = f"{other.display} has {endpoint}, too"
-                yield RosterWarning(code=ENDPOINT_TWICE, subject=one.key, text=text)
+                yield RosterWarning("endpoint-twice", member.key, text)

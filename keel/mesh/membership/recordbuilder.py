@@ -1,8 +1,4 @@
-"""Removals and votes: what a node signs against another, from what its roster shows, and by what
-right.
-
-Keeps nothing: the caller merges `dsse.encode` of the result into its roster.
-"""
+"""Signs removals and votes, and says who has the right to remove whom."""
 
 from __future__ import annotations
 
@@ -12,25 +8,14 @@ from enum import StrEnum
 from keel.mesh.membership import dsse
 from keel.mesh.membership.dsse import Envelope
 from keel.mesh.membership.keypairs import SigningPair
-from keel.mesh.membership.records import (
-    ADMISSION,
-    REMOVAL,
-    VOTE,
-    Removal,
-    SelfRecord,
-    Vote,
-)
+from keel.mesh.membership.records import ADMISSION, REMOVAL, VOTE, Removal, SelfRecord, Vote
 from keel.mesh.membership.resolver import resolve
 from keel.mesh.membership.roster import Roster
-from keel.types import (
-    Nonce,
-    RecordHash,
-    SigningKey,
-)
+from keel.types import Nonce, RecordHash, SigningKey
 
 
 class Right(StrEnum):
-    """By what right a member may remove another mesh-wide; NONE needs votes."""
+    """Why a member may remove another from the whole mesh. With NONE it takes votes."""
 
     SUBJECT = "subject"
     ADMITTER = "admitter"
@@ -38,13 +23,13 @@ class Right(StrEnum):
     NONE = "none"
 
 
-def right_to_remove(roster: Roster, signer: SigningKey, subject: SigningKey) -> Right:
-    """By what right the signer may remove the subject, the strongest first."""
-    if signer == subject:
+def right_to_remove(roster: Roster, author: SigningKey, subject: SigningKey) -> Right:
+    if author == subject:
         return Right.SUBJECT
-    if signer == resolve(roster).remover.get(subject):
+    resolution = resolve(roster)
+    if subject in resolution.live and author == resolution.remover(subject):
         return Right.ADMITTER
-    if _grounds(roster, signer, subject):
+    if _mutual_roots(roster, author, subject):
         return Right.MUTUAL_ROOTS
     return Right.NONE
 
@@ -52,13 +37,11 @@ def right_to_remove(roster: Roster, signer: SigningKey, subject: SigningKey) -> 
 def new_removal(
     roster: Roster, pair: SigningPair, subject: SigningKey, *, now: datetime, nonce: Nonce
 ) -> Envelope:
-    """A removal, all of the subject's known records standing; it counts mesh-wide for who has the
-    right."""
     body = Removal(
         mesh=roster.mesh,
         subject=subject,
-        standing=_standing_of(roster, subject),
-        grounds=_grounds(roster, pair.public, subject),
+        standing=_standing_records(roster, subject),
+        grounds=_mutual_roots(roster, pair.public, subject),
         removed_by=pair.public,
         time=now,
         nonce=nonce,
@@ -69,13 +52,12 @@ def new_removal(
 def new_vote(
     roster: Roster, pair: SigningPair, subject: SigningKey, *, now: datetime, nonce: Nonce
 ) -> Envelope:
-    """A vote to remove the subject, with the electorate that this roster shows."""
-    judged = resolve(roster)
-    chains = {one.record for key in judged.live for one in judged.chain(key)}
+    resolution = resolve(roster)
+    chains = {entry.record for key in resolution.live for entry in resolution.chain(key)}
     body = Vote(
         mesh=roster.mesh,
         subject=subject,
-        standing=_standing_of(roster, subject),
+        standing=_standing_records(roster, subject),
         electorate=tuple(sorted({roster.founding.record, *chains})),
         voter=pair.public,
         time=now,
@@ -84,26 +66,23 @@ def new_vote(
     return dsse.seal(VOTE, body, pair)
 
 
-def _standing_of(roster: Roster, subject: SigningKey) -> tuple[RecordHash, ...]:
-    """The subject's admissions that this node knows and removals that count: they go on to."""
-    judged = resolve(roster)
-    counting = {record for by in judged.removed.values() for record in by}
+def _standing_records(roster: Roster, subject: SigningKey) -> tuple[RecordHash, ...]:
+    """What stays valid of the subject's records: its admissions, and its removals that count."""
+    counting = {record for records in resolve(roster).removed.values() for record in records}
     return tuple(
-        sorted(
-            one.record
-            for one in roster.entries.values()
-            if one.signer == subject and (one.kind == ADMISSION or one.record in counting)
-        )
+        record
+        for record, entry in sorted(roster.entries.items())
+        if entry.signer == subject and (entry.kind == ADMISSION or record in counting)
     )
 
 
-def _grounds(roster: Roster, signer: SigningKey, subject: SigningKey) -> tuple[bytes, ...]:
-    """The self records in which the two list each other, the signer's first; else none."""
-    listing = {
-        (one.signer, root): one.raw
-        for one in roster.entries.values()
-        if isinstance(one.body, SelfRecord)
-        for root in one.body.roots
+def _mutual_roots(roster: Roster, author: SigningKey, subject: SigningKey) -> tuple[bytes, ...]:
+    """The self records in which the two list each other as trust roots, if both do."""
+    trusts = {
+        (entry.signer, root): entry.raw
+        for entry in roster.entries.values()
+        if isinstance(entry.body, SelfRecord)
+        for root in entry.body.roots
     }
-    found = listing.get((signer, subject)), listing.get((subject, signer))
-    return (found[0], found[1]) if found[0] and found[1] else ()
+    ours, theirs = trusts.get((author, subject)), trusts.get((subject, author))
+    return (ours, theirs) if ours and theirs else ()

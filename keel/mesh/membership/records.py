@@ -1,10 +1,6 @@
-"""The bodies of the roster's records, version 1 of each kind, and how many of a kind there may be.
+"""The kinds of roster records: their fields and their limits.
 
-Owns the fields and the limits of one record by itself. Who has to sign which, and what records
-mean together, is keel.mesh.membership.validation's and keel.mesh.membership.resolver's.
-
-Every record names its mesh; only the genesis cannot, because the mesh id is its hash. A kind gains
-fields only as version 2, which is sent once every live member's self record lists it (`versions`).
+A kind gains fields only as version 2, which is sent once every member lists it in `versions`.
 """
 
 from __future__ import annotations
@@ -39,28 +35,16 @@ HOLDER = "holder"
 SIGNING = "signing"
 RESET = "reset"
 
-RESTART = "restart"
-"""A question to every voter that not every member knows yet: may I restart my etcd now?"""
-HANDOVER = "handover"
-"""The same of what a signer says to the one that is to sign instead."""
-CREDENTIALS = "credentials"
-"""The same of all questions about certificates that the root itself signs."""
-ROTATION = "rotation"
-"""The signer's to every member of etcd: are you where the signing record wants you?"""
-TYPED = "typed"
-"""To any member: which commands did people type on you?"""
+# No records, but messages that are sent only to members that list them in `versions`.
+RESTART = "restart"  # asks a voter whether this node may restart its etcd
+HANDOVER = "handover"  # moves the signer's keys to another member
+CREDENTIALS = "credentials"  # about the certificates of applications
+ROTATION = "rotation"  # asks a member how far it is with a new root
+TYPED = "typed"  # asks for a member's log of commands
 
-VERSIONS = tuple(
-    f"{kind}.v1"
-    for kind in (
-        *(ADMISSION, CREDENTIALS, CRL, GENESIS, HANDOVER, HOLDER, REMOVAL),
-        *(RESET, RESTART, ROTATION, SELF, SIGNING, TYPED, VOTE),
-    )
-)
-"""What this code reads, as a self record lists it."""
 
 _KIB = 1024
-MAX_COUNTER = 2**53 - 1  # what every JSON reader keeps exactly; one a second for 285 million years
+MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
 MAX_ENDPOINTS = 16  # more than one machine has; each is tried in turn
 MAX_ROOTS = 128  # each is chosen by an operator, by name
 MAX_VERSIONS = 64
@@ -71,8 +55,7 @@ MAX_ROOT_BYTES = 4096  # an RSA one has about 1400
 
 
 class Genesis(Struct, frozen=True, kw_only=True):
-    """The founder's admission of itself; the mesh id is its hash, the address follows from that.
-    `adopted` is always there, for that hash, and always empty."""
+    """The founder's admission of itself, whose hash is the mesh ID. `adopted` is always empty."""
 
     name: NodeName
     ed25519: SigningKey
@@ -84,8 +67,6 @@ class Genesis(Struct, frozen=True, kw_only=True):
 
 
 class Admission(Struct, frozen=True, kw_only=True):
-    """`admitted_by` lets a key into the mesh; signed by `admitted_by`."""
-
     mesh: MeshId
     name: NodeName
     ed25519: SigningKey
@@ -98,13 +79,9 @@ class Admission(Struct, frozen=True, kw_only=True):
 
 
 class Removal(Struct, frozen=True, kw_only=True):
-    """`removed_by` puts `subject` out; signed by `removed_by`.
-
-    `standing` lists the subject's admissions and removals that go on counting: what it signs later
-    with an older date is not among them. `grounds` holds the two self records that list each other
-    as roots, when that is the signer's right to remove: embedded, because the subject would
-    otherwise undo its own removal by publishing a newer self record without that root.
-    """
+    """`standing` lists the subject's records that stay valid, so that it gains nothing by
+    backdating new ones. `grounds` are the self records in which the two list each other as trust
+    roots. They are embedded, or the subject could undo its removal with a newer self record."""
 
     mesh: MeshId
     subject: SigningKey
@@ -115,13 +92,13 @@ class Removal(Struct, frozen=True, kw_only=True):
     nonce: Nonce
 
     def __post_init__(self) -> None:
-        _hashes(self.standing, "standing records")
+        _check_hashes(self.standing, "standing records")
         if len(self.grounds) not in (0, 2):
             raise ValueError("grounds are two self records, or none")
 
 
 class Vote(Struct, frozen=True, kw_only=True):
-    """`voter` wants `subject` out; `electorate` are the admissions that were live to it."""
+    """A vote to remove `subject`. `electorate`: the admissions of the members that `voter` knew."""
 
     mesh: MeshId
     subject: SigningKey
@@ -132,17 +109,13 @@ class Vote(Struct, frozen=True, kw_only=True):
     nonce: Nonce
 
     def __post_init__(self) -> None:
-        _hashes(self.standing, "standing records")
-        _hashes(self.electorate, "admissions")
+        _check_hashes(self.standing, "standing records")
+        _check_hashes(self.electorate, "admissions")
 
 
 class SelfRecord(Struct, frozen=True, kw_only=True):
-    """What a member says of itself; signed by `ed25519`, the highest counter wins.
-
-    `wireguard_since` is when it took its present WireGuard key, repeated until the next change.
-    `roots` are those that its operator made, never a joiner's automatic trust in its inviter.
-    `next_wireguard` may be read and is written by nobody.
-    """
+    """What a member publishes about itself; the highest `counter` wins. `roots` are the trust roots
+    that its operator added, `lived` is the age of its disk. `next_wireguard` is never written."""
 
     mesh: MeshId
     ed25519: SigningKey
@@ -158,18 +131,15 @@ class SelfRecord(Struct, frozen=True, kw_only=True):
     time: datetime
 
     def __post_init__(self) -> None:
-        _at_most(self.endpoints, MAX_ENDPOINTS, "endpoints")
-        _at_most(self.roots, MAX_ROOTS, "roots")
-        _at_most(self.versions, MAX_VERSIONS, "versions")
+        _check_length(self.endpoints, MAX_ENDPOINTS, "endpoints")
+        _check_length(self.roots, MAX_ROOTS, "roots")
+        _check_length(self.versions, MAX_VERSIONS, "versions")
         in_range(self.lived, "lived")
         in_range(self.counter, "counter")
 
 
 class CrlRecord(Struct, frozen=True, kw_only=True):
-    """The etcd root's revocation list, spread by a member; signed by that member.
-
-    The list carries the root's own signature inside, which whoever installs it must verify.
-    """
+    """The CRL of etcd's root. Whoever installs it has to verify the root's signature in `der`."""
 
     mesh: MeshId
     ed25519: SigningKey
@@ -180,12 +150,10 @@ class CrlRecord(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         in_range(self.generation, "generation")
         in_range(self.number, "number")
-        _at_most(self.der, MAX_CRL_BYTES, "bytes of DER")
+        _check_length(self.der, MAX_CRL_BYTES, "bytes of DER")
 
 
 class Generation(Struct, frozen=True, kw_only=True):
-    """One generation of the etcd root, as a signer statement names it."""
-
     number: int
     root: Fingerprint
 
@@ -194,7 +162,7 @@ class Generation(Struct, frozen=True, kw_only=True):
 
 
 class SignerRecord(Struct, frozen=True, kw_only=True):
-    """Who holds the etcd root, and which generations; signed by that member and by the root."""
+    """Names the first signer and its root. Signed by both."""
 
     mesh: MeshId
     ed25519: SigningKey
@@ -203,7 +171,7 @@ class SignerRecord(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         in_range(self.epoch, "epoch")
-        _at_most(self.generations, MAX_GENERATIONS, "generations")
+        _check_length(self.generations, MAX_GENERATIONS, "generations")
 
 
 class Direction(StrEnum):
@@ -214,10 +182,11 @@ class Direction(StrEnum):
 
 
 class SigningRecord(Struct, frozen=True, kw_only=True):
-    """Who signs for etcd since `time`, with the root of which generation, and all roots that
-    members trust (DER, the newest first); signed by that member and by the root that signs. There
-    is none before the root is first replaced or the signer first moves. `programs`: the generation
-    that signs programs' certificates, where that is another."""
+    """Names the signer once it has moved or the root was replaced. Signed by it and by the root.
+
+    `roots` are the trusted ones (DER, newest first). `signs` is the generation that signs,
+    `programs` the one that signs applications' certificates, if that is another.
+    """
 
     mesh: MeshId
     ed25519: SigningKey
@@ -235,12 +204,12 @@ class SigningRecord(Struct, frozen=True, kw_only=True):
         if len(self.roots) not in (1, 2):
             raise ValueError("one root is trusted, or two")
         for root in self.roots:
-            _at_most(root, MAX_ROOT_BYTES, "bytes of a root")
+            _check_length(root, MAX_ROOT_BYTES, "bytes of a root")
 
 
 class ResetRecord(Struct, frozen=True, kw_only=True):
-    """The etcd cluster began anew as this formation: whoever is in one of a lower epoch gives that
-    one up. Signed by the signer and by the root."""
+    """The etcd cluster was reset to this formation: members of one with a lower epoch give theirs
+    up. Signed by the signer and by the root."""
 
     mesh: MeshId
     ed25519: SigningKey
@@ -265,8 +234,7 @@ Record = (
 
 
 class Kind(Struct, frozen=True, kw_only=True):
-    """What holds of every record of a kind: its body, None for kinds that this code does not know;
-    how large it may be, encoded; how many a roster keeps, of one signer and in all."""
+    """A kind's type, its encoded size, and how many a roster keeps: of one author, and in all."""
 
     body: type[Record] | None
     max_bytes: int
@@ -275,7 +243,7 @@ class Kind(Struct, frozen=True, kw_only=True):
 
 
 KINDS: Mapping[str, Kind] = {
-    # kept apart from the others, once
+    # stored separately
     GENESIS: Kind(body=Genesis, max_bytes=4 * _KIB, per_signer=0, total=0),
     # about 900 bytes, whatever it says; five meshes of 200, half of each by one inviter
     ADMISSION: Kind(body=Admission, max_bytes=4 * _KIB, per_signer=512, total=1024),
@@ -286,33 +254,34 @@ KINDS: Mapping[str, Kind] = {
     # 1500 hashes; two votes in which all of 200 take part
     VOTE: Kind(body=Vote, max_bytes=136 * _KIB, per_signer=64, total=448),
     HOLDER: Kind(body=SignerRecord, max_bytes=16 * _KIB, per_signer=4, total=64),
-    # two roots; who was away follows from one to the next
+    # two roots; a member that was away needs each record to verify the next
     SIGNING: Kind(body=SigningRecord, max_bytes=16 * _KIB, per_signer=8, total=64),
     RESET: Kind(body=ResetRecord, max_bytes=4 * _KIB, per_signer=4, total=64),
-    # 48 KiB of DER; the signers there were
+    # 48 KiB of DER, from present and former signers
     CRL: Kind(body=CrlRecord, max_bytes=96 * _KIB, per_signer=4, total=64),
 }
-"""In the order in which they are sent: what decides who is a member goes first. Each fits a message
-of the channel, where base64 makes it larger twice. All together fit one list of hashes of an
-exchange (keel.mesh.channel.exchange.MAX_HASHES), however many a member signs: a roster that could
-not be told would keep the mesh from ever learning anything."""
+"""In the order of sending: what decides membership goes first. Each record fits a channel message,
+and all totals together fit one list of hashes (keel.mesh.channel.exchange.MAX_HASHES): a roster
+that is too large to list could never be exchanged again."""
 UNKNOWN = Kind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
-"""Of all kinds that this code does not know together; as large as what every member makes."""
+"""The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
+VERSIONS = tuple(
+    f"{kind}.v1" for kind in sorted((*KINDS, RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED))
+)
 
 
-def _at_most(items: Sequence[object], limit: int, what: str) -> None:
+def _check_length(items: Sequence[object], limit: int, what: str) -> None:
     if len(items) > limit:
         raise ValueError(f"more than {limit} {what}")
 
 
 def in_range(value: int, what: str) -> None:
-    """ValueError for what is no count: a number that somebody else sends has an end."""
     if not 0 <= value <= MAX_COUNTER:
         raise ValueError(f"{what} is out of range")
 
 
-def _hashes(items: Sequence[RecordHash], what: str) -> None:
-    _at_most(items, MAX_LISTED, what)
+def _check_hashes(items: Sequence[RecordHash], what: str) -> None:
+    _check_length(items, MAX_LISTED, what)
     if len(set(items)) != len(items):
         raise ValueError(f"{what} stand twice")

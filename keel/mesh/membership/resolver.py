@@ -1,230 +1,119 @@
-"""Who is in and who is out: admissions weighed against removals and votes.
+"""Who is a member: admissions against removals and votes, whatever order they came in.
 
-(S1) A key is *rooted* when a chain of standing admissions leads from it to the founder. It is
-     *live* when it is rooted and no counting removal names it.
-(S2) An admission stands when its signer is rooted and either not removed, or removed by records
-     that list this admission as standing. The lists of all counting removals of a key are united.
-(S3) A removal counts when its signer is rooted, not removed (or the removal itself is listed as
-     standing), and has the right: it is the subject, the subject's admitter, or has mutual roots
-     with it, as the grounds in the removal prove.
-(S4) A key with several admitters has one that may remove it: the nearest to the founder, the
-     lower key among equals, of those not removed. If each of them could, any member could put
-     anyone out by admitting it once more.
-(S5) Removals are weighed by their signer's distance from the founder, then by hash: the first that
-     counts is applied, then all are looked at again, until none is left that counts. So of two
-     members that remove each other, the nearer one's counts. The distance is that of the shortest
-     chain of admissions, removals left aside: it cannot depend on the order it serves.
-(S6) Votes that suffice (keel.mesh.membership.votes) go before all removals, because a removed
-     founder would else put out the majority that voted. Whose votes those are is decided without
-     them, once.
+(S1) A key is *rooted* if a chain of standing admissions leads to it from the founder. It is *live*
+     if it is rooted and no removal counts against it.
+(S2) An admission or a removal *stands* if its author is rooted, and is either not removed, or
+     removed by at least one record that lists it as standing.
+(S3) A removal *counts* if it stands and its author is the subject, or the subject's admitter, or
+     proves that the two are each other's trust roots.
+(S4) Of several admitters that are not removed, only the nearest to the founder may remove, the
+     lower key among equals. Otherwise anybody could remove anybody, by admitting it again.
+(S5) Removals are ordered by their author's distance from the founder, then by hash. The first that
+     counts is applied, and the search starts over. So if two members remove each other, the nearer
+     one wins. The distance ignores removals, or the order would depend on itself.
+(S6) A majority of votes goes before all removals, or a founder that was voted out could remove the
+     voters. Who may vote is decided once, without votes.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-
-from msgspec import Struct
+from collections.abc import Mapping
 
 from keel.mesh.membership import votes
-from keel.mesh.membership.records import Admission, Removal, Vote
+from keel.mesh.membership.records import Admission, Removal
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.types import NodeName, RecordHash, SigningKey
+from keel.types import SigningKey
 
 
-class Standing(Struct, frozen=True, kw_only=True):
-    """What the records come to. `removed` holds the counting removals and votes of each key,
-    `admission` the standing admission that speaks for each live key but the founder, `called` the
-    names that its admitters gave it, `reached` the one by which the founder's chain reaches each
-    rooted key but the founder, `remover` the admitter that may remove a live key (S4)."""
+class Resolution:
+    """A roster with its removals applied, after the votes that `tallies` counts."""
 
-    live: frozenset[SigningKey]
-    removed: Mapping[SigningKey, tuple[RecordHash, ...]]
-    admission: Mapping[SigningKey, VerifiedRecord]
-    called: Mapping[SigningKey, frozenset[NodeName]]
-    reached: Mapping[SigningKey, VerifiedRecord]
-    remover: Mapping[SigningKey, SigningKey | None]
-    tallies: Mapping[SigningKey, votes.Tally]
+    def __init__(self, roster: Roster, tallies: Mapping[SigningKey, votes.Tally]) -> None:
+        self.tallies = tallies
+        self.removed = {key: set(tally.votes) for key, tally in tallies.items() if tally.counts}
+        """The removals and votes that count against each key."""
+        self._listed = {key: set(tallies[key].listed) for key in self.removed}
+        self._founder = roster.founding.genesis.ed25519
+        self._distance = roster.distance
+        self._by_author: dict[SigningKey, list[VerifiedRecord]] = defaultdict(list)
+        self._by_subject: dict[SigningKey, list[VerifiedRecord]] = defaultdict(list)
+        removals = []
+        for _, entry in sorted(roster.entries.items()):
+            if isinstance(entry.body, Admission):
+                self._by_author[entry.signer].append(entry)
+                self._by_subject[entry.body.ed25519].append(entry)
+            elif isinstance(entry.body, Removal):
+                removals.append((entry, entry.body))
+        self._find_rooted()
+        self._apply(sorted(removals, key=lambda pair: self._distance[pair[0].signer]))
+        self.live = self._rooted.keys() - self.removed.keys()
 
-    def chain(self, key: SigningKey) -> tuple[VerifiedRecord, ...]:
-        """The admissions from the founder to a rooted key, the founder's first."""
-        found: list[VerifiedRecord] = []
-        while key in self.reached:
-            found.insert(0, self.reached[key])
-            key = found[0].signer
-        return tuple(found)
+    def stands(self, entry: VerifiedRecord) -> bool:
+        """Whether an admission or a removal stands (S2)."""
+        if entry.signer not in self._rooted:
+            return False
+        return entry.signer not in self.removed or entry.record in self._listed[entry.signer]
 
+    def chain(self, key: SigningKey) -> list[VerifiedRecord]:
+        """The admissions that lead from the founder to a rooted key."""
+        chain: list[VerifiedRecord] = []
+        while entry := self._rooted[key]:
+            chain.insert(0, entry)
+            key = entry.signer
+        return chain
 
-class _Scale(Struct):
-    removed: dict[SigningKey, set[RecordHash]]
-    listed: dict[SigningKey, set[RecordHash]]
+    def admissions(self, key: SigningKey) -> list[VerifiedRecord]:
+        """Each admitter's newest standing admission of the key, the nearest admitter's first."""
+        newest: dict[SigningKey, VerifiedRecord] = {}
+        for entry in filter(self.stands, self._admissions_of(key)):
+            if entry.admission.time > newest.setdefault(entry.signer, entry).admission.time:
+                newest[entry.signer] = entry
+        return [newest[author] for author in sorted(newest, key=self._rank)]
 
+    def remover(self, key: SigningKey, *, author: SigningKey | None = None) -> SigningKey | None:
+        """The admitter that may remove the key (S4). The `author` of a standing removal is a
+        candidate even if it was removed since."""
+        rooted = {entry.signer for entry in self._admissions_of(key)} & self._rooted.keys()
+        candidates = (by for by in rooted if by == author or by not in self.removed)
+        return min(candidates, key=self._rank, default=None)
 
-class _Records(Struct, frozen=True, kw_only=True):
-    """What a roster holds, sorted out; `distance`: the roster's (S5)."""
+    def _admissions_of(self, key: SigningKey) -> list[VerifiedRecord]:
+        """Whoever admits the founder again gains nothing by it."""
+        return [] if key == self._founder else self._by_subject[key]
 
-    founder: SigningKey
-    distance: Mapping[SigningKey, int]
-    by_signer: Mapping[SigningKey, Sequence[VerifiedRecord]]
-    by_subject: Mapping[SigningKey, Sequence[VerifiedRecord]]
-    removals: Sequence[tuple[VerifiedRecord, Removal]]
+    def _rank(self, key: SigningKey) -> tuple[int, SigningKey]:
+        return self._distance[key], key
 
+    def _find_rooted(self) -> None:
+        """Map each rooted key to the admission that reaches it first, breadth first (S1)."""
+        self._rooted: dict[SigningKey, VerifiedRecord | None] = {self._founder: None}
+        queue = [self._founder]
+        for key in queue:
+            for entry in filter(self.stands, self._by_author[key]):
+                if entry.admission.ed25519 not in self._rooted:
+                    self._rooted[entry.admission.ed25519] = entry
+                    queue.append(entry.admission.ed25519)
 
-def resolve(roster: Roster) -> Standing:
-    """Weigh all records (S1 to S6); the same for the same records in any order."""
-    records = _sorted_out(roster)
-    without_votes = _weighed(records, {})
-    stands = {
-        one.record: (one.admission.ed25519, one.signer)
-        for key in _rooted(records, without_votes)
-        for one in records.by_signer.get(key, ())
-        if _is_free(without_votes, one)
-    }
-    genesis = roster.founding.record
-    stands[genesis] = (records.founder, records.founder)
-    entries = roster.entries.values()
-    cast = [(one.record, one.body) for one in entries if isinstance(one.body, Vote)]
-    tallies = votes.tallies(cast, stands, genesis)
-    outvoted = {key: tally for key, tally in tallies.items() if tally.counts}
-    scale = _weighed(records, outvoted) if outvoted else without_votes
-    reached = _reached(records, scale)
-    rooted = {records.founder} | reached.keys()
-    live = rooted - scale.removed.keys()
-    admitted = {
-        key: [
-            one for one in records.by_subject[key] if one.signer in rooted and _is_free(scale, one)
-        ]
-        for key in sorted(live)
-        if key != records.founder
-    }
-    return Standing(
-        live=frozenset(live),
-        removed={key: tuple(sorted(by)) for key, by in sorted(scale.removed.items())},
-        admission={key: _speaks_for(records, found) for key, found in admitted.items()},
-        called={key: _called(found) for key, found in admitted.items()},
-        reached=reached,
-        remover={
-            key: _remover(records, scale, rooted, signer=key, subject=key) for key in sorted(live)
-        },
-        tallies=tallies,
-    )
+    def _apply(self, removals: list[tuple[VerifiedRecord, Removal]]) -> None:
+        while first := next((pair for pair in removals if self._counts(*pair)), None):  # S5
+            removals.remove(first)
+            entry, removal = first
+            self.removed.setdefault(removal.subject, set()).add(entry.record)
+            self._listed.setdefault(removal.subject, set()).update(removal.standing)
+            if self._by_author[removal.subject]:  # else no chain leads through it
+                self._find_rooted()
 
-
-def _sorted_out(roster: Roster) -> _Records:
-    by_signer: dict[SigningKey, list[VerifiedRecord]] = defaultdict(list)
-    by_subject: dict[SigningKey, list[VerifiedRecord]] = defaultdict(list)
-    removals = []
-    for _, one in sorted(roster.entries.items()):
-        if isinstance(one.body, Admission):
-            by_signer[one.signer].append(one)
-            by_subject[one.body.ed25519].append(one)
-        elif isinstance(one.body, Removal):
-            removals.append((one, one.body))
-    removals.sort(key=lambda pair: roster.distance[pair[0].signer])  # equal ones by hash still
-    return _Records(
-        founder=roster.founding.genesis.ed25519,
-        distance=roster.distance,
-        by_signer=by_signer,
-        by_subject=by_subject,
-        removals=removals,
-    )
+    def _counts(self, entry: VerifiedRecord, removal: Removal) -> bool:
+        if not self.stands(entry):
+            return False
+        if entry.signer == removal.subject or removal.grounds:
+            return True
+        return entry.signer == self.remover(removal.subject, author=entry.signer)
 
 
-def _weighed(records: _Records, outvoted: Mapping[SigningKey, votes.Tally]) -> _Scale:
-    scale = _Scale(
-        removed={key: set(tally.votes) for key, tally in outvoted.items()},
-        listed=defaultdict(set, {key: set(tally.listed) for key, tally in outvoted.items()}),
-    )
-    pending = list(records.removals)
-    rooted = _rooted(records, scale)
-    while True:
-        counting = next((pair for pair in pending if _counts(records, scale, rooted, *pair)), None)
-        if counting is None:
-            return scale
-        pending.remove(counting)
-        entry, removal = counting
-        scale.removed.setdefault(removal.subject, set()).add(entry.record)
-        scale.listed[removal.subject].update(removal.standing)
-        if removal.subject in records.by_signer:  # else nobody hangs on it
-            rooted = _rooted(records, scale)
-
-
-def _counts(
-    records: _Records,
-    scale: _Scale,
-    rooted: set[SigningKey],
-    entry: VerifiedRecord,
-    removal: Removal,
-) -> bool:
-    signer = entry.signer
-    if signer not in rooted:
-        return False
-    if signer in scale.removed and entry.record not in scale.listed[signer]:
-        return False
-    if signer == removal.subject or removal.grounds:
-        return True
-    return signer == _remover(records, scale, rooted, signer=signer, subject=removal.subject)
-
-
-def _remover(
-    records: _Records,
-    scale: _Scale,
-    rooted: set[SigningKey],
-    *,
-    signer: SigningKey,
-    subject: SigningKey,
-) -> SigningKey | None:
-    """The admitter that may remove (S4); a removed signer takes part for what is listed of it."""
-    if subject == records.founder:
-        return None  # it admitted itself; whoever admits it again gains nothing
-    admitters = {
-        one.signer
-        for one in records.by_subject.get(subject, ())
-        if one.signer in rooted and (one.signer == signer or one.signer not in scale.removed)
-    }
-    return min(admitters, key=lambda key: (records.distance[key], key), default=None)
-
-
-def _rooted(records: _Records, scale: _Scale) -> set[SigningKey]:
-    return {records.founder} | _reached(records, scale).keys()
-
-
-def _reached(records: _Records, scale: _Scale) -> dict[SigningKey, VerifiedRecord]:
-    """The standing admission that first reaches each key from the founder outward (S1, S2)."""
-    found: dict[SigningKey, VerifiedRecord] = {}
-    queue = [records.founder]
-    for key in queue:
-        for one in records.by_signer.get(key, ()):
-            subject = one.admission.ed25519
-            if subject in found or subject == records.founder or not _is_free(scale, one):
-                continue
-            found[subject] = one
-            queue.append(subject)
-    return found
-
-
-def _is_free(scale: _Scale, admission: VerifiedRecord) -> bool:
-    signer = admission.signer
-    return signer not in scale.removed or admission.record in scale.listed[signer]
-
-
-def _speaks_for(records: _Records, admissions: Sequence[VerifiedRecord]) -> VerifiedRecord:
-    """Of several standing admissions of a key: the nearest signer's, its newest, the lower hash."""
-    nearest = min((records.distance[one.signer], one.signer) for one in admissions)
-    return _newest([one for one in admissions if one.signer == nearest[1]])
-
-
-def _called(admissions: Sequence[VerifiedRecord]) -> frozenset[NodeName]:
-    """The names by each admitter's newest."""
-    by_signer = defaultdict(list)
-    for one in admissions:
-        by_signer[one.signer].append(one)
-    return frozenset(_newest(found).admission.name for found in by_signer.values())
-
-
-def _newest(admissions: Sequence[VerifiedRecord]) -> VerifiedRecord:
-    newest = max(one.admission.time for one in admissions)
-    return min(
-        (one for one in admissions if one.admission.time == newest), key=lambda one: one.record
-    )
+def resolve(roster: Roster) -> Resolution:
+    without_votes = Resolution(roster, {})
+    tallies = votes.count(roster, without_votes.stands)
+    return Resolution(roster, tallies) if tallies else without_votes

@@ -1,13 +1,7 @@
-"""One record at the door: its size, form, signatures and fields, before it is let into a roster.
+"""Validates a single record before it enters a roster.
 
-The checks, in this order:
-(D1) size, by kind and as a whole; (D2) the envelope's one form; (D3) every Ed25519 signature is
-good, before anything is parsed; (D4) fields, strictly; (D5) it is of this mesh; (D6) exactly those
-signed who have to; (D7) an admission's address is the one its key has in this mesh; (D8) a
-removal's grounds are two self records that list each other.
-
-A kind that this code does not know passes D1 to D3 and is kept unread, so that a mesh can be
-upgraded node by node.
+A record of an unknown kind is checked for size, form and signatures, and then kept unread, so that
+a mesh can be upgraded node by node.
 """
 
 from __future__ import annotations
@@ -15,9 +9,9 @@ from __future__ import annotations
 import functools
 import hashlib
 from ipaddress import IPv6Address
+from typing import TypeVar
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import BadSignature, Refused
@@ -42,15 +36,13 @@ from keel.mesh.membership.records import (
 )
 from keel.types import MeshId, RecordHash, SigningKey
 
-OPENED = 2048
-"""So many records, of the size that members make, are opened once a process: a whole mesh of 200's.
-The channel's service loads its roster with every request."""
+SelfSigned = TypeVar("SelfSigned", Genesis, SelfRecord)
 
-UPGRADE = "compare `keel --version` on both nodes; if they are equal, do not trust the sender"
+_REMEDY = "compare `keel --version` on both nodes; if they are equal, do not trust the sender"
 
 
 class Founding(Struct, frozen=True, kw_only=True):
-    """What a genesis pins: the mesh id and the founder."""
+    """A verified genesis."""
 
     mesh: MeshId
     genesis: Genesis
@@ -58,12 +50,11 @@ class Founding(Struct, frozen=True, kw_only=True):
     raw: bytes
 
     def address_of(self, key: SigningKey) -> IPv6Address:
-        """The one address that a key may have here."""
         return address_of(self.mesh, key)
 
 
 class VerifiedRecord(Struct, frozen=True, kw_only=True):
-    """A record that passed the door; `body` is None for a kind that this code does not know."""
+    """`signer` is the record's author. `body` is None for an unknown kind."""
 
     record: RecordHash
     kind: str
@@ -73,137 +64,99 @@ class VerifiedRecord(Struct, frozen=True, kw_only=True):
 
     @property
     def admission(self) -> Admission:
-        """The body of one that is known to be an admission."""
         assert isinstance(self.body, Admission)  # noqa: S101
         return self.body
 
 
 def read_genesis(raw: bytes) -> Founding:
-    """A genesis by itself; whether it is the right one is for who knows the mesh id."""
-    envelope = dsse.decode(raw, max_bytes=KINDS[GENESIS].max_bytes)
-    signer = _verified_signers(envelope)[0]
-    body = dsse.open_as(Genesis, envelope, GENESIS, signer)
-    _expect_signer(envelope, body.ed25519)
-    return Founding(
-        mesh=mesh_id_of(envelope), genesis=body, record=dsse.record_hash(envelope), raw=raw
-    )
+    envelope, genesis = _read_self_signed(Genesis, GENESIS, raw)
+    record = dsse.record_hash(envelope)
+    return Founding(mesh=mesh_id_of(envelope), genesis=genesis, record=record, raw=raw)
 
 
-def read(raw: bytes, founding: Founding) -> VerifiedRecord:
-    """A record that somebody sent, checked by D1 to D8; BadValue, BadSignature or Refused."""
-    small = len(raw) <= UNKNOWN.max_bytes
-    envelope, entry = _opened(raw) if small else _open(raw)
-    if entry.body is None:
-        return entry
-    _check_mesh(entry.body, envelope, founding)
-    signer = _check_signers(entry.body, envelope)
-    if isinstance(entry.body, Admission):
-        _check_address(entry.body, founding)
-    if isinstance(entry.body, Removal):
-        _check_grounds(entry.body)
-    return replace(entry, signer=signer)
+def read(raw: bytes, mesh: MeshId) -> VerifiedRecord:
+    """Raises BadValue, BadSignature or Refused."""
+    validate = _validate if len(raw) <= UNKNOWN.max_bytes else _validate.__wrapped__
+    return validate(raw, mesh)
 
 
-@functools.lru_cache(maxsize=OPENED)
-def _opened(raw: bytes) -> tuple[Envelope, VerifiedRecord]:
-    return _open(raw)
-
-
-def _open(raw: bytes) -> tuple[Envelope, VerifiedRecord]:
-    """The part of `read` that hangs on the bytes alone; the signer is the first one."""
+@functools.lru_cache(maxsize=2048)  # or each new record would have the whole roster verified again
+def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
     envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
     name = dsse.kind_of(envelope)
     kind = KINDS.get(name, UNKNOWN)
     if len(raw) > kind.max_bytes:
-        said = f"a {name} record has {len(raw)} bytes, {kind.max_bytes} at most"
-        raise Refused("record-too-large", said, UPGRADE)
-    signers = _verified_signers(envelope)
-    body: Record | None = None
-    if kind.body is not None:
-        body = codec.loads(kind.body, envelope.payload, max_bytes=len(envelope.payload))
-    by_hash, by_bytes = record_names(raw, envelope)
-    record = by_bytes if body is None else by_hash
-    return envelope, VerifiedRecord(record=record, kind=name, signer=signers[0], body=body, raw=raw)
+        text = f"a {name} record has {len(raw)} bytes, {kind.max_bytes} at most"
+        raise Refused("record-too-large", text, _REMEDY)
+    author = _verify_signatures(envelope)
+    if kind.body is None:
+        _, record = record_names(raw)
+        return VerifiedRecord(record=record, kind=name, signer=author, body=None, raw=raw)
+    body: Record = codec.loads(kind.body, envelope.payload, max_bytes=len(envelope.payload))
+    origin = mesh_id_of(envelope) if isinstance(body, Genesis) else body.mesh
+    if origin != mesh:
+        raise Refused(
+            "foreign-mesh",
+            f"a record of mesh {origin} came to mesh {mesh}",
+            "find out which node sent it: it belongs to another mesh",
+        )
+    _check_author(body, envelope)
+    if isinstance(body, Admission):
+        _check_admission(body)
+    if isinstance(body, Removal) and body.grounds:
+        _check_mutual_roots(body)
+    record = dsse.record_hash(envelope)
+    return VerifiedRecord(record=record, kind=name, signer=author, body=body, raw=raw)
 
 
-def record_names(raw: bytes, envelope: Envelope | None = None) -> tuple[RecordHash, RecordHash]:
-    """The two names under which a roster may keep these bytes: the record's hash, and that of all
-    bytes, for a kind that this code does not know. BadValue for what is no envelope.
-
-    An unknown kind's is over the signatures too: else a copy with a spoilt signature of a key that
-    this code cannot judge would keep the good one out.
-    """
-    envelope = envelope or dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
+def record_names(raw: bytes) -> tuple[RecordHash, RecordHash]:
+    """A record's name where its kind is known, and where it is not. The second covers the
+    signatures too, or a copy with a damaged root signature would keep the good one out."""
+    envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
     return dsse.record_hash(envelope), RecordHash(hashlib.sha256(raw).hexdigest())
 
 
-def _verified_signers(envelope: Envelope) -> tuple[SigningKey, ...]:
-    signers = dsse.signers(envelope)
-    if not signers or not all(dsse.signed_by(envelope, key) for key in signers):
+def _read_self_signed(cls: type[SelfSigned], kind: str, raw: bytes) -> tuple[Envelope, SelfSigned]:
+    envelope = dsse.decode(raw, max_bytes=KINDS[kind].max_bytes)
+    body = dsse.open_as(cls, envelope, kind, _verify_signatures(envelope))
+    _check_author(body, envelope)
+    return envelope, body
+
+
+def _verify_signatures(envelope: Envelope) -> SigningKey:
+    """Verify every Ed25519 signature, and return the key of the first."""
+    keys = dsse.signers(envelope)
+    if not keys or not all(dsse.signed_by(envelope, key) for key in keys):
         raise BadSignature(f"a {dsse.kind_of(envelope)} record")
-    return signers
+    return keys[0]
 
 
-def _check_mesh(body: Record, envelope: Envelope, founding: Founding) -> None:
-    mesh = mesh_id_of(envelope) if isinstance(body, Genesis) else body.mesh
-    if mesh != founding.mesh:
-        raise Refused(
-            "foreign-mesh",
-            f"a record of mesh {mesh} came to mesh {founding.mesh}",
-            "find out which node sent it: it belongs to another mesh",
-        )
-
-
-def _check_signers(body: Record, envelope: Envelope) -> SigningKey:
+def _check_author(body: Record, envelope: Envelope) -> None:
     match body:
-        case Admission():
-            needed = body.admitted_by
-        case Removal():
-            needed = body.removed_by
-        case Vote():
-            needed = body.voter
-        case _:  # the kinds by which a member speaks of itself
-            needed = body.ed25519
-    by_root = isinstance(body, SignerRecord | SigningRecord | ResetRecord)
-    _expect_signer(envelope, needed, by_root=by_root)
-    return needed
-
-
-def _expect_signer(envelope: Envelope, needed: SigningKey, *, by_root: bool = False) -> None:
-    by_roots = len(dsse.root_signatures(envelope))
-    if dsse.signers(envelope) != (needed,) or by_roots != int(by_root):
+        case Admission(admitted_by=author) | Removal(removed_by=author) | Vote(voter=author):
+            pass
+        case _:
+            author = body.ed25519
+    roots = 1 if isinstance(body, SignerRecord | SigningRecord | ResetRecord) else 0
+    if dsse.signers(envelope) != (author,) or len(dsse.root_signatures(envelope)) != roots:
         raise BadSignature(f"a {dsse.kind_of(envelope)} record, signed by others than it says,")
 
 
-def _check_address(body: Admission, founding: Founding) -> None:
+def _check_admission(body: Admission) -> None:
     if body.admitted_by == body.ed25519:
-        raise Refused("self-admission", "a key admits itself", UPGRADE)
-    if body.address != founding.address_of(body.ed25519):
-        raise Refused(
-            "address-not-of-key",
-            f"an admission of {body.name} claims {body.address}, which its key does not give",
-            UPGRADE,
-        )
+        raise Refused("self-admission", "a key admits itself", _REMEDY)
+    if body.address != address_of(body.mesh, body.ed25519):
+        text = f"an admission of {body.name} claims {body.address}, which its key does not give"
+        raise Refused("address-not-of-key", text, _REMEDY)
 
 
-def _check_grounds(body: Removal) -> None:
-    if not body.grounds:
-        return
-    remover, subject = (_self_in(raw) for raw in body.grounds)
+def _check_mutual_roots(body: Removal) -> None:
+    remover, subject = (_read_self_signed(SelfRecord, SELF, raw)[1] for raw in body.grounds)
     if (
         (remover.ed25519, subject.ed25519) != (body.removed_by, body.subject)
         or {remover.mesh, subject.mesh} != {body.mesh}
         or body.subject not in remover.roots
         or body.removed_by not in subject.roots
     ):
-        raise Refused(
-            "grounds-do-not-hold", "a removal names mutual roots that are not in its proof", UPGRADE
-        )
-
-
-def _self_in(raw: bytes) -> SelfRecord:
-    envelope = dsse.decode(raw, max_bytes=KINDS[SELF].max_bytes)
-    signers = _verified_signers(envelope)
-    body = dsse.open_as(SelfRecord, envelope, SELF, signers[0])
-    _expect_signer(envelope, body.ed25519)
-    return body
+        text = "a removal names mutual roots that are not in its proof"
+        raise Refused("grounds-do-not-hold", text, _REMEDY)

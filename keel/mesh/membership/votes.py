@@ -1,33 +1,31 @@
-"""Removal by votes: who voted, of how many, and whether it suffices.
+"""Counting the votes to remove a member.
 
-(V1) A vote is well formed when its electorate holds only admissions that stand (the genesis is the
-     founder's), one of the voter and one of the subject among them, and with each admission one of
-     its signer: chains included, so that nobody can claim an electorate of its friends alone.
-(V2) Votes on one subject suffice when some set of them, of different voters, is signed by more than
-     half of the union of their electorates.
-(V3) Sets are looked for inside each electorate and inside the union of each two. More votes can
-     only add such sets, so what once sufficed goes on to. Three views that differ pairwise may go
-     unseen until one of the voters votes again, after the rosters were exchanged.
-(V4) Whether a voter was removed since does not matter; that its admission stands does.
+(V1) A vote is valid if its electorate lists only standing admissions, among them the voter's, the
+     subject's, and the whole chain from the founder to each.
+(V2) Votes on one subject suffice if some set of them comes from more than half of the union of
+     their electorates.
+(V3) Such sets are searched within each electorate and within the union of each two. More votes only
+     add sets, so a majority is never lost. One across three different electorates can be missed.
+(V4) A vote stays valid after its voter was removed, as long as the voter's admission stands.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable
 from itertools import combinations
 
 from msgspec import Struct
 
-from keel.mesh.membership.records import Vote
+from keel.mesh.membership.records import Admission, Vote
+from keel.mesh.membership.roster import Roster
+from keel.mesh.membership.validation import VerifiedRecord
 from keel.types import RecordHash, SigningKey
-
-Stands = Mapping[RecordHash, tuple[SigningKey, SigningKey]]
-"""Standing admissions: the subject and the signer of each."""
 
 
 class Tally(Struct, frozen=True, kw_only=True):
-    """`voters` of `electorate` keys voted, at best; `votes` are those that suffice, or all."""
+    """`voters` of `electorate` is the best ratio. `votes` are those that suffice, or else all;
+    `listed` is what they list as standing."""
 
     voters: int
     electorate: int
@@ -36,63 +34,61 @@ class Tally(Struct, frozen=True, kw_only=True):
     listed: frozenset[RecordHash]
 
 
-class _Cast(Struct, frozen=True, kw_only=True):
+class _Ballot(Struct, frozen=True):
+    """A valid vote. Sets of keys are bit masks: a hostile member can send hundreds of electorates,
+    and each is compared with the union of every two (V3)."""
+
     record: RecordHash
-    vote: Vote
-    keys: frozenset[SigningKey]
+    listed: tuple[RecordHash, ...]
+    voter: int
+    electorate: int
 
 
-def tallies(
-    cast: Iterable[tuple[RecordHash, Vote]], stands: Stands, genesis: RecordHash
-) -> dict[SigningKey, Tally]:
-    """The count on each subject that somebody voted on, by well-formed votes (V1)."""
-    by_subject: dict[SigningKey, list[_Cast]] = defaultdict(list)
-    for record, vote in cast:
-        keys = _electorate(vote, stands, genesis)
-        if keys is not None:
-            by_subject[vote.subject].append(_Cast(record=record, vote=vote, keys=keys))
-    return {subject: _tally(found) for subject, found in sorted(by_subject.items())}
+def count(roster: Roster, stands: Callable[[VerifiedRecord], bool]) -> dict[SigningKey, Tally]:
+    """The tally of each key that has a valid vote against it (V1)."""
+    founder, genesis = roster.founding.genesis.ed25519, roster.founding.record
+    admitted, admitter = {genesis: founder}, {genesis: founder}
+    for record, entry in roster.entries.items():
+        if isinstance(entry.body, Admission) and stands(entry):
+            admitted[record], admitter[record] = entry.body.ed25519, entry.signer
+    bits = {key: 1 << position for position, key in enumerate(roster.distance)}
+    ballots = defaultdict(list)
+    for entry in roster.entries.values():
+        vote = entry.body
+        if not isinstance(vote, Vote) or not {genesis} <= set(vote.electorate) <= admitted.keys():
+            continue
+        keys = {admitted[record] for record in vote.electorate}
+        if {vote.voter, vote.subject, *(admitter[record] for record in vote.electorate)} <= keys:
+            electorate = sum(bits[key] for key in keys)
+            ballot = _Ballot(entry.record, vote.standing, bits[vote.voter], electorate)
+            ballots[vote.subject].append(ballot)
+    return {subject: _tally(ballots[subject]) for subject in sorted(ballots)}
 
 
-def _electorate(vote: Vote, stands: Stands, genesis: RecordHash) -> frozenset[SigningKey] | None:
-    if genesis not in vote.electorate or not all(one in stands for one in vote.electorate):
-        return None
-    keys = frozenset(stands[one][0] for one in vote.electorate)
-    signers = {stands[one][1] for one in vote.electorate}
-    return keys if {vote.voter, vote.subject, *signers} <= keys else None
-
-
-def _tally(found: list[_Cast]) -> Tally:
-    """Sets of keys are numbers, a bit a key: a hostile member can cast hundreds of electorates, and
-    each is looked for in the union of every two (V3)."""
-    bits = {
-        key: 1 << place
-        for place, key in enumerate(sorted(set().union(*(one.keys for one in found))))
-    }
-    masks = [sum(bits[key] for key in one.keys) for one in found]
+def _tally(ballots: list[_Ballot]) -> Tally:
     voters_of: dict[int, int] = defaultdict(int)
-    for one, mask in zip(found, masks, strict=True):
-        voters_of[mask] |= bits[one.vote.voter]
-    all_voters = len({one.vote.voter for one in found})
+    for ballot in ballots:
+        voters_of[ballot.electorate] |= ballot.voter
+    all_voters = len({ballot.voter for ballot in ballots})
     pairs = (a | b for a, b in combinations(voters_of, 2))
-    # A union too large for all voters together is not counted: few can make very many of those.
-    unions = voters_of.keys() | {one for one in pairs if 2 * all_voters > one.bit_count()}
+    # Skip unions in which all voters together are no majority: a few can make very many of those.
+    unions = voters_of.keys() | {union for union in pairs if 2 * all_voters > union.bit_count()}
     sufficient: set[int] = set()
-    best: tuple[float, int, int] = (0.0, 0, 0)
+    best = (0.0, 0, 0)
     for union in unions:
-        inside = [mask for mask in voters_of if mask | union == union]
+        inside = [electorate for electorate in voters_of if electorate | union == union]
         voted = 0
-        for mask in inside:
-            voted |= voters_of[mask]
+        for electorate in inside:
+            voted |= voters_of[electorate]
         voters, size = voted.bit_count(), union.bit_count()
         best = max(best, (voters / size, voters, size))
         if 2 * voters > size:
             sufficient.update(inside)
-    votes = [one for one, mask in zip(found, masks, strict=True) if mask in sufficient] or found
+    counted = [ballot for ballot in ballots if ballot.electorate in sufficient] or ballots
     return Tally(
         voters=best[1],
         electorate=best[2],
         counts=bool(sufficient),
-        votes=frozenset(one.record for one in votes),
-        listed=frozenset(hash_ for one in votes for hash_ in one.vote.standing),
+        votes=frozenset(ballot.record for ballot in counted),
+        listed=frozenset(record for ballot in counted for record in ballot.listed),
     )

@@ -83,4 +83,4 @@ def newest(node: Node) -> bytes | None:
 def newest_of(node: Node, key: SigningKey) -> bytes | None:
     """A live member's newest self record."""
     member = node.view.by_key(key)
-    return node.roster.raws[member.records[1]] if member and member.said else None
+    return node.roster.entries[member.self_hashes[0]].raw if member and member.said else None
