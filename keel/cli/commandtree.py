@@ -1,20 +1,147 @@
-"""All commands there are."""
+"""The table of all commands.
+
+Imports are most of what a short command costs, so only the module of the typed command is loaded.
+That is why `status`, `sync` and `tend`, which run all day, each have a module to themselves.
+"""
 
 from __future__ import annotations
 
-from keel.cli.commandtypes import Group
-from keel.cli.etcd import ETCD
-from keel.cli.invite import invite
-from keel.cli.mesh import create, doctor, join, leave, log, sync, up
-from keel.cli.remove import NETWORK, TRUST, remove
-from keel.cli.spec import SPEC, diff
-from keel.cli.status import status
+from importlib import import_module
+
+from keel.cli.commandtypes import Entry, Group
+
+
+def _entry(name: str, target: str, summary: str) -> Entry:
+    module, function = target.split(".")
+    return Entry(name, summary, lambda: getattr(import_module(f"keel.cli.{module}"), function))
+
+
+TRUST = Group(
+    name="trust",
+    summary="which members' operators this node obeys",
+    description="A trust root may ask this node for acts, such as revoking. It decides nothing "
+    "about who is a member.",
+    children=(
+        _entry(
+            "list", "remove.listed", "show every member and whether it is a trust root of this node"
+        ),
+        _entry("add", "remove.add", "make a member a trust root of this node"),
+        _entry("drop", "remove.drop", "take a trust root back"),
+    ),
+)
+
+BACKUP = Group(
+    name="backup",
+    summary="snapshots of the cluster's data",
+    description="Every member with an etcd takes a snapshot a day, in turn, keeps as many as the "
+    "spec says below /var/lib/keel/snapshots, the newest in any case, and copies each "
+    "to where the spec says.",
+    children=(
+        _entry(
+            "now", "etcdbackup.now", "take a snapshot of this member's etcd, check it and copy it"
+        ),
+        _entry("list", "etcdbackup.listed", "the snapshots on this node, the newest first"),
+        _entry("copy", "etcdbackup.copy", "copy the newest snapshot to the places that lack it"),
+        _entry("key", "etcdbackup.key", "make a key to encrypt copies to"),
+        _entry("open", "etcdbackup.opened", "decrypt a copy"),
+    ),
+)
+
+ETCD = Group(
+    name="etcd",
+    summary="the etcd cluster that lives on the mesh",
+    description="An etcd cluster over the overlay, started when the third capable node joins.",
+    children=(
+        _entry("status", "status.etcd_status", "what is true of the etcd cluster now"),
+        _entry("env", "etcd.env", "print what etcdctl needs on this node"),
+        _entry("tend", "tend.tend", "do now what the timer does every five minutes"),
+        _entry("restart", "etcd.restart", "restart etcd here when all other voters agree"),
+        _entry("alert", "etcd.alert", "tell the monitor's channels what they are due"),
+        _entry("leader", "etcd.leader", "let another voter lead the cluster"),
+        _entry("defrag", "etcd.defrag", "free the space in etcd's databases, also of a full one"),
+        _entry(
+            "credentials",
+            "etcdcredentials.credentials",
+            "certificates with which programs use etcd",
+        ),
+        _entry(
+            "signer", "etcdsigner.signer", "who signs certificates, and another one in its place"
+        ),
+        BACKUP,
+        _entry("restore", "etcdbackup.restore", "make the cluster's keys what a snapshot has"),
+        _entry(
+            "compare",
+            "etcdbackup.compare",
+            "the keys that another member's data has otherwise than this one's",
+        ),
+        _entry(
+            "reset", "etcdform.reset", "begin the cluster anew when most voters are gone for good"
+        ),
+        _entry("form", "etcdform.form", "form the cluster by hand, or bring ready members into it"),
+        _entry("rotate-ca", "etcdrotation.rotate_ca", "replace the root of etcd's certificates"),
+        _entry(
+            "replace-ca-now",
+            "etcdrotation.replace_ca_now",
+            "replace a root whose key was stolen, or when all certificates have ended",
+        ),
+        _entry(
+            "upgrade", "etcdform.upgrade", "give this member a newer etcd while the others serve"
+        ),
+        _entry(
+            "recover", "etcd.recover", "give a member whose data is lost a new place in the cluster"
+        ),
+    ),
+)
 
 MESH = Group(
     name="mesh",
     summary="this node's mesh: create, join, look, leave",
     description="A mesh of servers over WireGuard with one signed roster, and etcd on it.",
-    children=(create, invite, join, leave, remove, status, log, sync, up, doctor, TRUST, ETCD),
+    children=(
+        _entry("create", "mesh.create", "make a mesh with this node as its first member"),
+        _entry("invite", "invite.invite", "print a token that lets one new node in"),
+        _entry(
+            "join", "mesh.join", "make this node a member, with a token from `keel mesh invite`"
+        ),
+        _entry("leave", "mesh.leave", "take this node out of its mesh"),
+        _entry("remove", "remove.remove", "take a member out of the mesh"),
+        _entry("status", "status.status", "what is true of the mesh and its etcd cluster now"),
+        _entry("log", "mesh.log", "what was done to this mesh, when, where and by which command"),
+        _entry("sync", "sync.sync", "exchange rosters with the other members now"),
+        _entry(
+            "up",
+            "mesh.up",
+            "raise the interface, its peers and the firewall from this node's state",
+        ),
+        _entry("doctor", "mesh.doctor", "say whether this node's clock lets it sign"),
+        TRUST,
+        ETCD,
+    ),
+)
+
+NETWORK = Group(
+    name="network",
+    summary="confirm or undo a change to the network",
+    description="A change to the network (a peer removed; port, MTU or endpoints) is undone by "
+    "itself after 120 s unless most members answer as before, or it is confirmed "
+    "here.",
+    children=(
+        _entry(
+            "confirm", "remove.confirm", "keep the change that waits, and do what follows from it"
+        ),
+        _entry("undo", "remove.undo", "take the change that waits back at once"),
+    ),
+)
+
+SPEC = Group(
+    name="spec",
+    summary="what the operator wants of this node",
+    description="Show, check or apply /etc/keel/spec.yaml, which keel.spec(5) describes.",
+    children=(
+        _entry("show", "spec.show", "print the spec with every default filled in"),
+        _entry("check", "spec.check", "say whether the spec is valid"),
+        _entry("apply", "spec.apply", "make this node what the spec says"),
+    ),
 )
 
 TREE = Group(
@@ -22,5 +149,10 @@ TREE = Group(
     summary="a private mesh of Debian servers with an etcd cluster",
     description="keel runs a private mesh of Debian servers over WireGuard and, from the third "
     "capable server on, a highly available etcd cluster over it.",
-    children=(MESH, NETWORK, SPEC, diff),
+    children=(
+        MESH,
+        NETWORK,
+        SPEC,
+        _entry("diff", "spec.diff", "show where this node differs from its spec"),
+    ),
 )

@@ -1,9 +1,4 @@
-"""What a command is: its words, its arguments, and the function that does it.
-
-One module per group of commands makes `Verb`s of functions; keel.cli.commandtree lists them.
-Nothing here, nor in a group's module at import, may load a flow or a library: a command loads its
-own alone (keel.lazily).
-"""
+"""What a command is: its arguments, the function that runs it, and the report that it returns."""
 
 from __future__ import annotations
 
@@ -19,7 +14,7 @@ from keel.errors import Exit
 
 
 class Report(Struct, frozen=True, kw_only=True):
-    """What a command says: `text` to stdout, `notes` to stderr, or `document` with --json."""
+    """A command's output: `text` (or with --json `document`) to stdout, `notes` to stderr."""
 
     text: str = ""
     document: object = None
@@ -36,88 +31,87 @@ def report(
     exit: Exit = Exit.DONE,
     **fields: object,
 ) -> Report:
-    """A Report whose document has this schema and these fields."""
+    """A Report whose JSON document has this schema and these fields."""
     document = {"schema": schema, **codec.to_json(fields)}
     return Report(text=text, document=document, notes=tuple(notes), exit=exit)
 
 
-def so_now(changed: Iterable[str]) -> str:
-    """The text of a command that makes something so: what it changed for that."""
+def changes_text(changed: Iterable[str]) -> str:
     return "\n".join(changed) or "already so"
 
 
 RESUME = "run it again; it goes on where it stopped"
 
 Answer = Report | Iterator[Report]
-"""Several reports when there is something to say before the end; the last one's status counts."""
+"""A command may yield reports while it runs; the last one's exit status counts."""
 
 Argument = Callable[[Any], object]
 """Adds itself to an ArgumentParser, or to a group of one."""
 
 
-def argument(name: str, value: str | None, text: str, **how: Any) -> Argument:
-    """As ArgumentParser.add_argument takes it; `value` stands for what is typed, in usage lines."""
-    return lambda parser: parser.add_argument(name, metavar=value, help=text, **how)
+def argument(name: str, metavar: str | None, text: str, **settings: Any) -> Argument:
+    """An argument or an option with a value; `settings` go to ArgumentParser.add_argument."""
+    return lambda parser: parser.add_argument(name, metavar=metavar, help=text, **settings)
 
 
-def flag(name: str, text: str, **how: Any) -> Argument:
-    """An option without a value."""
-    return lambda parser: parser.add_argument(name, action="store_true", help=text, **how)
+def flag(name: str, text: str, **settings: Any) -> Argument:
+    return lambda parser: parser.add_argument(name, action="store_true", help=text, **settings)
 
 
 def either(*arguments: Argument) -> Argument:
-    """At most one of these."""
+    """Mutually exclusive arguments."""
 
     def add(parser: Any) -> None:
         group = parser.add_mutually_exclusive_group()
-        for one in arguments:
-            one(group)
+        for add_argument in arguments:
+            add_argument(group)
 
     return add
 
 
 def absolute(text: str) -> Path:
-    """The type of an argument that is a file's name."""
     return Path(text).absolute()
 
 
-class Verb(Struct, frozen=True, kw_only=True):
-    """One command. `run` takes the host and, by their names, the arguments; KeelError when it
-    cannot be done. `changes` gives it --dry-run: that runs it up to its first change
-    (keel.ports.Host.begin). `resume` is what to do after it was interrupted."""
-
-    name: str
-    summary: str
-    description: str
-    example: str
+class Command(Struct, frozen=True, kw_only=True):
     run: Callable[..., Answer]
+    """Takes the host and, by name, the arguments. Its docstring is the text of --help."""
+    example: str
     arguments: tuple[Argument, ...] = ()
     changes: bool = False
-    only_looks: Callable[[Mapping[str, Any]], object] = lambda _: False
-    """Whether it changes nothing with these arguments, though it can."""
+    """Adds --dry-run, which runs the command up to its first change (keel.ports.Host.begin)."""
+    read_only: Callable[[Mapping[str, Any]], object] = lambda _: False
+    """Whether a command that `changes` leaves everything alone with these arguments."""
     needs_root: bool = True
     resume: str = RESUME
+    """The hint after Ctrl-C."""
+
+    @property
+    def description(self) -> str:
+        return " ".join((self.run.__doc__ or "").split())
 
     @property
     def previews(self) -> bool:
-        """Whether it shows a dry run of its own: `run` takes `dry_run` then."""
+        """Whether `run` takes `dry_run` and shows a preview of its own."""
         return "dry_run" in self.run.__code__.co_varnames
 
 
-def verb(
-    name: str, summary: str, example: str, *arguments: Argument, **more: Any
-) -> Callable[[Callable[..., Answer]], Verb]:
-    """Makes a Verb of a function, whose docstring describes it to people."""
-
-    def made(run: Callable[..., Answer]) -> Verb:
-        more["description"] = " ".join((run.__doc__ or "").split())
-        more["arguments"] = arguments
-        return Verb(name=name, summary=summary, example=example, run=run, **more)
-
-    return made
+def reads(
+    example: str, *arguments: Argument, **fields: Any
+) -> Callable[[Callable[..., Answer]], Command]:
+    """The decorator that makes a Command of a function."""
+    return lambda run: Command(run=run, example=example, arguments=arguments, **fields)
 
 
-reads, changes = (partial(verb, changes=it_does) for it_does in (False, True))
+changes = partial(reads, changes=True)
+
+
+class Entry(Struct, frozen=True):
+    """A command as its group lists it, before its module is loaded."""
+
+    name: str
+    summary: str
+    load: Callable[[], Command]
 
 
 class Group(Struct, frozen=True, kw_only=True):
@@ -126,14 +120,12 @@ class Group(Struct, frozen=True, kw_only=True):
     name: str
     summary: str
     description: str
-    children: tuple[Group | Verb, ...]
+    children: tuple[Group | Entry, ...]
 
-    def walk(self, above: str = "") -> Iterator[tuple[str, Group | Verb]]:
-        """It and all below it, each with all words that lead to it."""
-        words = f"{above}{self.name}"
-        yield words, self
+    def paths(self) -> dict[str, Group | Entry]:
+        """This group and everything below it, by the words that lead there."""
+        paths: dict[str, Group | Entry] = {self.name: self}
         for child in self.children:
-            if isinstance(child, Group):
-                yield from child.walk(f"{words} ")
-            else:
-                yield f"{words} {child.name}", child
+            below = child.paths() if isinstance(child, Group) else {child.name: child}
+            paths |= {f"{self.name} {path}": node for path, node in below.items()}
+        return paths

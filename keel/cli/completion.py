@@ -1,18 +1,14 @@
-"""Completion for bash, zsh and fish: each asks keel itself what may follow.
-
-Files are offered where one is due, and nowhere else: a member's name is none.
-"""
+"""Completion for bash, zsh and fish: each shell's script runs keel with --complete."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
 from keel.cli import parser
-from keel.cli.commandtypes import Group, Verb
+from keel.cli.commandtypes import Group
 
-COMMON = ("--help", "--verbose", "--color")
 FILE = "FILE"
-"""What an argument that is a file's name is called in every usage line, and said to the shells."""
+"""The metavar of every argument that names a file."""
 
 SCRIPTS: Mapping[str, str] = {
     "keel.bash": """\
@@ -47,38 +43,25 @@ end
 complete -c keel -f -a '(__keel_offered)'
 """,
 }
-"""By the names of their files."""
 
 
-def words_after(tree: Group) -> dict[str, list[str]]:
-    """For every line of words so far, what may follow: commands, or a verb's options."""
-    return {words: _following(words, node) for words, node in tree.walk()}
-
-
-def offered(tree: Group, typed: Sequence[str]) -> list[str]:
-    """What may stand for the last of these words; FILE alone where a file's name may."""
-    (path, *before), current = typed[:-1], typed[-1]
-    nodes = dict(tree.walk())
-    for word in before:
-        path = f"{path} {word}" if f"{path} {word}" in nodes else path
-    last, node = typed[-2], nodes[path]
-    if last == "--color":
-        found: Sequence[str] = parser.COLOR_CHOICES
-    else:
-        actions = parser.verb_parser(node, prog=path)._actions if isinstance(node, Verb) else ()
-        valued = [one for one in actions if one.nargs != 0 and last in one.option_strings]
-        if not valued and not current.startswith("-"):
-            valued = [one for one in actions if one.metavar == FILE and not one.option_strings]
-        if any(one.metavar == FILE for one in valued):
+def complete(tree: Group, typed: Sequence[str]) -> list[str]:
+    """The completions of the last word; [FILE] where the shell should offer file names."""
+    nodes, path = tree.paths(), tree.name
+    for word in typed[1:-1]:
+        if f"{path} {word}" in nodes:
+            path += f" {word}"
+    node, (previous, current) = nodes[path], typed[-2:]
+    options = parser.build(path, node)
+    action = options._option_string_actions.get(previous)
+    if action is not None and action.nargs != 0:
+        if action.metavar == FILE:
             return [FILE]
-        found = () if valued else _following(path, node)
-    return [one for one in found if one.startswith(current)]
-
-
-def _following(words: str, node: Group | Verb) -> list[str]:
-    if isinstance(node, Group):
-        version = () if " " in words else ("--version",)
-        return [*(child.name for child in node.children), *COMMON, *version]
-    actions = parser.verb_parser(node, prog=words)._actions
-    names = (name for action in actions for name in action.option_strings)
-    return [*(name for name in names if name.startswith("--")), *COMMON]
+        candidates = list(action.choices or ())
+    else:
+        metavars = [action.metavar for action in options._actions if not action.option_strings]
+        if FILE in metavars and not current.startswith("-"):
+            return [FILE]
+        candidates = [child.name for child in node.children] if isinstance(node, Group) else []
+        candidates += options.long_options()
+    return [word for word in candidates if word.startswith(current)]

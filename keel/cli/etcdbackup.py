@@ -1,4 +1,4 @@
-"""`keel mesh etcd backup`, `restore` and `compare`: what the etcd cluster holds, then and now."""
+"""`keel mesh etcd backup|restore|compare`."""
 
 from __future__ import annotations
 
@@ -11,35 +11,29 @@ from msgspec.structs import replace
 
 from keel import codec
 from keel.cli import render
-from keel.cli.commandtypes import Group, Report, absolute, argument, changes, flag, reads, report
-from keel.lazily import lazily
+from keel.cli.commandtypes import Report, absolute, argument, changes, flag, reads, report
+from keel.mesh.etcdbackup import (
+    compare as compare_flow,
+    copies,
+    daily,
+    restore as restore_flow,
+    snapshots,
+)
+from keel.mesh.node import specfile, store
 from keel.outcome import Incomplete, exit_of
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
-
-with lazily():
-    from keel.mesh.etcdbackup import (
-        compare as compare_flow,
-        copies,
-        daily,
-        restore as restore_flow,
-        snapshots,
-    )
-    from keel.mesh.node import specfile, store
 
 _WITHOUT_LEADER = (
     "etcd has no leader: this is what this member holds, and the newest writes may be missing"
 )
 _NOWHERE = "nothing is copied: the spec names no place for it in backup.copies"
-SHOWN = 100
-WIDTH = 40
-BEFORE = 10
-"""So many bytes in front of the first that differs."""
+MAX_KEYS_SHOWN = 100
+EXCERPT_BYTES = 40
+CONTEXT_BYTES = 10
 
 
 @changes(
-    "now",
-    "take a snapshot of this member's etcd, check it and copy it",
     "keel mesh etcd backup now",
     flag("--if-due", "only when this member's turn of the day has come"),
 )
@@ -49,73 +43,68 @@ def now(host: Host, *, if_due: bool) -> Report:
     (keel-mesh-backup.service)."""
     node, spec = store.require(host), specfile.load(host)
     if if_due and not daily.is_turn(host, node):
-        return _copied(host)
-    made = daily.take(host, spec)
-    note = snapshots.load_note(host, made)
-    found = str(snapshots.path(host, made))
-    partial = note is not None and note.without_leader
-    copied = _copied(host)
+        return _copy_newest(host)
+    taken = daily.take(host, spec)
+    note = snapshots.load_note(host, taken)
+    path = str(snapshots.path(host, taken))
+    without_leader = note is not None and note.without_leader
+    copied = _copy_newest(host)
     return report(
         "keel.snapshot/1",
-        "\n".join(filter(None, (found, copied.text))),
-        path=found,
-        without_leader=partial,
+        "\n".join(filter(None, (path, copied.text))),
+        path=path,
+        without_leader=without_leader,
         copies=copied.document,
-        notes=(*((_WITHOUT_LEADER,) if partial else ()), *copied.notes),
+        notes=(*((_WITHOUT_LEADER,) if without_leader else ()), *copied.notes),
         exit=copied.exit,
     )
 
 
-@reads("list", "the snapshots on this node, the newest first", "keel mesh etcd backup list --json")
+@reads("keel mesh etcd backup list --json")
 def listed(host: Host) -> Report:
     """With the revision that each ends at, and how many keys it has."""
-    found = []
-    for one in snapshots.stored(host):
-        note = snapshots.load_note(host, one.taken)
-        found.append(
+    rows = []
+    for snapshot in snapshots.stored(host):
+        note = snapshots.load_note(host, snapshot.taken)
+        rows.append(
             {
-                "path": str(snapshots.path(host, one.taken)),
-                "time": codec.format_time(one.taken),
-                "size_bytes": one.size_bytes,
+                "path": str(snapshots.path(host, snapshot.taken)),
+                "time": codec.format_time(snapshot.taken),
+                "size_bytes": snapshot.size_bytes,
                 "revision": note.revision if note else None,
                 "keys": note.keys if note else None,
             }
         )
-    text = render.table(("PATH", "TIME", "BYTES", "REVISION", "KEYS"), found)
-    return report("keel.snapshots/1", text, snapshots=found)
+    text = render.table(("PATH", "TIME", "BYTES", "REVISION", "KEYS"), rows)
+    return report("keel.snapshots/1", text, snapshots=rows)
 
 
-@changes(
-    "copy", "copy the newest snapshot to the places that lack it", "keel mesh etcd backup copy"
-)
+@changes("keel mesh etcd backup copy")
 def copy(host: Host) -> Report:
     """The places are backup.copies in the spec; with backup.recipient each copy is encrypted. The
     tend tries again every hour what failed."""
-    copied = _copied(host)
+    copied = _copy_newest(host)
     return copied if specfile.load(host).backup.copies else replace(copied, notes=(_NOWHERE,))
 
 
-def _copied(host: Host) -> Report:
-    """The newest snapshot, at every place of the spec that lacks it."""
-    wanted = specfile.load(host).backup
-    if not wanted.copies:
+def _copy_newest(host: Host) -> Report:
+    backup = specfile.load(host).backup
+    if not backup.copies:
         return report("keel.copied/1", "", took=(), missing=())
-    came_of = copies.copy(host, wanted, store.require(host).name)
-    missing = came_of.missing if isinstance(came_of, Incomplete) else ()
-    notes = [f"not copied to {one}" for one in missing]
+    outcome = copies.copy(host, backup, store.require(host).name)
+    missing = outcome.missing if isinstance(outcome, Incomplete) else ()
+    notes = [f"not copied to {failure}" for failure in missing]
     return report(
         "keel.copied/1",
-        "\n".join(f"copied to {one}" for one in came_of.value),
-        took=came_of.value,
+        "\n".join(f"copied to {place}" for place in outcome.value),
+        took=outcome.value,
         missing=missing,
         notes=(*notes, f"hint: {copies.REMEDY}") if notes else (),
-        exit=exit_of(came_of),
+        exit=exit_of(outcome),
     )
 
 
 @changes(
-    "key",
-    "make a key to encrypt copies to",
     "keel mesh etcd backup key /root/backup.key",
     argument("file", "FILE", "a new file for the private half", type=absolute),
 )
@@ -127,8 +116,6 @@ def key(host: Host, *, file: Path) -> Report:
 
 
 @changes(
-    "open",
-    "decrypt a copy",
     "keel mesh etcd backup open web-1-monday.sealed --key backup.key --to old.db",
     argument("file", "FILE", "an encrypted copy", type=absolute),
     argument("--key", "FILE", "what `backup key` wrote", type=absolute, required=True),
@@ -141,31 +128,17 @@ def opened(host: Host, *, file: Path, key: Path, to: Path) -> Report:
     return report("keel.opened/1", str(to), path=str(to))
 
 
-BACKUP = Group(
-    name="backup",
-    summary="snapshots of the cluster's data",
-    description="Every member with an etcd takes a snapshot a day, in turn, keeps as many as the "
-    "spec says below /var/lib/keel/snapshots, the newest in any case, and copies each to where the "
-    "spec says.",
-    children=(now, listed, copy, key, opened),
-)
-
-
-@reads(
-    "compare",
-    "the keys that another member's data has otherwise than this one's",
-    "keel mesh etcd compare b",
-    argument("name", "NAME", "the other member"),
-)
+@reads("keel mesh etcd compare b", argument("name", "NAME", "the other member"))
 def compare(host: Host, *, name: str) -> Report:
     """For two voters of which one is corrupt: nobody but you knows whose data is right. Shows each
     key that differs with both values, from where they differ."""
     node = store.require(host)
-    found = compare_flow.with_member(host, node, name)
+    differences = compare_flow.with_member(host, node, name)
     rows = [
-        (compare_flow.text(one.key), *_values(one.then, one.now)) for one in islice(found, SHOWN)
+        (compare_flow.text(pair.key), *_excerpts(pair.then, pair.now))
+        for pair in islice(differences, MAX_KEYS_SHOWN)
     ]
-    more = sum(1 for _ in found)
+    more = sum(1 for _ in differences)
     return report(
         "keel.compare/1",
         render.table(("KEY", node.name, name), rows) if rows else "every key is the same",
@@ -176,18 +149,17 @@ def compare(host: Host, *, name: str) -> Report:
     )
 
 
-def _values(*both: KeyValue | None) -> tuple[str, ...]:
-    """Each from shortly before the first byte that differs; "" where the key is not there."""
-    same = len(os.path.commonprefix([one.value if one else b"" for one in both]))
-    start = max(0, same - BEFORE)
+def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
+    """Both values from shortly before their first difference; "" for a missing key."""
+    common = len(os.path.commonprefix([kv.value if kv else b"" for kv in both]))
+    start = max(0, common - CONTEXT_BYTES)
     return tuple(
-        repr(compare_flow.text(one.value[start : start + WIDTH])) if one else "" for one in both
+        repr(compare_flow.text(kv.value[start : start + EXCERPT_BYTES])) if kv else ""
+        for kv in both
     )
 
 
 @changes(
-    "restore",
-    "make the cluster's keys what a snapshot has",
     "keel mesh etcd restore /var/lib/keel/snapshots/20260301T080012Z.db --dry-run",
     argument("file", "FILE", "one of `keel mesh etcd backup list`", type=absolute),
 )
@@ -199,15 +171,15 @@ def restore(host: Host, *, file: Path, dry_run: bool) -> Report:
     if dry_run:
         return render.plan_report(restore_flow.plan(host, file))
     counts, before = restore_flow.restore(host, file)
-    done: dict[str, Any] = {one: counts[one] for one in ("back", "changed", "deleted")}
+    totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
     text = (
-        f"keys restored: {done['back']} deleted since, {done['changed']} changed since;"
-        f" keys deleted: {done['deleted']}"
+        f"keys restored: {totals['back']} deleted since, {totals['changed']} changed since;"
+        f" keys deleted: {totals['deleted']}"
     )
     return report(
         "keel.restore/1",
         text if counts else "already so",
-        **done,
+        **totals,
         before=str(before),
         notes=(f"what the cluster held before is in {before}",),
     )

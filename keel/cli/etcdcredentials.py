@@ -10,27 +10,22 @@ from keel import codec
 from keel.cli import prompt, render
 from keel.cli.commandtypes import Report, absolute, argument, changes, flag, report
 from keel.errors import UsageError
-from keel.lazily import lazily
+from keel.mesh.etcdca import (
+    credentialcommands,
+    credentialgate,
+    credentials as programs,
+    offlinecredential,
+)
+from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.types import parse_name
-
-with lazily():
-    from keel.mesh.etcdca import (
-        credentialcommands,
-        credentialgate,
-        credentials as programs,
-        offlinecredential,
-    )
-    from keel.mesh.node import store
 
 COMMAND = "keel mesh etcd credentials"
 ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
 
 
 @changes(
-    "credentials",
-    "certificates with which programs use etcd",
     "keel mesh etcd credentials patroni --owner postgres",
     argument("name", "NAME", "what the program is called here", nargs="?"),
     argument("--owner", "USER", "for a program of this user on this member"),
@@ -54,7 +49,7 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
         "with --bundle: read the passphrase from its first line, or from stdin with -",
     ),
     flag("--revoke", "end every certificate that it was given"),
-    only_looks=lambda found: not any(map(found.get, ACTS)),
+    read_only=lambda options: not any(map(options.get, ACTS)),
 )
 def credentials(
     host: Host,
@@ -81,81 +76,77 @@ def credentials(
         raise UsageError("--run goes with --owner", command=COMMAND)
     if not any(chosen):
         return _list(host, name)
-    name = _checked(name)
+    name = _require_name(name)
     if bundle:
-        return _offline(host, name, bundle, passphrase_file, out or absolute(name))
-    node, said = store.require(host), partial(report, "keel.credential/1")
+        return _from_bundle(host, name, bundle, passphrase_file, out or absolute(name))
+    node, answer = store.require(host), partial(report, "keel.credential/1")
     if acknowledge:
         credentialgate.acknowledge(host, name, acknowledge)
-        return said(f"{name} has its new files", name=name, acknowledged=True)
-    found: credentialcommands.ListedProgram | Waiting | None
+        return answer(f"{name} has its new files", name=name, acknowledged=True)
+    result: credentialcommands.ListedProgram | Waiting | None
     if owner:
-        found = credentialcommands.provide(host, node, name, owner, run)
+        result = credentialcommands.provide(host, node, name, owner, run)
     elif out:
-        found = credentialcommands.export(host, node, name, out)
+        result = credentialcommands.export(host, node, name, out)
     else:
-        found = credentialcommands.revoke(host, node, name)
-    if isinstance(found, Waiting):
-        return said(f"{found.text}; the timer goes on", name=name, waiting=found.text)
-    if found is None:
-        return said(f"{name} revoked", name=name, revoked=True)
-    notes = (f"it was not tried: {found.untried}",) if found.untried else ()
-    text = "\n".join(_files(found.path).values())  # the paths, as its settings want them
-    return said(text, **_document(found), notes=notes)
+        result = credentialcommands.revoke(host, node, name)
+    if isinstance(result, Waiting):
+        return answer(f"{result.text}; the timer goes on", name=name, waiting=result.text)
+    if result is None:
+        return answer(f"{name} revoked", name=name, revoked=True)
+    notes = (f"it was not tried: {result.untried}",) if result.untried else ()
+    text = "\n".join(_files(result.path).values())
+    return answer(text, **_document(result), notes=notes)
 
 
 def _list(host: Host, name: str | None) -> Report:
-    """All, or those of one name."""
-    listed, why_own = credentialcommands.listing(host, store.require(host))
-    found = [one for one in listed if name in (None, one.name)]
-    rows = [(one.member, one.name, one.owner, codec.to_json(one.not_after)) for one in found]
+    listed, why_partial = credentialcommands.listing(host, store.require(host))
+    matching = [program for program in listed if name in (None, program.name)]
+    rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after)) for p in matching]
     return report(
         "keel.credentials/1",
         render.table(("MEMBER", "NAME", "USER", "ENDS"), rows),
-        credentials=[_document(one) for one in found],
-        complete=not why_own,
-        notes=(f"only this member's own: {why_own}",) if why_own else (),
+        credentials=[_document(program) for program in matching],
+        complete=not why_partial,
+        notes=(f"only this member's own: {why_partial}",) if why_partial else (),
     )
 
 
-def _offline(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
-    """With no cluster to ask."""
+def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, command=COMMAND, twice=False)
-    made = offlinecredential.make(host, name, bundle, ask, to)
-    exported, ends = codec.time_text(made.exported), codec.format_time(made.not_after)
-    paths = _files(to)
+    issued = offlinecredential.make(host, name, bundle, ask, to)
+    exported, ends = codec.time_text(issued.exported), codec.format_time(issued.not_after)
+    paths, root = _files(to), f"g{issued.generation}, {issued.root}"
     return report(
         "keel.credential/1",
         "\n".join(paths.values()),
         name=name,
         not_after=ends,
-        root=made.root,
+        root=issued.root,
         exported=exported,
         **paths,
-        notes=(
-            f"by root g{made.generation}, {made.root}, as exported {exported}; valid until {ends}",
-        ),
+        notes=(f"by root {root}, as exported {exported}; valid until {ends}",),
     )
 
 
-def _document(found: credentialcommands.ListedProgram) -> dict[str, Any]:
+def _document(program: credentialcommands.ListedProgram) -> dict[str, Any]:
     return {
-        "member": found.member,
-        "name": found.name,
-        "serial": found.serial,
-        "not_after": found.not_after,
-        "owner": found.owner,
-        "run": found.run,
-        **_files(found.path),
+        "member": program.member,
+        "name": program.name,
+        "serial": program.serial,
+        "not_after": program.not_after,
+        "owner": program.owner,
+        "run": program.run,
+        **_files(program.path),
     }
 
 
-def _files(place: Path | None) -> dict[str, Any]:
+def _files(directory: Path | None) -> dict[str, Any]:
     names = {"certificate": programs.CERTIFICATE, "key": programs.KEY, "ca": programs.TRUST}
-    return {what: str(place / name) for what, name in names.items() if place}
+    return {kind: str(directory / name) for kind, name in names.items() if directory}
 
 
-def _checked(name: str | None) -> str:
+def _require_name(name: str | None) -> str:
     if name is None:
         raise UsageError("name the program", command=COMMAND)
     try:

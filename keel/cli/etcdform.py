@@ -1,5 +1,4 @@
-"""`keel mesh etcd form`, `reset` and `upgrade`: the cluster begun by hand, begun anew, and made
-newer."""
+"""`keel mesh etcd form|reset|upgrade`."""
 
 from __future__ import annotations
 
@@ -9,21 +8,16 @@ from msgspec.structs import asdict
 
 from keel import codec
 from keel.cli import render
-from keel.cli.commandtypes import RESUME, Report, argument, changes, flag, report, so_now
+from keel.cli.commandtypes import RESUME, Report, argument, changes, changes_text, flag, report
 from keel.errors import Exit, UsageError
-from keel.lazily import lazily
+from keel.mesh.etcdcluster import reset as reset_flow, scale, upgrade as upgrade_flow
+from keel.mesh.etcdform import form as form_flow, preflight
+from keel.mesh.node import store
 from keel.outcome import Done, Plan, Waiting, exit_of
 from keel.ports import Host
 
-with lazily():
-    from keel.mesh.etcdcluster import reset as reset_flow, scale, upgrade as upgrade_flow
-    from keel.mesh.etcdform import form as form_flow, preflight
-    from keel.mesh.node import store
-
 
 @changes(
-    "form",
-    "form the cluster by hand, or bring ready members into it",
     "keel mesh etcd form --dry-run",
     argument(
         "--without",
@@ -48,7 +42,10 @@ def form(
     if replace_learner is not None and without:
         raise UsageError("--replace-learner takes no --without", command="keel mesh etcd form")
     if replace_learner is not None:
-        return _replace(host, replace_learner, dry_run=dry_run)
+        change = scale.replace_learner(host, store.require(host), replace_learner, dry_run=dry_run)
+        if isinstance(change, Plan):
+            return render.plan_report(change)
+        return report("keel.form/1", change, changed=[change])
     if dry_run:
         return _preview(form_flow.preview(host, without=without))
     outcome = form_flow.form(host, without=without)
@@ -59,42 +56,33 @@ def form(
     waiting = outcome.value.waiting
     return report(
         "keel.form/1",
-        so_now(changed) if isinstance(outcome, Done) else "not done yet",
+        changes_text(changed) if isinstance(outcome, Done) else "not done yet",
         changed=changed,
         missing=missing,
         waiting=render.waiting_rows(waiting),
-        notes=(*missing, *(one.text for one in waiting), f"hint: {hint}"),
+        notes=(*missing, *(wait.text for wait in waiting), f"hint: {hint}"),
         exit=exit_of(outcome),
     )
 
 
-def _replace(host: Host, learner: str, *, dry_run: bool) -> Report:
-    found = scale.replace_learner(host, store.require(host), learner, dry_run=dry_run)
-    if isinstance(found, Plan):
-        return render.plan_report(found)
-    return report("keel.form/1", found, changed=[found])
-
-
-def _preview(found: form_flow.Preview) -> Report:
-    """The Plan or the refusal, then go or no-go for every number."""
-    bad = preflight.against(found.checks)
-    rows = [(one.what, one.where, one.value, one.verdict.value) for one in found.checks]
-    parts = [] if found.plan is None else [render.plan_text(found.plan), ""]
+def _preview(preview: form_flow.Preview) -> Report:
+    """The plan or the refusal, and the verdict of each preflight check."""
+    failed = preflight.against(preview.checks)
+    rows = [(check.what, check.where, check.value, check.verdict.value) for check in preview.checks]
+    parts = [] if preview.plan is None else [render.plan_text(preview.plan), ""]
     parts.append(render.table(("CHECK", "WHERE", "VALUE", "VERDICT"), rows))
-    parts += [f"{one.what} {one.where}: {one.remedy}" for one in bad]
+    parts += [f"{check.what} {check.where}: {check.remedy}" for check in failed]
     return render.refusable(
-        found.refusal,
+        preview.refusal,
         "keel.form/1",
         "\n".join(parts),
-        **render.plan_fields(found.plan or Plan()),
-        checks=[asdict(one) | {"remedy": one.remedy or None} for one in found.checks],
-        go=not bad and found.refusal is None,
+        **render.plan_fields(preview.plan or Plan()),
+        checks=[asdict(check) | {"remedy": check.remedy or None} for check in preview.checks],
+        go=not failed and preview.refusal is None,
     )
 
 
 @changes(
-    "reset",
-    "begin the cluster anew when most voters are gone for good",
     "keel mesh etcd reset --dead b --dead c",
     argument(
         "--dead",
@@ -118,16 +106,19 @@ def reset(
     if only_snapshot and dead:
         raise UsageError("--only-snapshot asks nobody else", command="keel mesh etcd reset")
     if only_snapshot:
-        return _save_only(host, dry_run=dry_run)
+        saved = reset_flow.save_only(host, dry_run=dry_run)
+        if isinstance(saved, Plan):
+            return render.plan_report(saved)
+        return report("keel.snapshot/1", str(saved.file), path=str(saved.file), keys=saved.keys)
     node = store.require(host)
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))
-    begun = reset_flow.reset(host, node, dead)
-    keys = "all" if begun.keys is None else f"{begun.keys}"
+    cluster = reset_flow.reset(host, node, dead)
+    keys = "all" if cluster.keys is None else f"{cluster.keys}"
     return report(
         "keel.reset/1",
         f"etcd serves again, with {keys} keys and this member alone",
-        keys=begun.keys,
+        keys=cluster.keys,
         notes=(
             "the others come in as learners, each when it answers: `keel mesh etcd status`. Invite"
             " new machines in place of those that are gone",
@@ -135,36 +126,27 @@ def reset(
     )
 
 
-def _save_only(host: Host, *, dry_run: bool) -> Report:
-    saved = reset_flow.save_only(host, dry_run=dry_run)
-    if isinstance(saved, Plan):
-        return render.plan_report(saved)
-    return report("keel.snapshot/1", str(saved.file), path=str(saved.file), keys=saved.keys)
-
-
-def _survey(found: reset_flow.Survey) -> Report:
-    """What each member holds, then what a reset would do, or why there can be none."""
+def _survey(survey: reset_flow.Survey) -> Report:
+    """Each member's Raft log, then the plan of the reset or its refusal."""
     names = ("name", "state", "term", "index", "revision", "records", "written")
     rows = []
-    for one in found.members:
-        log = one.log
-        held = (log.term, log.index, log.revision, log.records) if log else ("",) * 4
+    for member in survey.members:
+        log = member.log
+        position = (log.term, log.index, log.revision, log.records) if log else ("",) * 4
         written = codec.format_time(log.written) if log else ""
-        rows.append([one.name, one.state, *map(str, held), written])
+        rows.append([member.name, member.state, *map(str, position), written])
     headers = ("MEMBER", "STATE", "TERM", "INDEX", "REVISION", "RECORDS", "LAST WRITTEN")
-    steps = ("", render.plan_text(found.plan)) if found.plan else ()
+    steps = ("", render.plan_text(survey.plan)) if survey.plan else ()
     return render.refusable(
-        found.refusal,
+        survey.refusal,
         "keel.reset/1",
         "\n".join((render.table(headers, rows), *steps)),
         members=[dict(zip(names, row, strict=True)) for row in rows],
-        steps=render.plan_fields(found.plan)["steps"],
+        steps=render.plan_fields(survey.plan)["steps"],
     )
 
 
 @changes(
-    "upgrade",
-    "give this member a newer etcd while the others serve",
     "keel mesh etcd upgrade --dry-run",
     argument(
         "packages",
@@ -180,32 +162,28 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     last, and lets another one lead first. Refused for a version that would not start beside the
     others'."""
     node = store.require(host)
-    found = upgrade_flow.look(host, node, packages)
+    survey = upgrade_flow.look(host, node, packages)
     if dry_run:
-        plan = upgrade_flow.plan(host, node, found)
-        members = [
-            {
-                "name": one.name,
-                "runs": one.status.version,
-                "installed": found.installed.get(one.name) or None,
-                "leads": one.leads,
-            }
-            for one in found.members
-        ]
-        rows = [(*list(one.values())[:-1], "yes" if one["leads"] else "no") for one in members]
+        plan = upgrade_flow.plan(host, node, survey)
+        members, rows = [], []
+        for member in survey.members:
+            installed = survey.installed.get(member.name) or None
+            row = {"name": member.name, "runs": member.status.version, "installed": installed}
+            members.append({**row, "leads": member.leads})
+            rows.append({**row, "leads": "yes" if member.leads else "no"})
         table = render.table(("MEMBER", "RUNS", "INSTALLED", "LEADS"), rows)
         text = f"{table}\n\n{render.plan_text(plan)}"
         return report("keel.plan/1", text, **render.plan_fields(plan), members=members)
     with store.between_passes(host):
-        came_of = upgrade_flow.upgrade(host, node, found)
-    if isinstance(came_of, Waiting):
+        result = upgrade_flow.upgrade(host, node, survey)
+    if isinstance(result, Waiting):
         return report(
             "keel.upgrade/1",
-            f"etcd {found.gets} is installed, and not started yet: {came_of.text}",
+            f"etcd {survey.gets} is installed, and not started yet: {result.text}",
             runs=None,
-            waiting=came_of.text,
+            waiting=result.text,
             notes=(f"hint: {RESUME}",),
             exit=Exit.INCOMPLETE,
         )
-    after = f"; next: {', '.join(found.next)}" if found.next else ""
-    return report("keel.upgrade/1", f"etcd here is {came_of}{after}", runs=came_of, next=found.next)
+    after = f"; next: {', '.join(survey.next)}" if survey.next else ""
+    return report("keel.upgrade/1", f"etcd here is {result}{after}", runs=result, next=survey.next)

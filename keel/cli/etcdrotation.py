@@ -9,27 +9,22 @@ from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import Report, argument, changes, flag, report
 from keel.errors import LockHeld, UsageError
-from keel.lazily import lazily
+from keel.mesh.etcdpki import certs
+from keel.mesh.membership import records
+from keel.mesh.node import store
+from keel.mesh.reconcile import tend
+from keel.mesh.rotation import phases, signer
 from keel.outcome import Plan
 from keel.ports import Host
-
-with lazily():
-    from keel.mesh.etcdpki import certs
-    from keel.mesh.membership import records
-    from keel.mesh.node import store
-    from keel.mesh.reconcile import tend
-    from keel.mesh.rotation import phases, signer
 
 COMMAND = "keel mesh etcd rotate-ca"
 START, DROP_OLD, ROLLBACK = "start", "drop-old", "rollback"
 SCHEMA = "keel.rotation/1"
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 FOLLOW = flag("--follow", "stay until it is a person's turn, or over")
 
 
 @changes(
-    "rotate-ca",
-    "replace the root of etcd's certificates",
     "keel mesh etcd rotate-ca start --follow",
     argument(
         "step",
@@ -47,7 +42,7 @@ FOLLOW = flag("--follow", "stay until it is a person's turn, or over")
     ),
     FOLLOW,
     flag("--two-voters", "start with two voters: each restart stops writing for seconds"),
-    only_looks=lambda found: found["step"] is None,
+    read_only=lambda options: options["step"] is None,
 )
 def rotate_ca(
     host: Host,
@@ -70,18 +65,16 @@ def rotate_ca(
         signer.drop_old(host, node, dry_run=dry_run)
     elif step == ROLLBACK:
         signer.roll_back(host, node, dry_run=dry_run)
-    seen = _followed(host) if follow and not dry_run else signer.look(host, store.require(host))
-    if seen.phase is phases.Phase.IDLE and (step is None or dry_run):
+    rotation = _follow(host) if follow and not dry_run else signer.look(host, store.require(host))
+    if rotation.phase is phases.Phase.IDLE and (step is None or dry_run):
         plan = signer.preview(host, store.require(host), kind)
-        return _with_plan(seen, _idle_text(seen), START, plan)
+        return _with_plan(rotation, _idle_text(rotation), START, plan)
     if dry_run and step is not None:
-        return _with_plan(seen, _text(seen), step, signer.ENDS[step], notes=_next(seen))
-    return _report(seen)
+        return _with_plan(rotation, _text(rotation), step, signer.ENDS[step], notes=_hint(rotation))
+    return _report(rotation)
 
 
 @changes(
-    "replace-ca-now",
-    "replace a root whose key was stolen, or when all certificates have ended",
     "keel mesh etcd replace-ca-now --confirm a --follow",
     argument("--confirm", "NODE", "this node's name, to show that the outage is fine now"),
     FOLLOW,
@@ -92,70 +85,70 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     seconds. Programs elsewhere need new certificates afterwards. Typed again it goes on. For a
     stolen member, `keel mesh remove` it."""
     signer.replace_now(host, store.require(host), typed=confirm)
-    return _report(_followed(host) if follow else signer.look(host, store.require(host)))
+    return _report(_follow(host) if follow else signer.look(host, store.require(host)))
 
 
-def _followed(host: Host) -> phases.Standing:
-    """Pass after pass, until it is a person's turn."""
+def _follow(host: Host) -> phases.Standing:
+    """Run tend passes until the rotation is over or needs the operator."""
     while True:
-        seen = signer.look(host, store.require(host))
-        if signer.rests(seen):
+        rotation = signer.look(host, store.require(host))
+        if signer.rests(rotation):
             host.console.end()
-            return seen
-        left = "; ".join(one.text for one in seen.waiting)
-        host.console.waiting(f"{seen.phase.value}{left and ': '}{left}")
+            return rotation
+        left = "; ".join(wait.text for wait in rotation.waiting)
+        host.console.waiting(f"{rotation.phase.value}{left and ': '}{left}")
         with suppress(LockHeld):  # another pass is at work with it already
             tend.tend(host)
-        host.clock.sleep(LOOK_SECONDS)
+        host.clock.sleep(POLL_SECONDS)
 
 
 def _with_plan(
-    seen: phases.Standing, text: str, step: str, plan: Plan, *, notes: tuple[str, ...] = ()
+    rotation: phases.Standing, text: str, step: str, plan: Plan, *, notes: tuple[str, ...] = ()
 ) -> Report:
     return report(
         SCHEMA,
         f"{text}\n`{COMMAND} {step}` would do this:\n{render.plan_text(plan)}",
-        **_fields(seen),
+        **_fields(rotation),
         steps=render.plan_fields(plan)["steps"],
         notes=notes,
     )
 
 
-def _idle_text(seen: phases.Standing) -> str:
-    again = seen.record is not None and seen.record.direction is records.Direction.BACK
-    said = " again, as before the last rotation" if again else ""
-    return f"no rotation is open: root g{_signs(seen)} signs{said}"
+def _idle_text(rotation: phases.Standing) -> str:
+    again = rotation.record is not None and rotation.record.direction is records.Direction.BACK
+    suffix = " again, as before the last rotation" if again else ""
+    return f"no rotation is open: root g{_generation(rotation)} signs{suffix}"
 
 
-def _report(seen: phases.Standing) -> Report:
-    return report(SCHEMA, _text(seen), **_fields(seen), notes=_next(seen))
+def _report(rotation: phases.Standing) -> Report:
+    return report(SCHEMA, _text(rotation), **_fields(rotation), notes=_hint(rotation))
 
 
-def _text(seen: phases.Standing) -> str:
-    lines = [f"phase: {seen.phase.value}"]
-    if seen.record is not None:
-        lines.append(f"since: {codec.time_text(seen.record.time)}")
-    for one in seen.waiting:
-        lines.append(one.text)
-        if one.remedy:
-            lines.append(f"  {one.waiting_for}# {one.remedy}")
+def _text(rotation: phases.Standing) -> str:
+    lines = [f"phase: {rotation.phase.value}"]
+    if rotation.record is not None:
+        lines.append(f"since: {codec.time_text(rotation.record.time)}")
+    for wait in rotation.waiting:
+        lines.append(wait.text)
+        if wait.remedy:
+            lines.append(f"  {wait.waiting_for}# {wait.remedy}")
     return "\n".join(lines)
 
 
-def _next(seen: phases.Standing) -> tuple[str, ...]:
-    return (f"hint: {signer.NEXT[seen.phase]}",)
+def _hint(rotation: phases.Standing) -> tuple[str, ...]:
+    return (f"hint: {signer.NEXT[rotation.phase]}",)
 
 
-def _signs(seen: phases.Standing) -> int:
-    return 1 if seen.record is None else seen.record.signs
+def _generation(rotation: phases.Standing) -> int:
+    return 1 if rotation.record is None else rotation.record.signs
 
 
-def _fields(seen: phases.Standing) -> dict[str, Any]:
-    waiting = seen.waiting
-    commands = [{"command": one.remedy or None} for one in waiting]
+def _fields(rotation: phases.Standing) -> dict[str, Any]:
+    waiting = rotation.waiting
+    commands = [{"command": wait.remedy or None} for wait in waiting]
     return {
-        "phase": seen.phase,
-        "since": None if seen.record is None else seen.record.time,
-        "signs": _signs(seen),
+        "phase": rotation.phase,
+        "since": None if rotation.record is None else rotation.record.time,
+        "signs": _generation(rotation),
         "waiting": [a | b for a, b in zip(render.waiting_rows(waiting), commands, strict=True)],
     }

@@ -1,4 +1,4 @@
-"""`keel mesh etcd signer`: who signs, and another one in its place."""
+"""`keel mesh etcd signer`: show, export, move or replace the signer."""
 
 from __future__ import annotations
 
@@ -11,22 +11,17 @@ from keel import codec
 from keel.cli import prompt
 from keel.cli.commandtypes import Report, argument, changes, report
 from keel.errors import UsageError
-from keel.lazily import lazily
+from keel.mesh.etcdca import signerexport, signermove
+from keel.mesh.membership import members
+from keel.mesh.monitoring import signerview
+from keel.mesh.node import store
 from keel.ports import Host
-
-with lazily():
-    from keel.mesh.etcdca import signerexport, signermove
-    from keel.mesh.membership import members
-    from keel.mesh.monitoring import signerview
-    from keel.mesh.node import store
 
 COMMAND = "keel mesh etcd signer"
 ACTS = ("export", "move", "replace")
 
 
 @changes(
-    "signer",
-    "who signs certificates, and another one in its place",
     "keel mesh etcd signer move b",
     argument("act", "|".join(ACTS), "what to do", nargs="?", choices=ACTS),
     argument("what", "NODE|FILE", "of move and of export", nargs="?"),
@@ -41,7 +36,7 @@ ACTS = ("export", "move", "replace")
         "FILE",
         "read the passphrase from its first line, or from stdin with -; else it is asked for",
     ),
-    only_looks=lambda found: found["act"] is None,
+    read_only=lambda options: options["act"] is None,
 )
 def signer(
     host: Host,
@@ -56,31 +51,33 @@ def signer(
     --from PATH`, on another member, signs on with the same root when the signer is gone. Nothing
     restarts. Without --from it makes a new root."""
     if act == "export":
-        file = Path(_named(act, what, "a new file")).absolute()
+        file = Path(_require(act, what, "a new file")).absolute()
         return _export(host, file, passphrase_file)
     if act == "move":
-        return _move(host, _named(act, what, "a member"))
+        return _move(host, _require(act, what, "a member"))
     if act == "replace" and source:
         return _replace(host, Path(source).absolute(), passphrase_file)
     if act == "replace":
         signerexport.begin_new_root(host, store.require(host))
-        return _signs("this node", "`keel mesh etcd rotate-ca --follow` shows how it is taken")
+        return _report_signer(
+            "this node", "`keel mesh etcd rotate-ca --follow` shows how it is taken"
+        )
     return _show(host)
 
 
 def _show(host: Host) -> Report:
-    seen = signerview.look(host, store.require(host))
-    state = "answers" if seen.answers else "does not answer" if seen.member else "was removed"
-    lines = [f"{seen.signer} signs with root g{seen.generation}, and {state}"]
-    if seen.since:
-        lines.append(f"since {codec.time_text(seen.since)}")
-    if seen.ends:
-        ends = f"then {seen.ends_of}'s certificate ends"
-        lines.append(f"without it all works until {codec.format_time(seen.ends)}: {ends}")
-    if seen.here:
-        made = codec.time_text(seen.exported) if seen.exported else "never"
-        lines.append(f"its keys were exported: {made}")
-    return report("keel.signer/1", "\n".join(lines), **asdict(seen))
+    view = signerview.look(host, store.require(host))
+    state = "answers" if view.answers else "does not answer" if view.member else "was removed"
+    lines = [f"{view.signer} signs with root g{view.generation}, and {state}"]
+    if view.since:
+        lines.append(f"since {codec.time_text(view.since)}")
+    if view.ends:
+        ends = f"then {view.ends_of}'s certificate ends"
+        lines.append(f"without it all works until {codec.format_time(view.ends)}: {ends}")
+    if view.here:
+        exported = codec.time_text(view.exported) if view.exported else "never"
+        lines.append(f"its keys were exported: {exported}")
+    return report("keel.signer/1", "\n".join(lines), **asdict(view))
 
 
 def _export(host: Host, file: Path, passphrase: str | None) -> Report:
@@ -93,25 +90,25 @@ def _export(host: Host, file: Path, passphrase: str | None) -> Report:
 def _move(host: Host, name: str) -> Report:
     node = store.require(host)
     to = members.find(node.view, name)
-    found = signermove.move(host, node, to)
-    if found is not None:
-        said, hint = found.text, f"hint: {found.remedy}"
-        return report("keel.signer-moved/1", said, signer=to.display, waiting=said, notes=(hint,))
-    return _signs(to.display)
+    waiting = signermove.move(host, node, to)
+    if waiting is not None:
+        text, hint = waiting.text, f"hint: {waiting.remedy}"
+        return report("keel.signer-moved/1", text, signer=to.display, waiting=text, notes=(hint,))
+    return _report_signer(to.display)
 
 
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, command=COMMAND, twice=False)
     gone = signerexport.replace(host, store.require(host), source, None if source.is_dir() else ask)
-    return _signs("this node", f"if {gone} is gone for good, `keel mesh remove {gone}`")
+    return _report_signer("this node", f"if {gone} is gone for good, `keel mesh remove {gone}`")
 
 
-def _signs(name: str, hint: str = "") -> Report:
+def _report_signer(name: str, hint: str = "") -> Report:
     notes = (f"hint: {hint}",) if hint else ()
     return report("keel.signer-moved/1", f"{name} signs now", signer=name, notes=notes)
 
 
-def _named(act: str, what: str | None, wanted: str) -> str:
+def _require(act: str, what: str | None, wanted: str) -> str:
     if not what:
         raise UsageError(f"`{act}` needs {wanted}", command=COMMAND)
     return what

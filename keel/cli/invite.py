@@ -8,24 +8,19 @@ from datetime import datetime, timedelta
 
 from keel import codec
 from keel.cli import render
-from keel.cli.commandtypes import Report, argument, changes, either, flag, report, so_now
+from keel.cli.commandtypes import Report, argument, changes, changes_text, either, flag, report
 from keel.errors import UsageError
-from keel.lazily import lazily
+from keel.mesh import etcd
+from keel.mesh.invite import files, invitestate
+from keel.mesh.lifecycle import inviter
+from keel.mesh.node import specfile, store
 from keel.ports import Deadline, Host
-
-with lazily():
-    from keel.mesh import etcd
-    from keel.mesh.invite import files, invitestate
-    from keel.mesh.lifecycle import inviter
-    from keel.mesh.node import specfile, store
 
 DEFAULT_LIFE = "24h"
 UNITS = {"s": 1, "m": 60, "h": 3600}
 
 
 @changes(
-    "invite",
-    "print a token that lets one new node in",
     "keel mesh invite --wait",
     either(
         flag("--wait", "wait until the new node has joined"),
@@ -41,7 +36,7 @@ UNITS = {"s": 1, "m": 60, "h": 3600}
         "TIME",
         "how long the new one is good: a number and s, m or h; 24h, the most, without it",
     ),
-    only_looks=lambda options: options["list"],
+    read_only=lambda options: options["list"],
     resume="an invite that was made stays open: `keel mesh invite --list` shows it,"
     " `keel mesh invite --cancel ID` ends it; the same command again makes another",
 )
@@ -55,38 +50,38 @@ def invite(
             "--life is for a new invite; --list and --cancel make none", command="keel mesh invite"
         )
     if list:
-        yield _listed(host)
+        yield _list(host)
     elif cancel is not None:
         done = inviter.cancel(host, specfile.load(host), cancel.strip().lower())
-        yield report("keel.cancel/1", so_now(done.changed), invite=done.value.invite)
+        yield report("keel.cancel/1", changes_text(done.changed), invite=done.value.invite)
     else:
-        yield from _made(host, parse_life(life or DEFAULT_LIFE), wait=wait)
+        yield from _create(host, parse_life(life or DEFAULT_LIFE), wait=wait)
 
 
-def _made(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
-    words = etcd.words(host, store.require(host))
+def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
+    etcd_fields = etcd.words(host, store.require(host))
     spec = specfile.load(host)
-    made = inviter.make_invite(host, spec, words, life=life).value
-    token, expires = made.token.reveal().decode(), codec.format_time(made.state.expires)
+    created = inviter.make_invite(host, spec, etcd_fields, life=life).value
+    token, expires = created.token.reveal().decode(), codec.format_time(created.state.expires)
     yield report(
         "keel.invite/1",
         token,
-        invite=made.state.invite,
+        invite=created.state.invite,
         token=token,
         expires=expires,
         notes=(
-            f"invite {made.state.invite} is good for one node until {expires}",
+            f"invite {created.state.invite} is good for one node until {expires}",
             "hint: `keel mesh join` on the new node asks for the token; keep it secret",
         ),
     )
     if wait:
         deadline = Deadline.after(host.clock, life.total_seconds())
-        spent = inviter.wait_until_spent(host, made.state.invite, deadline)
+        spent = inviter.wait_until_spent(host, created.state.invite, deadline)
         name = spent.claim.name if spent.claim else "<unknown>"
         yield Report(notes=(f"member/{name} joined",))
 
 
-def _listed(host: Host) -> Report:
+def _list(host: Host) -> Report:
     now = host.clock.now()
     rows = [_row(state, now) for state in files.load_invites(host)]
     text = render.table(("INVITE", "STATE", "NODE", "EXPIRES"), rows)
@@ -106,10 +101,9 @@ def _row(state: invitestate.InviteState, now: datetime) -> dict[str, str]:
 
 
 def parse_life(text: str) -> timedelta:
-    """From 90s, 30m or 24h."""
-    found = re.fullmatch(r"([0-9]{1,6})([smh])", text)
-    if not found:
+    match = re.fullmatch(r"([0-9]{1,6})([smh])", text)
+    if not match:
         raise UsageError(
             "--life: a time is a number and s, m or h, as in 30m", command="keel mesh invite"
         )
-    return timedelta(seconds=int(found[1]) * UNITS[found[2]])
+    return timedelta(seconds=int(match[1]) * UNITS[match[2]])

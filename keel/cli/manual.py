@@ -1,24 +1,21 @@
-"""Man pages and completions, made from the tree of commands when the package is built.
-
-`python3 -m keel.cli.manual DIRECTORY` writes them. A page is a group that PAGES names, with all
-verbs below it but those that have a page of their own.
-"""
+"""`python3 -m keel.cli.manual DIRECTORY` writes the man pages and completions for the package."""
 
 from __future__ import annotations
 
 import re
 import sys
-from argparse import Action
+from argparse import ArgumentParser
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import keel
 from keel.cli import completion, parser
 from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Group, Verb
+from keel.cli.commandtypes import Group
 
 REFERENCE = Path(keel.__file__).parent.parent / "docs/reference.md"
 PAGES = ("keel", "keel mesh", "keel mesh etcd")
+"""The groups that have a page. A command is on the page of the innermost one above it."""
 
 ENVIRONMENT = (
     ("NO_COLOR", "Not empty: no colour, unless --color says otherwise."),
@@ -34,74 +31,69 @@ network:
 overlays: {etcd: disabled}"""
 
 
-def verbs(path: str) -> list[tuple[str, Verb]]:
-    """Every verb of a page with its words: those below its group that no longer name has a page."""
-
-    def is_here(words: str) -> bool:
-        return max((one for one in PAGES if words.startswith(f"{one} ")), key=len) == path
-
-    return [(words, one) for words, one in TREE.walk() if isinstance(one, Verb) and is_here(words)]
-
-
-def page(path: str, group: Group) -> str:
-    """The roff of one group's page."""
-    name = path.replace(" ", "-")
-    here = verbs(path)
-    others = [other.replace(" ", "-") + "(8)" for other, _ in _pages() if other != path]
-    return "\n".join(
-        (
-            _title(name, 8),
-            *_section("NAME", f"{name} \\- {_text(group.summary)}"),
-            *_section("SYNOPSIS", *_synopsis(here)),
-            *_section("DESCRIPTION", _text(group.description)),
-            *_section(
-                "COMMANDS", *(line for words, verb in here for line in _command(words, verb))
-            ),
-            *_section("OPTIONS", *_options(parser.build(TREE)._actions)),
-            *_section("EXIT STATUS", *_terms(_listed("Exit statuses"))),
-            *_section("FILES", *_terms(_listed("Files"))),
-            *_section("ENVIRONMENT", *_terms(ENVIRONMENT)),
-            *_section("EXAMPLES", *_literal("\n".join(verb.example for _, verb in here))),
-            *_section("SEE ALSO", ", ".join([*others, "keel.spec(5)", "wg(8)", "etcdctl(1)"])),
-            "",
-        )
-    )
-
-
-def spec_page() -> str:
-    """keel.spec(5)."""
-    settings = ((key, f"{text}. Default: {value}.") for key, value, text in _listed("The spec"))
-    return "\n".join(
-        (
-            _title("keel.spec", 5),
-            *_section("NAME", "keel.spec \\- what the operator wants of a node of keel's mesh"),
-            *_section("SYNOPSIS", "/etc/keel/spec.yaml"),
-            *_section(
-                "DESCRIPTION",
-                "A YAML file of at most 64 KiB. Unknown keys are refused, and every key may be "
-                "left out.",
-                ".PP",
-                "keel changes overlays.etcd by itself and leaves everything else as it is.",
-            ),
-            *_section("SETTINGS", *_terms(settings)),
-            *_section("EXAMPLES", *_literal(SPEC_EXAMPLE)),
-            *_section("SEE ALSO", "keel(8)"),
-            "",
-        )
-    )
-
-
 def everything() -> dict[str, str]:
-    """File name to content."""
-    made = {f"{path.replace(' ', '-')}.8": page(path, group) for path, group in _pages()}
-    return {**made, "keel.spec.5": spec_page(), **completion.SCRIPTS}
+    """The content of each file, by its name."""
+    pages = {
+        f"{path.replace(' ', '-')}.8": _group_page(path, node)
+        for path, node in TREE.paths().items()
+        if path in PAGES and isinstance(node, Group)
+    }
+    return {**pages, "keel.spec.5": _spec_page(), **completion.SCRIPTS}
 
 
-def _pages() -> list[tuple[str, Group]]:
-    return [(path, one) for path, one in TREE.walk() if path in PAGES and isinstance(one, Group)]
+def _group_page(page: str, group: Group) -> str:
+    synopsis, chapters, examples = [], [], []
+    for path, node in TREE.paths().items():
+        above = [other for other in PAGES if path.startswith(f"{other} ")]
+        if isinstance(node, Group) or above[-1] != page:
+            continue
+        command, options = node.load(), ArgumentParser(prog=path, add_help=False)
+        parser.add_arguments(options, command)
+        usage = " ".join(options.format_usage().removeprefix("usage: ").split())
+        synopsis += [f".B {_escape(usage)}", ".br"]
+        chapters += [f'.SS "{_escape(path)}"', _escape(command.description)]
+        chapters += _terms(_options(options))
+        examples.append(command.example)
+    others = [other.replace(" ", "-") + "(8)" for other in PAGES if other != page]
+    sections = {
+        "SYNOPSIS": synopsis,
+        "DESCRIPTION": [_escape(group.description)],
+        "COMMANDS": chapters,
+        "OPTIONS": _terms(_options(parser.build(TREE.name, TREE))),
+        "EXIT STATUS": _terms(_reference_table("Exit statuses")),
+        "FILES": _terms(_reference_table("Files")),
+        "ENVIRONMENT": _terms(ENVIRONMENT),
+        "EXAMPLES": [".nf", *map(_escape, examples), ".fi"],
+        "SEE ALSO": [", ".join([*others, "keel.spec(5)", "wg(8)", "etcdctl(1)"])],
+    }
+    return _page(page.replace(" ", "-"), 8, _escape(group.summary), sections)
 
 
-def _listed(heading: str) -> Iterator[tuple[str, ...]]:
+def _spec_page() -> str:
+    settings = _reference_table("The spec")
+    sections = {
+        "SYNOPSIS": ["/etc/keel/spec.yaml"],
+        "DESCRIPTION": [
+            "A YAML file of at most 64 KiB. Unknown keys are refused, and every key may be "
+            "left out.",
+            ".PP",
+            "keel changes overlays.etcd by itself and leaves everything else as it is.",
+        ],
+        "SETTINGS": _terms((key, f"{text}. Default: {value}.") for key, value, text in settings),
+        "EXAMPLES": [".nf", _escape(SPEC_EXAMPLE), ".fi"],
+        "SEE ALSO": ["keel(8)"],
+    }
+    return _page("keel.spec", 5, "what the operator wants of a node of keel's mesh", sections)
+
+
+def _page(name: str, number: int, summary: str, sections: dict[str, list[str]]) -> str:
+    lines = [f'.TH {name.upper()} {number} "" "keel {keel.VERSION}" "keel"']
+    for title, body in {"NAME": [f"{name} \\- {summary}"], **sections}.items():
+        lines += [f'.SH "{title}"', *body]
+    return "\n".join(lines) + "\n"
+
+
+def _reference_table(heading: str) -> Iterator[tuple[str, ...]]:
     """The rows of the first table below this heading of the reference, as plain text."""
     chapter = REFERENCE.read_text().partition(f"\n## {heading}\n")[2]
     table = chapter[chapter.index("\n|") :].partition("\n\n")[0].replace("`", "")
@@ -109,69 +101,24 @@ def _listed(heading: str) -> Iterator[tuple[str, ...]]:
         yield tuple(row.strip("| ").split(" | "))
 
 
-def _title(name: str, section: int) -> str:
-    return f'.TH {name.upper()} {section} "" "keel {keel.VERSION}" "keel"'
+def _options(options: ArgumentParser) -> Iterator[tuple[str, str]]:
+    for action in options._actions:
+        if action.help is not None:
+            value = action.metavar or "|".join(action.choices or ())
+            yield f"{', '.join(action.option_strings)} {value}".strip(), action.help
 
 
-def _section(title: str, *lines: str) -> list[str]:
-    return [f'.SH "{title}"', *lines]
+def _terms(terms: Iterable[tuple[str, ...]]) -> list[str]:
+    return [f".TP\n.B {_escape(term)}\n{_escape(text)}" for term, text in terms]
 
 
-def _synopsis(here: list[tuple[str, Verb]]) -> Iterator[str]:
-    for words, verb in here:
-        usage = parser.verb_parser(verb, prog=words).format_usage().removeprefix("usage: ")
-        yield f".B {_text(' '.join(usage.split()))}"
-        yield ".br"
-
-
-def _command(words: str, verb: Verb) -> Iterator[str]:
-    yield f'.SS "{_text(words)}"'
-    yield _text(verb.description)
-    yield from _options(parser.verb_parser(verb, prog=words)._actions)
-
-
-def _options(actions: list[Action]) -> Iterator[str]:
-    for action in actions:
-        if action.help is None or (action.metavar == "COMMAND" and not action.option_strings):
-            continue
-        yield ".TP"
-        yield f".B {_text(_spelling(action))}"
-        yield _text(action.help % {"default": action.default, "prog": "keel"})
-
-
-def _spelling(action: Action) -> str:
-    value = action.metavar or (
-        "|".join(map(str, action.choices)) if action.choices else action.dest.upper()
-    )
-    if not action.option_strings:
-        return str(value)
-    names = ", ".join(action.option_strings)
-    return names if action.nargs == 0 else f"{names} {value}"
-
-
-def _terms(terms: Iterable[tuple[str, ...]]) -> Iterator[str]:
-    for term, text in terms:
-        yield ".TP"
-        yield f".B {_text(term)}"
-        yield _text(text)
-
-
-def _literal(text: str) -> list[str]:
-    return [".nf", *(_text(line) for line in text.splitlines()), ".fi"]
-
-
-def _text(text: str) -> str:
+def _escape(text: str) -> str:
     escaped = text.replace("\\", "\\e").replace("-", "\\-").replace("'", "\\(aq")
     return f"\\&{escaped}" if escaped.startswith(".") else escaped
 
 
-def run() -> int:
+if __name__ == "__main__":
     target = Path(sys.argv[1])
     target.mkdir(parents=True, exist_ok=True)
     for name, text in everything().items():
         (target / name).write_text(text)
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(run())

@@ -1,8 +1,7 @@
-"""`keel mesh create|join|leave|sync|up|doctor|log`: a node's own way into, in and out of a mesh."""
+"""`keel mesh create|join|leave|up|doctor|log`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -10,27 +9,20 @@ from msgspec.structs import asdict
 
 from keel import codec
 from keel.cli import prompt, render
-from keel.cli.commandtypes import Report, argument, changes, flag, reads, report, so_now
+from keel.cli.commandtypes import Report, argument, changes, changes_text, flag, reads, report
 from keel.cli.remove import CONSENTS
-from keel.lazily import lazily
-from keel.outcome import Incomplete, exit_of
+from keel.mesh import etcd
+from keel.mesh.etcdcluster import quorumpolicy
+from keel.mesh.lifecycle import (
+    create as create_flow,
+    joiner,
+    leave as leave_flow,
+    networkchange,
+)
+from keel.mesh.monitoring import commandlog
+from keel.mesh.node import clockcheck, specfile, store
+from keel.mesh.reconcile import damage
 from keel.ports import Host
-from keel.types import Capability
-
-with lazily():
-    from keel.mesh import etcd
-    from keel.mesh.etcdcluster import quorumpolicy
-    from keel.mesh.invite import token as invitetoken
-    from keel.mesh.lifecycle import (
-        create as create_flow,
-        joiner,
-        leave as leave_flow,
-        networkchange,
-    )
-    from keel.mesh.monitoring import commandlog
-    from keel.mesh.node import clockcheck, selfrecord, specfile, store
-    from keel.mesh.reconcile import damage, sync as sync_flow
-    from keel.spec import model
 
 _EXPORT = (
     "this node alone signs etcd's certificates: `keel mesh etcd signer export FILE` saves its keys"
@@ -38,26 +30,24 @@ _EXPORT = (
 _STILL_OPEN = "unless this node or another used it, the invite stays open for another one"
 
 
-@changes("create", "make a mesh with this node as its first member", "keel mesh create")
+@changes("keel mesh create")
 def create(host: Host) -> Report:
     """Makes this node's keys and a mesh of one, and raises its interface and channel. Run again it
     goes on where it stopped; on a member it changes nothing."""
     spec = specfile.load(host)
     done = create_flow.create(host, spec)
-    made = etcd.after_create(host, spec, done.value)
-    notes = [] if done.changed else [_is_in(done.value)]
-    notes += [_EXPORT] if made else []
+    etcd_changes = etcd.after_create(host, spec, done.value)
+    notes = [] if done.changed else [_already_in(done.value)]
+    notes += [_EXPORT] if etcd_changes else []
     return report(
         "keel.create/1",
-        so_now((*done.changed, *made)),
-        **_node(done.value),
+        changes_text((*done.changed, *etcd_changes)),
+        **_node_fields(done.value),
         notes=(*notes, "hint: `keel mesh invite` lets the next node in"),
     )
 
 
 @changes(
-    "join",
-    "make this node a member, with a token from `keel mesh invite`",
     "keel mesh join --token-file token.txt",
     argument(
         "--token-file",
@@ -75,44 +65,29 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
     same command with the same token goes on, with the same address."""
     spec = specfile.load(host)
     if discard_pending and token_file is None:
-        gone = joiner.discard_pending(host, spec)
-        text = "\n".join(gone.changed) or "no join is under way here"
-        return report("keel.discard/1", text, discarded=gone.value)
+        discarded = joiner.discard_pending(host, spec)
+        text = "\n".join(discarded.changed) or "no join is under way here"
+        return report("keel.discard/1", text, discarded=discarded.value)
     token = prompt.read_token(token_file)
-    ask, prepare, finish = _etcd_part(host, spec, token)
-    redeem = partial(joiner.join, host, spec, token, ask_etcd=ask, prepare=prepare)
+    ask_etcd = partial(etcd.enrolment, host, spec, token)
+    prepare = partial(etcd.before_confirmation, host, lambda: spec, None)
+    redeem = partial(joiner.join, host, spec, token, ask_etcd=ask_etcd, prepare=prepare)
     done = damage.mended(host, partial(redeem, discard=discard_pending))
-    said = finish(done.value)
+    etcd_notes = etcd.after_join(host, lambda: spec, None, done.value)
     return report(
         "keel.join/1",
-        so_now(done.changed),
-        **_node(done.value.node),
+        changes_text(done.changed),
+        **_node_fields(done.value.node),
         inviter=done.value.inviter.display,
         notes=(
-            *(() if done.changed else (_is_in(done.value.node), _STILL_OPEN)),
-            *(f"etcd: {text}" for text in said),
+            *(() if done.changed else (_already_in(done.value.node), _STILL_OPEN)),
+            *(f"etcd: {text}" for text in etcd_notes),
             "hint: `keel mesh status` shows the others",
         ),
     )
 
 
-def _etcd_part(
-    host: Host, spec: model.Spec, token: invitetoken.Token
-) -> tuple[joiner.AskEtcd, joiner.Prepare, Callable[[joiner.Joined], tuple[str, ...]]]:
-    """What a join does about etcd, before, amid and after. A node that cannot run etcd does nothing
-    about it, and loads nothing for it: that would be half of what its join waits for by itself."""
-    if selfrecord.own_capability(host, spec) is not Capability.ETCD:
-        return lambda _: None, lambda _node, _part: None, lambda _: ()
-    return (
-        lambda identity: etcd.enrolment(host, spec, token, identity),
-        lambda node, part: etcd.before_confirmation(host, lambda: spec, None, node, part),
-        lambda joined: etcd.after_join(host, lambda: spec, None, joined),
-    )
-
-
 @changes(
-    "leave",
-    "take this node out of its mesh",
     "keel mesh leave",
     flag("--yes", "do not ask for this node's name: for scripts"),
     *CONSENTS,
@@ -148,7 +123,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     root = None if left.root is None else str(left.root)
     return report(
         "keel.leave/1",
-        so_now(done.changed),
+        changes_text(done.changed),
         told=left.told,
         not_told=left.not_told,
         root=root,
@@ -156,34 +131,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     )
 
 
-@changes("sync", "exchange rosters with the other members now", "keel mesh sync")
-def sync(host: Host, *, dry_run: bool) -> Report:
-    """Exchanges records with every member, ends what has expired, and puts the interface's peers
-    right. keel-mesh-sync.timer does it every minute."""
-    if dry_run:
-        return render.plan_report(sync_flow.plan(host, specfile.held(host)))
-    outcome = damage.mended(host, lambda: sync_flow.sync(host, specfile.held(host)))
-    value = outcome.value
-    missing = outcome.missing if isinstance(outcome, Incomplete) else ()
-    notes = (*missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()
-    if value.reached or missing:
-        reached = f"reached {', '.join(value.reached) or 'nobody'}"
-    else:
-        reached = "there is no other member to be asked"
-    return report(
-        "keel.sync/1",
-        f"{reached}; {value.learned} new records",
-        reached=value.reached,
-        learned=value.learned,
-        missing=missing,
-        notes=notes,
-        exit=exit_of(outcome),
-    )
-
-
-@changes(
-    "up", "raise the interface, its peers and the firewall from this node's state", "keel mesh up"
-)
+@changes("keel mesh up")
 def up(host: Host, *, dry_run: bool) -> Report:
     """Raises the interface with its live members, open claims and invites. keel-mesh.service does
     it at boot."""
@@ -191,27 +139,24 @@ def up(host: Host, *, dry_run: bool) -> Report:
         return render.plan_report(networkchange.plan_raise(host, specfile.held(host)))
     damage.mended(host, lambda: networkchange.raise_all(host, specfile.held(host)))
     node = store.require(host)
-    return report("keel.up/1", f"mesh/{node.mesh} up", **_node(node))
+    return report("keel.up/1", f"mesh/{node.mesh} up", **_node_fields(node))
 
 
-def _is_in(node: store.Node) -> str:
-    """For who typed it on a node that is a member, perhaps of another mesh than is thought."""
+def _already_in(node: store.Node) -> str:
     return f"this node is in mesh {node.mesh} already"
 
 
-def _node(node: store.Node) -> dict[str, Any]:
+def _node_fields(node: store.Node) -> dict[str, Any]:
     return {"mesh": node.mesh, "prefix": node.prefix.compressed, "address": node.address}
 
 
 @changes(
-    "doctor",
-    "say whether this node's clock lets it sign",
     "keel mesh doctor",
     flag(
         "--accept-clock",
         "take this node's clock as right although it is before a time that was seen",
     ),
-    only_looks=lambda options: not options["accept_clock"],
+    read_only=lambda options: not options["accept_clock"],
 )
 def doctor(host: Host, *, accept_clock: bool) -> Report:
     """Looks at this node's clock: what the members said of the time, the highest time that this
@@ -220,48 +165,45 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
     changed: tuple[str, ...] = ()
     if accept_clock:
         done = clockcheck.accept_clock(host)
-        found, changed = done.value, done.changed
+        check, changed = done.value, done.changed
     else:
-        found = clockcheck.look_at_clock(host)
-    judged, now = found.judged, codec.time_text(found.now)
-    highest = None if found.highest is None else codec.time_text(found.highest)
+        check = clockcheck.look_at_clock(host)
+    skew, now = check.judged, codec.time_text(check.now)
+    highest = None if check.highest is None else codec.time_text(check.highest)
     lines = (
         *changed,
-        f"clock: {found.why or 'nothing contradicts it'}",
+        f"clock: {check.why or 'nothing contradicts it'}",
         f"it says {now}; the highest time seen is {highest or '<none>'}",
-        f"members heard since boot: {judged.heard}, {judged.differ} of them differ",
-        f"synchronized by NTP: {'yes' if found.synchronized else 'no'}",
+        f"members heard since boot: {skew.heard}, {skew.differ} of them differ",
+        f"synchronized by NTP: {'yes' if check.synchronized else 'no'}",
     )
     clock = {
-        "right": not judged.off,
+        "right": not skew.off,
         "now": now,
         "highest": highest,
-        "heard": judged.heard,
-        "differ": judged.differ,
-        "synchronized": found.synchronized,
-        "why": found.why or None,
-        "remedy": found.remedy or None,
+        "heard": skew.heard,
+        "differ": skew.differ,
+        "synchronized": check.synchronized,
+        "why": check.why or None,
+        "remedy": check.remedy or None,
     }
-    notes = [f"hint: {found.remedy}"] if found.remedy else ()
+    notes = [f"hint: {check.remedy}"] if check.remedy else ()
     return report("keel.doctor/1", "\n".join(lines), clock=clock, changed=changed, notes=notes)
 
 
-@reads("log", "what was done to this mesh, when, where and by which command", "keel mesh log")
+@reads("keel mesh log")
 def log(host: Host) -> Report:
     """Who let which member in, and who took which one out, as the signed records of all members
     have it; which root of etcd signs, and where; and the commands that people typed, as each
     member's journal keeps them."""
     node = store.require(host)
     typed, silent = commandlog.gather(host, node)
-    every = (*commandlog.events(node.roster, node.view), *typed)
-    events = [
-        asdict(one) | {"time": codec.time_text(one.time), "user": one.user or None}
-        for one in sorted(every, key=lambda one: one.time)
-    ]
-    rows = [
-        (one["time"], f"{one['user'] or ''}@{one['node']}".lstrip("@"), one["command"], one["text"])
-        for one in events
-    ]
+    events, rows = [], []
+    for event in sorted((*commandlog.events(node.roster, node.view), *typed), key=lambda e: e.time):
+        time = codec.time_text(event.time)
+        events.append(asdict(event) | {"time": time, "user": event.user or None})
+        by = f"{event.user}@{event.node}" if event.user else event.node
+        rows.append((time, by, event.command, event.text))
     return report(
         "keel.log/1",
         render.table(("TIME", "BY", "COMMAND", "RESULT"), rows),

@@ -1,4 +1,4 @@
-"""What an operator types or pastes: an invite's token, and the name before what is for good."""
+"""Input from the operator: an invite's token, a passphrase, the node's name before it leaves."""
 
 from __future__ import annotations
 
@@ -13,52 +13,46 @@ from typing import TextIO
 
 from keel.cli import parser
 from keel.errors import Refused, UsageError
-from keel.lazily import lazily
+from keel.mesh.invite import token
 from keel.types import Secret
 
-with lazily():
-    from keel.mesh.invite import token
-
 MAX_FILE_BYTES = 64 * 1024
-"""Far above a token; a wrong file is not read to its end."""
 
 PASTE_SECONDS = 0.1
-"""The next line of a paste is there by then, over ssh too; nobody types one so soon."""
+"""The next line of a paste arrives within this time, even over ssh; a typed one does not."""
 
-_UNSEEN = ("Cf", "Cs")
-"""Unicode's categories of invisible marks, a BOM among them, and of what stands for other bytes."""
+_INVISIBLE = ("Cf", "Cs")
+"""Unicode's categories of format characters (such as a BOM) and of surrogates."""
 
 
 def read_token(source: str | None) -> token.Token:
-    """The token; Refused by the reason, UsageError when there is nothing to read it from."""
+    """Read from a file, from stdin (-), or without a source from the terminal."""
     if source is None:
-        return _prompted()
-    if parser.token_in(source):
-        raise parser.token_as_argument()
-    with _opened(source, command="keel mesh join") as file:
+        return _ask_token()
+    parser.refuse_token(source)
+    with _open(source, command="keel mesh join") as file:
         return token.parse_token(file.read(MAX_FILE_BYTES))
 
 
 def read_passphrase(source: str | None, *, command: str, twice: bool) -> Secret:
-    """What is typed unseen, or the first line of a file or of stdin (-); UsageError when there is
-    nothing to read it from, or two tries differ."""
+    """The first line of a file or of stdin (-); without a source it is asked for."""
     if source is not None:
-        with _opened(source, command=command) as file:
+        with _open(source, command=command) as file:
             return _first_line(file, command=command, new=twice)
     if not sys.stdin.isatty():
         raise UsageError(
             "no terminal to ask for the passphrase; use --passphrase-file FILE or -",
             command=command,
         )
-    with _unseen():
-        typed = _line("passphrase (not shown): ")
-        if twice and _line("the same again: ") != typed:
+    with _no_echo():
+        typed = _ask_line("passphrase (not shown): ")
+        if twice and _ask_line("the same again: ") != typed:
             raise UsageError("the two are not the same", command=command)
     return Secret(typed.rstrip("\n").encode())
 
 
 @contextmanager
-def _opened(source: str, *, command: str) -> Iterator[TextIO]:
+def _open(source: str, *, command: str) -> Iterator[TextIO]:
     """A file, or stdin for -."""
     if source == "-":
         yield sys.stdin
@@ -71,28 +65,27 @@ def _opened(source: str, *, command: str) -> Iterator[TextIO]:
 
 
 def _first_line(file: TextIO, *, command: str, new: bool) -> Secret:
-    """A new one has nothing that an editor's encoding put there: nobody could type it again. An old
-    one is taken as it is, because it may have encrypted something."""
-    words = file.readline(MAX_FILE_BYTES).rstrip("\n")
-    if new and any(one in "\0\ufffd" or unicodedata.category(one) in _UNSEEN for one in words):
+    """A new passphrase must be one that can be typed again. An old one is taken as it is: it may
+    have encrypted something."""
+    line = file.readline(MAX_FILE_BYTES).rstrip("\n")
+    if new and any(char in "\0\ufffd" or unicodedata.category(char) in _INVISIBLE for char in line):
         raise UsageError(
             "the passphrase has invisible marks or other bytes: save it as UTF-8 without BOM",
             command=command,
         )
-    return Secret(words.encode(errors="surrogateescape"))
+    return Secret(line.encode(errors="surrogateescape"))
 
 
-def _prompted() -> token.Token:
-    """Asks until the lines so far are a token, or an empty one is the last: mail programs break
-    lines, and a copy may begin with a line's end or have two for one."""
+def _ask_token() -> token.Token:
+    """Read lines until they make a token: mail programs break lines and add empty ones."""
     if not sys.stdin.isatty():
         raise UsageError(
             "no terminal to ask for the token; use --token-file FILE or -", command="keel mesh join"
         )
     text = ""
     prompt = "token (not shown): "
-    with _unseen():
-        while not _is_last(line := _line(prompt), begun=bool(text)):
+    with _no_echo():
+        while not _ends_input(line := _ask_line(prompt), begun=bool(text)):
             text += line.strip()
             try:
                 return token.parse_token(text)
@@ -104,10 +97,9 @@ def _prompted() -> token.Token:
 
 
 @contextmanager
-def _unseen() -> Iterator[None]:
-    """A terminal that shows nothing of what is typed. Lines that were pasted at once are all kept
-    (getpass throws away what is there when it begins and ends), and what nobody asked for is thrown
-    away at the end: the rest of a token has no business in a shell and its history."""
+def _no_echo() -> Iterator[None]:
+    """Unlike getpass, this keeps all lines of a paste. Unread input is dropped at the end, so that
+    the rest of a token does not reach the shell's history."""
     before = termios.tcgetattr(sys.stdin)
     silent = [*before]
     silent[3] &= ~termios.ECHO
@@ -118,16 +110,14 @@ def _unseen() -> Iterator[None]:
         termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, before)
 
 
-def _is_last(line: str, *, begun: bool) -> bool:
-    """Ctrl-D, or an empty line behind a token's beginning that is not amid a paste: a terminal
-    gives one line at a time."""
+def _ends_input(line: str, *, begun: bool) -> bool:
+    """Ctrl-D, or an empty line after the token has begun, unless a paste is still arriving."""
     if not line or line.strip() or not begun:
         return not line
     return not select.select([sys.stdin], [], [], PASTE_SECONDS)[0]
 
 
-def _line(prompt: str) -> str:
-    """A line with its end; nothing after Ctrl-D."""
+def _ask_line(prompt: str) -> str:
     sys.stderr.write(prompt)
     sys.stderr.flush()
     try:
@@ -137,8 +127,7 @@ def _line(prompt: str) -> str:
 
 
 def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
-    """The name as it was typed, on the command line or at the prompt; None when --yes stands for
-    it. Refused (name-not-typed) when another was typed, or nobody can be asked."""
+    """Have the operator confirm this node's name, by --confirm or at a prompt; None for --yes."""
     if given is None and yes:
         return None
     if given is None and not sys.stdin.isatty():

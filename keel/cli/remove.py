@@ -1,30 +1,25 @@
-"""`keel mesh remove`, `keel mesh trust` and `keel network`: a member out of the mesh, whose
-requests this node obeys, and the operator's word on a change that waits."""
+"""`keel mesh remove`, `keel mesh trust` and `keel network`."""
 
 from __future__ import annotations
 
 from keel.cli import render
 from keel.cli.commandtypes import (
-    Group,
     Report,
     argument,
     changes,
+    changes_text,
     either,
     flag,
     reads,
     report,
-    so_now,
 )
 from keel.errors import Exit
-from keel.lazily import lazily
+from keel.mesh.etcdcluster import quorumpolicy
+from keel.mesh.lifecycle import networkchange, removalpolicy, remove as remove_flow, trust
+from keel.mesh.node import pendingchange, specfile
+from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Incomplete, exit_of
 from keel.ports import Host
-
-with lazily():
-    from keel.mesh.etcdcluster import quorumpolicy
-    from keel.mesh.lifecycle import networkchange, removalpolicy, remove as remove_flow, trust
-    from keel.mesh.node import pendingchange, specfile
-    from keel.mesh.wireguard import commitconfirm
 
 CONSENTS = (
     flag(
@@ -41,12 +36,9 @@ CONSENTS = (
         "take out one of etcd's last two voters; the one that is left has no copy; with --confirm",
     ),
 )
-"""What an operator agrees to, with a name that shows that it is meant."""
 
 
 @changes(
-    "remove",
-    "take a member out of the mesh",
     "keel mesh remove web-3",
     argument("member", "NODE", "a member: name, address or key"),
     either(
@@ -67,13 +59,7 @@ CONSENTS = (
     ),
 )
 def remove(
-    host: Host,
-    *,
-    member: str,
-    vote: bool,
-    lost: bool,
-    confirm: str | None,
-    **consents: bool,
+    host: Host, *, member: str, vote: bool, lost: bool, confirm: str | None, **consents: bool
 ) -> Report:
     """Drops the member's peer under a network window, and once that is confirmed signs what takes
     it out for all: by right where this node admitted it or the two are each other's trust roots, by
@@ -86,11 +72,11 @@ def remove(
     spec = specfile.load(host)
     outcome = remove_flow.remove(host, spec, member, mode, typed=confirm, consent=consent)
     if isinstance(outcome, Incomplete):
-        return waiting(outcome)
+        return report_pending(outcome)
     removed = outcome.value
     return report(
         "keel.remove/1",
-        so_now(outcome.changed),
+        changes_text(outcome.changed),
         member=removed.name,
         address=removed.address,
         means=removed.means,
@@ -103,11 +89,11 @@ def remove(
         enforced=removed.enforced.holds,
         not_yet=render.waiting_rows(removed.enforced.waiting),
         notes=notes(removed),
-        exit=exit_status(removed),
+        exit=_exit_status(removed),
     )
 
 
-def waiting(outcome: Incomplete[pendingchange.PendingChange]) -> Report:
+def report_pending(outcome: Incomplete[pendingchange.PendingChange]) -> Report:
     return report(
         "keel.window/1",
         "",
@@ -118,34 +104,33 @@ def waiting(outcome: Incomplete[pendingchange.PendingChange]) -> Report:
     )
 
 
-def exit_status(removed: remove_flow.Removed) -> Exit:
-    """A script that has a member removed is to know when it still is one. Who votes, or gives up a
-    lost one, asked for no more than that."""
+def _exit_status(removed: remove_flow.Removed) -> Exit:
+    """A script must notice a removal that came to a local block. A vote did all that was asked."""
     return Exit.HERE_ONLY if removed.means is pendingchange.Means.BLOCK else Exit.DONE
 
 
 def notes(removed: remove_flow.Removed) -> tuple[str, ...]:
-    """What a person has to know besides: how far it goes, and what is left."""
-    found = []
+    """How far the removal has got, and what is left to do."""
+    lines = []
     if removed.votes:
-        found.append(removed.votes)
+        lines.append(removed.votes)
     if removed.told:
-        found.append(f"told {', '.join(removed.told)}")
+        lines.append(f"told {', '.join(removed.told)}")
     if removed.not_told:
         names = ", ".join(removed.not_told)
-        found.append(f"not reached, learn it before they listen to it: {names}")
+        lines.append(f"not reached, learn it before they listen to it: {names}")
     if not removed.counts:
-        found.append(f"{removed.name} is blocked on this node alone and stays a member")
-        found.append(f"hint: for all: {_for_all(removed)}")
+        lines.append(f"{removed.name} is blocked on this node alone and stays a member")
+        lines.append(f"hint: for all: {_for_all(removed)}")
     if removed.etcd:
-        found.append(f"etcd: {removed.etcd}")
-    found += removed.enforced.holds
-    found += [f"not enforced yet: {one.text}" for one in removed.enforced.waiting]
-    return tuple(found)
+        lines.append(f"etcd: {removed.etcd}")
+    lines += removed.enforced.holds
+    lines += [f"not enforced yet: {wait.text}" for wait in removed.enforced.waiting]
+    return tuple(lines)
 
 
 def _for_all(removed: remove_flow.Removed) -> str:
-    """Who voted goes on with what was typed: for the signer --vote is refused."""
+    """After a vote the hint does not name --vote: that is refused for the signer."""
     how = "the same removal" if removed.votes else f"`keel mesh remove --vote {removed.name}`"
     votes = f"{how} on more than half of the members"
     if not removed.admitter:
@@ -156,9 +141,7 @@ def _for_all(removed: remove_flow.Removed) -> str:
 ROOT = argument("--root", "NODE", "a member: name or address", dest="member", required=True)
 
 
-@reads(
-    "list", "show every member and whether it is a trust root of this node", "keel mesh trust list"
-)
+@reads("keel mesh trust list")
 def listed(host: Host) -> Report:
     """Shows every other member: operator for a root that was added here, joined for the inviter,
     blocked for one that this node alone has done with, none otherwise."""
@@ -171,72 +154,42 @@ def listed(host: Host) -> Report:
     return report("keel.trust/1", text, members=rows, notes=notes)
 
 
-@changes(
-    "add",
-    "make a member a trust root of this node",
-    "keel mesh trust add --root web-2",
-    ROOT,
-)
+@changes("keel mesh trust add --root web-2", ROOT)
 def add(host: Host, *, member: str) -> Report:
     """Makes a member a trust root of this node, by its operator's word, and says so in this node's
     own record. A block of it on this node is lifted."""
-    return _change(host, member, add=True)
+    return _change_trust(host, member, add=True)
 
 
-@changes(
-    "drop",
-    "take a trust root back",
-    "keel mesh trust drop --root web-2",
-    ROOT,
-)
+@changes("keel mesh trust drop --root web-2", ROOT)
 def drop(host: Host, *, member: str) -> Report:
     """The member is no trust root of this node any more. It stays a member."""
-    return _change(host, member, add=False)
+    return _change_trust(host, member, add=False)
 
 
-def _change(host: Host, member: str, *, add: bool) -> Report:
+def _change_trust(host: Host, member: str, *, add: bool) -> Report:
     done = trust.change(host, specfile.load(host), member, add=add)
-    return report("keel.trust-change/1", so_now(done.changed), member=done.value.display)
+    return report("keel.trust-change/1", changes_text(done.changed), member=done.value.display)
 
 
-TRUST = Group(
-    name="trust",
-    summary="which members' operators this node obeys",
-    description="A trust root may ask this node for acts, such as revoking. It decides nothing "
-    "about who is a member.",
-    children=(listed, add, drop),
-)
-
-
-@changes(
-    "confirm", "keep the change that waits, and do what follows from it", "keel network confirm"
-)
+@changes("keel network confirm")
 def confirm(host: Host) -> Report:
     """Confirms the change that waits and goes on with it. Type it in a session that was opened
     after the change: then you know that you can still get in."""
     done = networkchange.confirm(host, specfile.held(host))
     return report(
         "keel.network/1",
-        so_now(done.changed),
+        changes_text(done.changed),
         changed=done.changed,
         notes=() if done.value is None else notes(done.value),
-        exit=Exit.DONE if done.value is None else exit_status(done.value),
+        exit=Exit.DONE if done.value is None else _exit_status(done.value),
     )
 
 
-@changes("undo", "take the change that waits back at once", "keel network undo")
+@changes("keel network undo")
 def undo(host: Host) -> Report:
     """Puts the network back as it was before the change that waits. A timer does it by itself after
     120 s, and the next boot before it raises any peer."""
     done = commitconfirm.undo(host, specfile.held(host))
     text = "\n".join(done.changed) or "no change to the network waits"
     return report("keel.network/1", text, changed=done.changed)
-
-
-NETWORK = Group(
-    name="network",
-    summary="confirm or undo a change to the network",
-    description="A change to the network (a peer removed; port, MTU or endpoints) is undone by "
-    "itself after 120 s unless most members answer as before, or it is confirmed here.",
-    children=(confirm, undo),
-)

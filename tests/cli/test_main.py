@@ -7,8 +7,8 @@ from dataclasses import dataclass
 import pytest
 
 from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Group, Report, Verb, argument
-from keel.cli.completion import words_after
+from keel.cli.commandtypes import Command, Entry, Group, Report, argument
+from keel.cli.completion import complete
 from keel.cli.invite import invite
 from keel.cli.parser import parse
 from keel.cli.suggest import CONSENTS, NEVER_GUESSED, OTHER_TOOLS
@@ -22,7 +22,7 @@ from tests.records import replace
 
 
 def tree(answer, *, needs_root=True):
-    """With one command, which gives this answer or raises it."""
+    """With one command, which gives this answer, raises it, or is it."""
 
     def run(host, *, word, dry_run):
         if isinstance(answer, BaseException):
@@ -30,17 +30,15 @@ def tree(answer, *, needs_root=True):
         assert isinstance(answer, Report | Iterator)
         return answer
 
-    act = Verb(
-        name="act",
-        summary="acts",
-        description="Acts.",
+    act = Command(
         example="keel group act",
         arguments=(argument("word", "WORD", "", nargs="?"),),
-        run=run,
+        run=answer if callable(answer) else run,
         changes=True,
         needs_root=needs_root,
     )
-    group = Group(name="group", summary="words", description="Words.", children=(act,))
+    entry = Entry("act", "acts", lambda: act)
+    group = Group(name="group", summary="words", description="Words.", children=(entry,))
     return Group(name="keel", summary="a tree", description="A tree.", children=(group,))
 
 
@@ -106,15 +104,11 @@ def test_what_is_told_on_a_terminal_stands_beside_no_progress(tmp_path, answer):
     terminal = Typed()
     host = FakeNet(tmp_path).node("a").host
     host = replace(host, console=StderrConsole(host.clock, terminal))
-    acts = tree(None)
-    (group,) = acts.children
-    assert isinstance(group, Group)
-    waits = replace(group.children[0], run=wait)
     main(
         ("group", "act"),
         stdout=terminal,
         stderr=terminal,
-        tree=replace(acts, children=(replace(group, children=(waits,)),)),
+        tree=tree(wait),
         make_host=lambda chosen, stderr: host,
     )
     for line in terminal.getvalue().split("\n"):
@@ -241,7 +235,8 @@ ELSEWHERE = {
 def test_a_word_that_follows_other_words_is_meant_rather_than_one_that_looks_like_it(argv, meant):
     with pytest.raises(UsageError) as wrong:
         parse(TREE, argv)
-    assert wrong.value.meant == meant
+    guess = f"did you mean `{meant}`? otherwise " if meant else ""
+    assert wrong.value.remedy().startswith(f"{guess}see `keel")
 
 
 @cases(
@@ -270,14 +265,14 @@ def test_who_asks_for_help_by_a_word_is_told_of_the_option(argv, helps):
 
 
 def test_what_is_never_guessed_exists():
-    words = words_after(TREE)
-    assert set(words) >= NEVER_GUESSED
-    assert {one for options in words.values() for one in options} >= CONSENTS
+    assert set(TREE.paths()) >= NEVER_GUESSED
+    options = {name for path in TREE.paths() for name in complete(TREE, [*path.split(), "--"])}
+    assert options >= CONSENTS
 
 
 def test_every_command_that_another_tools_word_leads_to_exists():
     paths = {path for meant in OTHER_TOOLS.values() for path in meant}
-    assert paths <= set(words_after(TREE))
+    assert paths <= set(TREE.paths())
 
 
 def test_a_token_in_the_place_of_a_command_is_not_echoed(run):
@@ -368,6 +363,11 @@ def test_an_unknown_option_names_the_help_of_its_own_command(run):
 @pytest.mark.parametrize("argv", [("--color=always", "group", "act"), ("group", "act", "-v")])
 def test_common_options_stand_before_and_after_the_words(run, argv):
     assert run(Report(), *argv).status == 0
+
+
+def test_a_common_option_between_the_words_counts():
+    call = parse(TREE, ("-v", "mesh", "--color", "never", "status"))
+    assert (call.verbose, call.color, call.options) == (True, "never", {"check": False})
 
 
 def test_help_shows_the_example(run, capsys):

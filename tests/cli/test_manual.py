@@ -7,9 +7,9 @@ import pytest
 
 from keel.cli import completion, manual, parser
 from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Verb
+from keel.cli.commandtypes import Entry
 
-VERBS = [(words, one) for words, one in TREE.walk() if isinstance(one, Verb)]
+VERBS = [(path, node.load()) for path, node in TREE.paths().items() if isinstance(node, Entry)]
 MADE = manual.everything()
 PAGES = {name: text for name, text in MADE.items() if name.endswith(".8")}
 
@@ -32,17 +32,6 @@ def chapters():
 
 def test_every_command_has_one_chapter_and_no_other_is_there():
     assert set(chapters()) == {words for words, _ in VERBS}
-
-
-OPTION = r"(?<!\w)--?[a-z][a-z-]*"
-
-
-@pytest.mark.parametrize(("words", "verb"), VERBS, ids=[words for words, _ in VERBS])
-def test_a_chapter_names_the_commands_options_and_no_others(words, verb):
-    made = parser.verb_parser(verb, prog=words)
-    options = {name for action in made._actions for name in action.option_strings}
-    named = set(re.findall(r"^\.B .*", chapters()[words], re.MULTILINE))
-    assert {option for line in named for option in re.findall(OPTION, line)} == options
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -74,24 +63,24 @@ def test_an_example_is_a_command_line_that_parses(words, verb):
     line = verb.example.partition("&&")[0].partition("|")[0].partition(">")[0].split()
     assert line[: len(words.split())] == words.split()
     chosen = parser.parse(TREE, line[1:])
-    assert chosen.verb is verb
+    assert chosen.command is verb
 
 
-def test_completion_offers_every_word_and_option():
-    offered = completion.words_after(TREE)
-    assert {"spec"} <= set(offered["keel"])
-    for words, verb in VERBS:
-        parent, _, name = words.rpartition(" ")
-        assert name in offered[parent]
-        made = parser.verb_parser(verb, prog=words)
-        long = {n for action in made._actions for n in action.option_strings if n.startswith("--")}
-        assert long | set(completion.COMMON) == set(offered[words])
+def test_completion_and_chapters_have_every_command_and_the_same_options():
+    for words, _ in VERBS:
+        *parent, name = words.split()
+        assert name in completion.complete(TREE, [*parent, ""])
+        documented = re.findall(r"^\.B (--[a-z-]+)", chapters()[words], re.MULTILINE)
+        offered = completion.complete(TREE, [*parent, name, "--"])
+        assert set(offered) == {*documented, "--help", "--verbose", "--color"}
 
 
 @pytest.mark.parametrize(
     ("typed", "expected"),
     [
         (["keel", "spec", "ch"], ["check"]),
+        (["/usr/bin/keel", "spec", "ch"], ["check"]),
+        (["keel", "mesh", "etcd", "rotate-ca", "--algorithm", "r"], ["rsa4096"]),
         (["keel", "spec", "show", "--j"], ["--json"]),
         (["keel", "-v", "spec", "sh"], ["show"]),
         (["keel", "--color", "al"], ["always"]),
@@ -111,7 +100,7 @@ def test_completion_offers_every_word_and_option():
     ids=lambda typed: " ".join(typed),
 )
 def test_what_may_follow_is_offered(typed, expected):
-    assert completion.offered(TREE, typed) == expected
+    assert completion.complete(TREE, typed) == expected
 
 
 @pytest.mark.parametrize(("said", "expected"), [("web-1\nweb-2", "web-1 web-2"), ("FILE", "files")])

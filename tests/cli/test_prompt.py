@@ -4,10 +4,9 @@ import io
 
 import pytest
 
-from keel.cli.mesh import leave
-from keel.cli.parser import verb_parser
+from keel.cli.commandtree import TREE
+from keel.cli.parser import build
 from keel.cli.prompt import ask_name
-from keel.cli.remove import remove
 from keel.errors import Refused
 from tests.cases import cases
 from tests.cli.typed import Typed, streams
@@ -51,10 +50,10 @@ def test_without_a_terminal_nobody_is_asked():
 
 
 def test_the_help_says_whose_name_is_wanted_and_by_what():
-    def said(verb):
-        return " ".join(verb_parser(verb, prog=verb.name).format_help().split())
+    def said(path):
+        return " ".join(build(path, TREE.paths()[path]).format_help().split())
 
-    assert "this node's name, instead of typing it when asked" in said(leave)
-    assert "do not ask for this node's name: for scripts" in said(leave)
-    assert "NODE once more; --lost and what consents to a loss want it" in said(remove)
-    assert said(remove).count("with --confirm") == 4
+    assert "this node's name, instead of typing it when asked" in said("keel mesh leave")
+    assert "do not ask for this node's name: for scripts" in said("keel mesh leave")
+    assert "NODE once more; --lost and what consents to a loss want it" in said("keel mesh remove")
+    assert said("keel mesh remove").count("with --confirm") == 4

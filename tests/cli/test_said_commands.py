@@ -5,15 +5,14 @@ import functools
 import re
 import shlex
 import tokenize
-from argparse import ArgumentParser
 from pathlib import Path
 
 import pytest
 
 import keel
 from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Group, Verb
-from keel.cli.parser import build, verb_parser
+from keel.cli.commandtypes import Group
+from keel.cli.parser import build
 
 REPOSITORY = Path(keel.__file__).parent.parent
 QUOTED = re.compile(r"\\?`(keel(?: [^`\\]*)?)\\?`")
@@ -72,28 +71,15 @@ def commands():
     return sorted(found)
 
 
-def verb_of(words):
-    """The verb that the words lead to (None: a group, named as such), and what is left of them.
-    `a|b` stands for both."""
-    here: Group | Verb = TREE
-    while words and isinstance(here, Group) and not words[0].startswith("-"):
-        names = words[0].split("|")
-        children = {child.name: child for child in here.children}
-        lacking = [name for name in names if name not in children]
-        if lacking:
-            raise LookupError(f"{here.name} has no {', '.join(lacking)}")
-        here, words = children[names[0]], words[1:]
-    return (here if isinstance(here, Verb) else None), words
-
-
 def check(command):
     """LookupError when the tree has no such command or the command no such option."""
-    verb, left = verb_of(shlex.split(command)[1:])
-    parser: ArgumentParser = (
-        build(TREE) if verb is None else verb_parser(verb, prog=f"keel {verb.name}")
-    )
-    known = {option for action in parser._actions for option in action.option_strings}
-    known |= {"--help", "-h", "-v", "--verbose", "--color"}
+    nodes, (path, *left) = TREE.paths(), shlex.split(command)
+    while left and isinstance(nodes[path], Group) and not left[0].startswith("-"):
+        paths = [f"{path} {name}" for name in left.pop(0).split("|")]  # a|b stands for both
+        if missing := set(paths) - set(nodes):
+            raise LookupError(f"there is no {missing}")
+        path = paths[0]
+    known = {*build(path, nodes[path]).long_options(), "-h", "-v"}
     for word in left:
         if word.startswith("-") and word.partition("=")[0] not in known:
             raise LookupError(f"{command} has no {word}")

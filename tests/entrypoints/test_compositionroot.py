@@ -27,26 +27,8 @@ def test_an_overlay_that_comes_or_goes_is_seen_by_a_host_that_is_there(tmp_path)
     assert not host.overlay.installed()
 
 
-def test_composing_loads_nothing_heavy():
-    heavy = ("requests", "cryptography", "nacl")
-    code = (
-        "import io, sys; from keel.entrypoints.compositionroot import compose;"
-        "compose(verbose=False, stderr=io.StringIO());"
-        f"print(sorted(set({heavy!r}) & {{n.partition('.')[0] for n in sys.modules}}))"
-    )
-    done = subprocess.run(
-        [sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True
-    )
-    assert done.stdout == "[]\n"
-
-
-IDLE = ("ruamel", "http", "logging", "concurrent")
-PASSES = {
-    "lifecycle.joiner": ("keel.mesh.etcdpki", "cryptography", *IDLE),
-    "reconcile.sync": ("cryptography", *IDLE),
-    "reconcile.tend": IDLE,
-    "monitoring.statusdocument": IDLE,
-}
+IDLE = ("ruamel", "requests", "http", "logging", "concurrent", "keel.cli.mesh", "keel.cli.etcd")
+PASSES = {"mesh sync": ("cryptography", *IDLE), "mesh etcd tend": IDLE, "mesh status": IDLE}
 
 
 @pytest.mark.parametrize("name", PASSES)
@@ -54,7 +36,7 @@ def test_what_runs_often_loads_nothing_that_it_seldom_needs(name):
     """Imports are most of what a short command takes."""
     code = (
         "import sys; import keel.entrypoints.compositionroot;"
-        f"import keel.mesh.{name}, keel.mesh.node.specfile;"
+        f"from keel.entrypoints.command import TREE, parser; parser.parse(TREE, {name.split()});"
         f"print(sorted(n for n in sys.modules if n.startswith({PASSES[name]!r})))"
     )
     done = subprocess.run(

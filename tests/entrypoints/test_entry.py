@@ -27,7 +27,9 @@ def python(code, *argv):
     )
 
 
-@pytest.mark.parametrize("argv", [("--version",), ("--help",), ("spec", "check", "--help")])
+@pytest.mark.parametrize(
+    "argv", [("--version",), ("--help",), ("mesh", "etcd", "--help"), ("--complete", "keel", "")]
+)
 def test_version_and_help_import_no_library(argv):
     done = python(
         "import sys\n"
@@ -47,20 +49,6 @@ def test_the_guard_of_a_permitted_birth_imports_no_library():
         f"print(sorted(set({(*HEAVY, 'ssl', 'dataclasses', 'keel.ports')!r}) & set(sys.modules)))"
     )
     assert python(code).stdout == "[]\n"
-
-
-def test_a_spec_is_checked_without_what_only_apply_needs():
-    code = (
-        "import sys\n"
-        "from keel.entrypoints.command import run\n"
-        "status = run()\n"
-        "late = {'keel.mesh.reconcile.apply', 'keel.mesh.node.specfile'}\n"
-        "print(sorted(late & set(sys.modules)))\n"
-        "sys.exit(status)"
-    )
-    done = python(code, "spec", "check", "debian/spec.yaml")
-    assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines()[-1] == "['keel.mesh.node.specfile']"
 
 
 def test_a_command_seeks_no_garbage():
@@ -131,10 +119,9 @@ def test_who_reads_our_output_may_leave(tmp_path):
         "import sys\n"
         "from keel.entrypoints.command import main\n"
         "from keel.entrypoints.compositionroot import compose\n"
-        "from keel.cli.commandtypes import Group, Report, Verb\n"
+        "from keel.cli.commandtypes import Command, Entry, Group, Report\n"
         "talk = lambda host: iter(Report(text='x' * 9999) for _ in range(99))\n"
-        "verb = Verb(name='talk', summary='', description='', example='', needs_root=False,"
-        " run=talk)\n"
+        "verb = Entry('talk', '', lambda: Command(run=talk, example='', needs_root=False))\n"
         "tree = Group(name='keel', summary='', description='', children=(verb,))\n"
         "sys.exit(main(['talk'], stdout=sys.stdout, stderr=sys.stderr, tree=tree,"
         " make_host=lambda chosen, stderr: compose(verbose=False, stderr=stderr)))"

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from keel.cli import etcd as cli_etcd, spec as cli_spec, status as cli
+from keel.cli import spec as cli_spec, status as cli
 from keel.errors import KeelError
 from keel.mesh import etcdstate
 from keel.mesh.etcdcluster import memberlist
@@ -373,7 +373,7 @@ def test_a_node_that_never_took_a_record_knows_no_list(world):
 
 def test_the_registry_s_own_status_shows_what_failed(world):
     failed(world)
-    said = cli_etcd.etcd_status.run(world.host("a")).text
+    said = cli.etcd_status.run(world.host("a")).text
     assert "failed since" in said
     assert "(etcd-stray-foreign)" in said
 

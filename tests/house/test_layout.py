@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import keel
+from tests.cli.test_manual import VERBS
 
 REPOSITORY = Path(keel.__file__).parent.parent
 TOOLS = Path(sys.executable).parent
@@ -95,9 +96,9 @@ VIOLATIONS = {
     "pure-imports-a-flow": (
         "keel.mesh.membership.roster",
         "import keel.mesh.reconcile.sync",
-        "rings",
+        "layers",
     ),
-    "flow-imports-the-gateway": ("keel.mesh.etcd", "import keel.mesh.etcdclient", "doors"),
+    "flow-imports-the-gateway": ("keel.mesh.etcd", "import keel.mesh.etcdclient", "adapters"),
     "pure-reads-the-disk": ("keel.mesh.rotation.phases", "import keel.mesh.node.store", "pure"),
 }
 
@@ -178,6 +179,7 @@ def test_nothing_is_defined_that_only_tests_use():
     """Other programs use the public names."""
     public = Path(__file__).with_name("public-names.txt").read_text()
     defined, used = set(), set(re.findall(r"\.(\w+)(?=[(:\n])", public))
+    used |= {command.run.__name__ for _, command in VERBS}
     for path in MODULES:
         tree = ast.parse(path.read_text())
         for node in ast.walk(tree):

@@ -121,7 +121,7 @@ def section(path, name):
 def test_a_service_starts_something_that_there_is(path):
     program, *argv = section(path, "Service")["ExecStart"][0].split()
     if program == "/usr/bin/keel":
-        assert parser.parse(TREE, argv).verb
+        assert parser.parse(TREE, argv).command
     elif program.startswith("/usr/libexec/keel/"):
         assert program.rpartition("/")[2] in LIBEXEC
     else:
@@ -289,6 +289,6 @@ def test_no_other_service_is_a_way_around_the_channels_sandbox(path):
 
 def test_every_unit_that_a_command_s_help_names_is_there():
     """It is there to be copied."""
-    texts = [node.description for _, node in TREE.walk()]
+    texts = [parser.build(*item).description for item in TREE.paths().items()]
     named = {word for text in texts for word in re.findall(r"\bkeel-[a-z.-]*[a-z]", text)}
     assert named <= {unit.name for unit in UNITS}

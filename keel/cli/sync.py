@@ -1,0 +1,35 @@
+"""`keel mesh sync`."""
+
+from __future__ import annotations
+
+from keel.cli import render
+from keel.cli.commandtypes import Report, changes, report
+from keel.mesh.node import specfile
+from keel.mesh.reconcile import damage, sync as sync_flow
+from keel.outcome import Incomplete, exit_of
+from keel.ports import Host
+
+
+@changes("keel mesh sync")
+def sync(host: Host, *, dry_run: bool) -> Report:
+    """Exchanges records with every member, ends what has expired, and puts the interface's peers
+    right. keel-mesh-sync.timer does it every minute."""
+    if dry_run:
+        return render.plan_report(sync_flow.plan(host, specfile.held(host)))
+    outcome = damage.mended(host, lambda: sync_flow.sync(host, specfile.held(host)))
+    value = outcome.value
+    missing = outcome.missing if isinstance(outcome, Incomplete) else ()
+    notes = (*missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()
+    if value.reached or missing:
+        reached = f"reached {', '.join(value.reached) or 'nobody'}"
+    else:
+        reached = "there is no other member to be asked"
+    return report(
+        "keel.sync/1",
+        f"{reached}; {value.learned} new records",
+        reached=value.reached,
+        learned=value.learned,
+        missing=missing,
+        notes=notes,
+        exit=exit_of(outcome),
+    )
