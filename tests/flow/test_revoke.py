@@ -51,7 +51,7 @@ def granted(world, name):
 def chain(world, name):
     """Whether the signer's CRL revokes the node's intermediate."""
     found = files.load_intermediate(world.host(name))
-    return crl(world).revokes(found.certificate)
+    return crl(world).revokes(found[1].certificate)
 
 
 def revoke(world, name):
