@@ -6,7 +6,7 @@ from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import Struct
 
-from keel.mesh.channel.messages import ChannelView, Message, seal_message
+from keel.mesh.channel.messages import Message, seal_message
 from keel.mesh.invite.checks import JoinView
 from keel.mesh.invite.invitestate import Claim, InviteState, Phase, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
@@ -129,18 +129,8 @@ class Greeting(Struct, frozen=True, kw_only=True):
 SERVES = {"hello": Greeting, "roster": Greeting}
 ME = INVITER
 PEER = pair("peer")
-CLAIMANT = JOINER
 MY_ADDRESS = IPv6Address("fd12:3456:789a::1")
 PEER_ADDRESS = IPv6Address("fd12:3456:789a::2")
-
-
-def channel_view() -> ChannelView:
-    return ChannelView(
-        mesh=MESH,
-        me=ME.public,
-        members={MY_ADDRESS: ME.public, PEER_ADDRESS: PEER.public},
-        claims={CLAIMED_ADDRESS: CLAIMANT.public},
-    )
 
 
 def message(key: SigningPair = PEER, **changes: object) -> Message:
@@ -158,18 +148,3 @@ def message(key: SigningPair = PEER, **changes: object) -> Message:
 
 def sealed_message(key: SigningPair = PEER, **changes: object) -> bytes:
     return seal_message(message(key, **changes), key)
-
-
-MESSAGE_CHECKS = (
-    "channel-size",
-    "channel-source",
-    "channel-form",
-    "channel-mesh",
-    "channel-sender",
-    "channel-receiver",
-    "channel-signature",
-    "channel-stale",
-    "channel-kind",
-    "channel-body",
-)
-"""Every reason why a message is refused, in the order in which the checks run."""

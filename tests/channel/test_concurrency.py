@@ -1,4 +1,4 @@
-"""Turns at the channel: what is under way, how often each asked, and what is forgotten."""
+"""The limits for each member and kind of message."""
 
 from contextlib import ExitStack
 
@@ -9,7 +9,7 @@ from keel.mesh.channel.limits import Bound, ConcurrencyLimits, Rate
 from tests.cases import cases
 
 OFTEN = Rate(per_second=100.0, burst=100)
-BOUND = Bound(at_once=2, of_member=1, rate=OFTEN)
+BOUND = Bound(at_once=2, rate=OFTEN)
 
 
 def rule_of(turns, kind, member, bound=BOUND, now=0.0):

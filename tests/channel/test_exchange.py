@@ -26,7 +26,7 @@ MESSAGE_FIELDS = 600
 
 
 def holding(count, size):
-    """A roster of that many records of that size; the door is not asked."""
+    """A roster of that many records of that size, which are not valid."""
     held = MESH.roster(A)
     (entry,) = held.entries.values()
     made = {one.record: one for one in (_copy(entry, number, size) for number in range(count))}

@@ -1,10 +1,8 @@
-"""Thousands of generated messages to a member's channel and to its door for joins, most of them
-well signed: each is turned away, and nothing changes."""
+"""Thousands of bad messages and join requests, most of them well signed, change nothing."""
 
 import random
 from collections.abc import Mapping
 from datetime import timedelta
-from ipaddress import IPv6Address
 from typing import Any
 
 import pytest
@@ -16,7 +14,7 @@ from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
 from keel.mesh.channel.messages import Message
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import OPEN, InviteState, Phase, open_at
-from keel.mesh.invite.messages import REQUEST_KIND, authentication
+from keel.mesh.invite.messages import REQUEST_KIND, frame_request
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse
 from keel.types import Nonce
@@ -27,9 +25,6 @@ from tests.flow.world import World
 SEED = 20260504
 SECONDS = 5.0
 """Between two of a member's messages, so that each is looked at."""
-
-Shot = tuple[IPv6Address, str, bytes]
-"""Source, path, body."""
 
 
 def arranged(scratch):
@@ -49,7 +44,7 @@ def arranged(scratch):
     return world
 
 
-class Gun:
+class Generator:
     """b, and whoever holds a token of a's, with bad intentions."""
 
     def __init__(self, world):
@@ -68,14 +63,12 @@ class Gun:
         return self._hello(self._mutated({"digest": self._text()}))
 
     def request(self):
-        """The same at the door for joins."""
+        """A join request with a good MAC and signature, and a bad body."""
         good = codec.to_json(self._request(self.open))
         del good["endpoints"]  # may be left out
         body = dsse.encode(dsse.seal(REQUEST_KIND, self._mutated(good), JOINER))
-        keys = self._keys(self.open)
-        ids = bytes.fromhex(keys.invite), bytes.fromhex(self._nonce())
-        mac = authentication(keys.request, b"request", *ids, body)
-        return self.open.address, JOIN_PATH, b"keel/1 join-request\n" + b"".join((*ids, mac, body))
+        raw = frame_request(body, self._keys(self.open), self._nonce())
+        return self.open.address, JOIN_PATH, raw
 
     def flipped(self):
         good = self._hello({"digest": ""}) if self.rng.random() < 0.5 else self._join(self.open)
@@ -151,12 +144,12 @@ class Gun:
 @pytest.mark.parametrize("count", [1_000, pytest.param(10_000, marks=pytest.mark.fuzz)])
 def test_generated_messages_are_answered_and_change_nothing(tmp_path, count):
     world = arranged(tmp_path)
-    gun, a = Gun(world), world.net.nodes["a"]
-    assert {*gun.invites} == {*Phase}
+    generator, a = Generator(world), world.net.nodes["a"]
+    assert {*generator.invites} == {*Phase}
     before = disk(a)
     for number in range(count):
         world.net.clock.leap(SECONDS)
-        source, path, raw = gun.kinds[number % len(gun.kinds)]()
-        status, said = a.handler(path, source, raw)
-        assert (status, bool(said)) == (200 if path == JOIN_PATH else 403, True)
+        source, path, raw = generator.kinds[number % len(generator.kinds)]()
+        status, answer = a.handler(path, source, raw)
+        assert (status, bool(answer)) == (200 if path == JOIN_PATH else 403, True)
     assert (disk(a), world.kicks) == (before, [])

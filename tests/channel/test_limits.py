@@ -1,4 +1,4 @@
-"""The token buckets: average, burst, and that they forget."""
+"""Token buckets, and the rates of the server."""
 
 from keel.mesh.channel.limits import KICKS, SOURCE_RATE, TOTAL_RATE, Buckets, Rate
 
@@ -12,19 +12,12 @@ def test_a_burst_passes_then_the_average():
     assert [buckets.take("a", 60.0) for _ in range(4)] == [True, True, True, False]
 
 
-def test_one_key_does_not_use_up_another():
-    buckets = Buckets(RATE)
-    for _ in range(9):
-        buckets.take("a", 0.0)
-    assert buckets.take("b", 0.0)
-
-
 def test_four_members_that_flood_leave_room_for_the_others():
-    """Of nine; a birth's dozens come through at once from each."""
-    birth = 36
+    """Of nine; a bootstrap's dozens come through at once from each."""
+    bootstrap = 36
     flood = 4 * SOURCE_RATE.burst
-    assert birth <= SOURCE_RATE.burst
-    assert flood + birth <= TOTAL_RATE.burst
+    assert bootstrap <= SOURCE_RATE.burst
+    assert flood + bootstrap <= TOTAL_RATE.burst
     assert 5 * SOURCE_RATE.per_second <= TOTAL_RATE.per_second
 
 

@@ -1,9 +1,6 @@
-"""The channel's checks: one test per number, each failing that check alone, their order, and the
-asker's side."""
+"""The checks of a message, their order, and the checks of a reply."""
 
 from datetime import timedelta
-from ipaddress import IPv6Address
-from typing import Any
 
 import pytest
 
@@ -14,9 +11,9 @@ from keel.mesh.channel.messages import (
     Reply,
     answer,
     authenticate,
-    examine,
     message_hash,
     open_reply,
+    parse_body,
     seal_reply,
 )
 from keel.mesh.channel.refusals import Refusal, plain, refusal_of
@@ -24,33 +21,18 @@ from keel.mesh.membership import dsse
 from keel.types import MeshId, SigningKey
 from tests import records
 from tests.cases import cases
-from tests.channelkit import (
-    CLAIMANT,
-    CLAIMED_ADDRESS,
-    ME,
-    MESH,
-    MESSAGE_CHECKS,
-    MY_ADDRESS,
-    NOW,
-    OTHER,
-    PEER,
-    PEER_ADDRESS,
-    SERVES,
-    Greeting,
-    channel_view,
-    message,
-    sealed_message,
-)
+from tests.channelkit import ME, MESH, NOW, OTHER, PEER, SERVES, Greeting, message, sealed_message
 from tests.raises import raises
 
-VIEW = channel_view()
-STRANGER = IPv6Address("fd12:3456:789a::99")
+
+def _authenticate(raw, sender=PEER.public):
+    return authenticate(raw, mesh=MESH, sender=sender, me=ME.public)
 
 
-def _check(raw, *, source=PEER_ADDRESS, now=NOW, path=SERVES):
+def _check(raw, sender=PEER.public):
     """The message and its body."""
-    found = authenticate(raw, source=source, view=VIEW, serves=path)
-    return found, examine(found, source=source, view=VIEW, serves=path, now=now)
+    received = _authenticate(raw, sender)
+    return received, parse_body(received, serves=SERVES, now=NOW)
 
 
 def _refused(raw, **given):
@@ -63,12 +45,8 @@ def test_a_good_message_passes_with_its_body():
     assert _check(sealed_message()) == (message(), Greeting(word="hi"))
 
 
-def test_an_unexpired_claim_may_say_hello():
-    assert _check(sealed_message(CLAIMANT), source=CLAIMED_ADDRESS)
-
-
-def _signed_twice():
-    return dsse.encode(dsse.seal(MESSAGE_KIND, message(), PEER, OTHER))
+def _seal(kind, body, *pairs):
+    return dsse.encode(dsse.seal(kind, body, *pairs))
 
 
 def _with_body(**changes):
@@ -76,57 +54,39 @@ def _with_body(**changes):
 
 
 @cases(
-    "raw, source, rule",
+    "raw, rule",
     {
-        "1 size": (b"x" * ((256 << 10) + 1), PEER_ADDRESS, "channel-size"),
-        "1 just fits": (b"x" * (256 << 10), PEER_ADDRESS, "channel-form"),
-        "2 source": (sealed_message(), STRANGER, "channel-source"),
-        "3 nothing": (b"", PEER_ADDRESS, "channel-form"),
-        "3 two signatures": (_signed_twice(), PEER_ADDRESS, "channel-form"),
-        "3 no message": (
-            dsse.encode(dsse.seal(MESSAGE_KIND, Greeting(word="x"), PEER)),
-            PEER_ADDRESS,
-            "channel-form",
-        ),
-        "4 mesh": (sealed_message(mesh=MeshId("ff" * 16)), PEER_ADDRESS, "channel-mesh"),
-        "5 another's address": (sealed_message(), MY_ADDRESS, "channel-sender"),
-        "5 another's name": (
-            sealed_message(OTHER, sender=OTHER.public),
-            PEER_ADDRESS,
-            "channel-sender",
-        ),
-        "6 receiver": (sealed_message(receiver=OTHER.public), PEER_ADDRESS, "channel-receiver"),
-        "7 another signer": (
-            sealed_message(OTHER, sender=PEER.public),
-            PEER_ADDRESS,
-            "channel-signature",
-        ),
-        "7 signed as another type": (
-            dsse.encode(dsse.seal(REPLY_KIND, message(), PEER)),
-            PEER_ADDRESS,
-            "channel-signature",
-        ),
+        "size": (b"x" * ((256 << 10) + 1), "channel-size"),
+        "just fits": (b"x" * (256 << 10), "channel-form"),
+        "nothing": (b"", "channel-form"),
+        "two signatures": (_seal(MESSAGE_KIND, message(), PEER, OTHER), "channel-form"),
+        "no message": (_seal(MESSAGE_KIND, Greeting(word="x"), PEER), "channel-form"),
+        "mesh": (sealed_message(mesh=MeshId("ff" * 16)), "channel-mesh"),
+        "from another's address": (sealed_message(OTHER), "channel-sender"),
+        "receiver": (sealed_message(receiver=OTHER.public), "channel-receiver"),
+        "signed by another": (sealed_message(OTHER, sender=PEER.public), "channel-signature"),
+        "signed as another type": (_seal(REPLY_KIND, message(), PEER), "channel-signature"),
     },
 )
-def test_checks_1_to_7_come_before_its_sender_is_proven(raw, source, rule):
+def test_each_unauthenticated_message_has_its_reason(raw, rule):
     with raises(Refused, rule):
-        authenticate(raw, source=source, view=VIEW, serves=SERVES)
+        _authenticate(raw)
 
 
 @cases(
     "raw, rule",
     {
-        "8 old": (sealed_message(time=NOW - timedelta(seconds=301)), "channel-stale"),
-        "8 ahead": (sealed_message(time=NOW + timedelta(seconds=301)), "channel-stale"),
-        "9 kind": (sealed_message(kind="revoke"), "channel-kind"),
-        "10 unknown field": (_with_body(new=1), "channel-body"),
-        "10 wrong type": (_with_body(number="1"), "channel-body"),
-        "10 missing field": (sealed_message(body={}), "channel-body"),
+        "old": (sealed_message(time=NOW - timedelta(seconds=301)), "channel-stale"),
+        "ahead": (sealed_message(time=NOW + timedelta(seconds=301)), "channel-stale"),
+        "kind": (sealed_message(kind="revoke"), "channel-kind"),
+        "unknown field": (_with_body(new=1), "channel-body"),
+        "wrong type": (_with_body(number="1"), "channel-body"),
+        "missing field": (sealed_message(body={}), "channel-body"),
     },
 )
 def test_from_the_signature_on_refusals_are_signed(raw, rule):
     refused = _refused(raw)
-    sender = authenticate(raw, source=PEER_ADDRESS, view=VIEW, serves=SERVES)
+    sender = _authenticate(raw)
     told = answer(sender, raw, refusal_of(refused), pair=ME, now=NOW)
     with pytest.raises(PeerError) as caught:
         open_reply(told, Greeting, request=raw, member="alpha")
@@ -149,47 +109,21 @@ def test_a_roster_needs_no_clock():
     assert _check(sealed_message(kind="roster", time=NOW.replace(year=1970)))
 
 
-@cases(
-    "kind, path, rule",
-    {
-        "another path": ("hello", {"roster": SERVES["roster"]}, "channel-source"),
-        "another kind": ("roster", SERVES, "channel-kind"),
-    },
-)
-def test_a_claim_may_say_nothing_but_hello(kind, path, rule):
-    raw = sealed_message(CLAIMANT, kind=kind)
-    assert _refused(raw, source=CLAIMED_ADDRESS, path=path).rule == rule
-
-
-def test_the_checks_run_in_the_order_that_is_written():
-    """Starts with all wrong and mends the first refused thing each time."""
-    wrong: dict[str, Any] = {
-        "mesh": MeshId("ff" * 16),
-        "sender": OTHER.public,
-        "receiver": OTHER.public,
-        "time": NOW.replace(year=1970),
-        "kind": "revoke",
-        "body": {},
+def test_of_several_faults_the_most_basic_is_told():
+    faults = {
+        "mesh": ("ff" * 16, "channel-mesh"),
+        "sender": (OTHER.public, "channel-sender"),
+        "receiver": (OTHER.public, "channel-receiver"),
+        "key": (OTHER, "channel-signature"),
+        "time": (NOW.replace(year=1970), "channel-stale"),
+        "kind": ("revoke", "channel-kind"),
+        "body": ({}, "channel-body"),
     }
-    signer, source = OTHER, STRANGER
-    seen = []
-    for _ in MESSAGE_CHECKS:
-        changes = {"sender": PEER.public} | wrong
-        try:
-            _check(sealed_message(signer, **changes), source=source)
-            break
-        except Refused as refused:
-            seen.append(refused.rule)
-        match seen[-1]:
-            case "channel-source":
-                source = PEER_ADDRESS
-            case "channel-signature":
-                signer = PEER
-            case "channel-stale":
-                del wrong["time"]
-            case rule:
-                del wrong[rule.removeprefix("channel-")]
-    assert seen == [rule for rule in MESSAGE_CHECKS if rule not in ("channel-size", "channel-form")]
+    wrong = {name: value for name, (value, _) in faults.items()}
+    assert _refused(sealed_message(**wrong), sender=None).rule == "channel-source"
+    for name, (_, rule) in faults.items():
+        assert _refused(sealed_message(**{"sender": PEER.public} | wrong)).rule == rule
+        del wrong[name]
 
 
 # the asker's side

@@ -1,4 +1,4 @@
-"""What a no looks like on the wire, and that nothing odd gets to a terminal through it."""
+"""Refusals on the wire, which must bring no control characters to a terminal."""
 
 import errno
 from pathlib import Path
@@ -33,7 +33,7 @@ GOOD: dict[str, Any] = {"rule": "a-rule", "text": "no", "remedy": "do"}
 
 
 def test_a_refusal_travels_and_becomes_the_askers_error():
-    refusal = Refusal(**GOOD)
+    refusal = refusal_of(Refused(**GOOD))
     error = codec.loads(Refusal, codec.dumps(refusal), max_bytes=999).as_error()
     assert (error.rule, error.summary(), error.remedy()) == ("a-rule", "no", "do")
 
@@ -88,11 +88,6 @@ def test_only_these_errors_are_told_to_others_in_full_and_no_new_one():
         "EtcdError",
         "DeadlinePassed",
     }
-
-
-def test_what_concerns_both_is_told_as_it_is():
-    error = Refused("some-rule", "some text", "a remedy")
-    assert (refusal_of(error).text, refusal_of(error).remedy) == ("some text", "a remedy")
 
 
 def test_a_lock_is_told_to_others_without_the_process_that_has_it_and_with_what_to_do():

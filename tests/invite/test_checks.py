@@ -1,14 +1,13 @@
 """The checks of /v1/join: one test per reason, each failing that check alone, and their order."""
 
 from datetime import timedelta
-from typing import Any
 
 import pytest
 
 from keel import codec
 from keel.errors import Refused
-from keel.mesh.invite.checks import judge, prove
-from keel.mesh.invite.messages import MAX_REQUEST_BYTES, REQUEST_KIND, authentication
+from keel.mesh.invite.checks import authenticate, validate
+from keel.mesh.invite.messages import MAX_REQUEST_BYTES, REQUEST_KIND, frame_request
 from keel.mesh.membership import dsse
 from keel.types import Endpoint, MeshId, NodeName
 from tests import records
@@ -34,29 +33,24 @@ UNUSED = invite()
 LATE = UNUSED.expires
 
 
-def _prove(raw, *states, source=KEYS.address):
-    return prove(raw, source=source, invites=states or (UNUSED,), view=join_view())
+def _authenticate(raw, *states, source=KEYS.address):
+    return authenticate(raw, source=source, invites=states or (UNUSED,), view=join_view())
 
 
-def _judge(raw, *states, now=SOON, **view):
-    """What is granted."""
-    asked = _prove(raw, *states)
-    assert asked is not None
-    assert asked.keys == KEYS
-    return judge(asked, invites=states or (UNUSED,), view=join_view(**view), now=now)
+def _validate(raw, *states, now=SOON, **view):
+    state, frame = _authenticate(raw, *states)
+    assert frame.keys == KEYS
+    return validate(state, frame, invites=states or (UNUSED,), view=join_view(**view), now=now)
 
 
 def _denied(raw, *states, **given):
     with pytest.raises(Refused) as caught:
-        _judge(raw, *states, **given)
+        _validate(raw, *states, **given)
     return caught.value
 
 
-def _framed_bytes(envelope, *, keys=KEYS):
-    """A frame with a good MAC around any bytes."""
-    ids = bytes.fromhex(keys.invite), bytes.fromhex(nonce("request"))
-    mac = authentication(keys.request, b"request", *ids, envelope)
-    return b"keel/1 join-request\n" + ids[0] + ids[1] + mac + envelope
+def _framed_bytes(envelope):
+    return frame_request(envelope, KEYS, nonce("request"))
 
 
 def _framed(body, *pairs):
@@ -64,28 +58,20 @@ def _framed(body, *pairs):
     return _framed_bytes(dsse.encode(dsse.seal(REQUEST_KIND, body, *(pairs or (JOINER,)))))
 
 
-def _badly_signed():
-    made = dsse.seal(REQUEST_KIND, request(), JOINER)
-    (one,) = made.signatures
-    broken = records.replace(one, sig=bytes(64))
-    return _framed_bytes(dsse.encode(records.replace(made, signatures=(broken,))))
-
-
-def _by_root():
-    made = dsse.seal(REQUEST_KIND, request(), JOINER)
-    (one,) = made.signatures
-    named = records.replace(one, keyid="root:" + one.keyid)
-    return _framed_bytes(dsse.encode(records.replace(made, signatures=(named,))))
+def _with_signature(**changes):
+    envelope = dsse.seal(REQUEST_KIND, request(), JOINER)
+    changed = records.replace(envelope.signatures[0], **changes)
+    return _framed_bytes(dsse.encode(records.replace(envelope, signatures=(changed,))))
 
 
 def test_a_good_request_for_an_unused_invite_is_a_new_claim():
-    assert _judge(sealed()) == request()
+    assert _validate(sealed()) == request()
 
 
 def test_the_same_key_gets_the_same_claim_again_until_expiry():
     state = claimed()
     again = request(nonce=nonce("again"), name=NodeName("renamed"), wireguard=wg("new").public)
-    assert _judge(sealed(again), state) == again
+    assert _validate(sealed(again), state) == again
     late = records.replace(again, time=LATE)
     assert _denied(sealed(late), state, now=LATE).rule == "join-expired"
 
@@ -110,7 +96,7 @@ def test_an_expiry_that_nobody_denies_is_told(raw):
 
 
 def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguard_key():
-    assert _judge(
+    assert _validate(
         sealed(),
         names={NodeName("delta"): JOINER.public},
         wireguard={wg("delta").public: JOINER.public},
@@ -120,7 +106,8 @@ def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguar
 @cases(
     "raw, source",
     {
-        "too large": (b"x" * (MAX_REQUEST_BYTES + 1), KEYS.address),
+        "too large": (_framed_bytes(bytes(MAX_REQUEST_BYTES)), KEYS.address),
+        "without an envelope": (_framed_bytes(b""), KEYS.address),
         "from a member's address": (sealed(), MY_ADDRESS),
         "no frame": (b"{}", KEYS.address),
         "from another invite's address": (sealed(), invite(1).address),
@@ -131,7 +118,7 @@ def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguar
     },
 )
 def test_whose_mac_does_not_hold_proves_nothing(raw, source):
-    assert _prove(raw, UNUSED, invite(1), source=source) is None
+    assert _authenticate(raw, UNUSED, invite(1), source=source) is None
 
 
 @cases(
@@ -139,8 +126,8 @@ def test_whose_mac_does_not_hold_proves_nothing(raw, source):
     {
         "no envelope": (_framed_bytes(b"{}"), {}, "join-possession"),
         "two signers": (_framed(request(), JOINER, OTHER), {}, "join-possession"),
-        "a signature that is none": (_badly_signed(), {}, "join-possession"),
-        "signed by a root": (_by_root(), {}, "join-possession"),
+        "a signature that is none": (_with_signature(sig=bytes(64)), {}, "join-possession"),
+        "signed by a root": (_with_signature(keyid="root:" + JOINER.public), {}, "join-possession"),
         "a body that is no object": (_framed("text"), {}, "join-form"),
         "another body": (_framed(Greeting(word="x")), {}, "join-form"),
         "another signer": (_framed(request(), OTHER), {}, "join-form"),
@@ -194,47 +181,26 @@ def test_who_claimed_an_invite_is_told_before_a_difference_of_the_clocks():
 def test_what_an_open_claim_holds_is_not_given_twice(changes, rule):
     held = claimed(1, OTHER, name="echo")
     assert _denied(sealed(request(**changes)), UNUSED, held).rule == rule
-    assert _judge(sealed(request(**changes)), UNUSED, invite(1))
+    assert _validate(sealed(request(**changes)), UNUSED, invite(1))
 
 
 def test_300_seconds_apart_is_not_too_much():
     edge = request(time=SOON - timedelta(seconds=300))
-    assert _judge(sealed(edge)) == edge
+    assert _validate(sealed(edge)) == edge
 
 
-def test_the_checks_run_in_the_order_that_is_written():
-    """Starts with all wrong and mends the first refused thing each time."""
-    wrong: dict[str, Any] = {
-        "mesh": MeshId("ff" * 16),
-        "version": 2,
-        "name": NodeName("alpha"),
-        "wireguard": wg("inviter").public,
-        "endpoints": (Endpoint.parse("[fd12:3456:789a::9]:1"),),
-        "time": NOW.replace(year=1970),
+def test_of_several_faults_the_most_basic_is_told():
+    faults = {
+        "mesh": ("ff" * 16, "join-mesh"),
+        "version": (2, "join-version"),
+        "name": ("alpha", "join-name"),
+        "key": (OTHER, "join-key-removed"),
+        "wireguard": (wg("inviter").public, "join-wireguard-key"),
+        "endpoints": ((Endpoint.parse("[fd12:3456:789a::9]:1"),), "join-endpoint"),
+        "time": (NOW.replace(year=1970), "join-clock"),
     }
-    mends = {
-        "join-mesh": "mesh",
-        "join-version": "version",
-        "join-name": "name",
-        "join-wireguard-key": "wireguard",
-        "join-endpoint": "endpoints",
-        "join-clock": "time",
-    }
-    removed = frozenset({JOINER.public})
-    seen = []
-    while wrong:
-        rule = _denied(sealed(request(**wrong)), removed=removed).rule
-        seen.append(rule)
-        if rule == "join-key-removed":
-            removed = frozenset()
-        else:
-            del wrong[mends[rule]]
-    assert seen == [
-        "join-mesh",
-        "join-version",
-        "join-name",
-        "join-key-removed",
-        "join-wireguard-key",
-        "join-endpoint",
-        "join-clock",
-    ]
+    wrong = {name: value for name, (value, _) in faults.items()}
+    for name, (_, rule) in faults.items():
+        raw = sealed(request(**wrong), wrong.get("key", JOINER))
+        assert _denied(raw, removed={OTHER.public}).rule == rule
+        del wrong[name]

@@ -1,4 +1,4 @@
-"""An invite's rules I1 to I5: every transition from every phase."""
+"""An invite's phases, limits and end."""
 
 from datetime import timedelta
 
@@ -11,10 +11,10 @@ from keel.mesh.invite.invitestate import (
     Phase,
     cancel_invite,
     claimed_members,
-    named,
+    find_invite,
+    may_forget,
     new_invite,
     parse_invite,
-    to_forget,
 )
 from keel.types import InviteId
 from tests import records
@@ -104,15 +104,15 @@ MADE = tuple(
 )
 def test_an_invite_is_named_by_the_start_of_its_id(text, found):
     if found is not None:
-        assert named(MADE, text) == found
+        assert find_invite(MADE, text) == found
         return
     with raises(Refused, "invite-unknown"):
-        named(MADE, text)
+        find_invite(MADE, text)
 
 
 def test_what_may_name_several_invites_names_none():
     with raises(Refused, "invite-ambiguous") as caught:
-        named(MADE, "ab2")
+        find_invite(MADE, "ab2")
     assert [one.invite in caught.value.summary() for one in MADE] == [False, True, True]
 
 
@@ -135,8 +135,8 @@ def test_a_closed_invite_is_not_cancelled(state):
 )
 def test_an_invite_is_forgotten_a_day_after_its_end(state, ended):
     day = timedelta(hours=24)
-    assert not to_forget(state, ended + day - timedelta(seconds=1))
-    assert to_forget(state, ended + day)
+    assert not may_forget(state, ended + day - timedelta(seconds=1))
+    assert may_forget(state, ended + day)
 
 
 def test_members_to_be_are_the_unexpired_claims():

@@ -1,10 +1,8 @@
-"""The join's frames, J1 to J4: what holds, what does not, and vectors of the MACs."""
-
-import hashlib
+"""The join's request and answer, with test vectors of their MACs."""
 
 import pytest
 
-from keel.errors import BadValue, PeerError, Refused
+from keel.errors import PeerError, Refused
 from keel.mesh.channel.messages import message_hash
 from keel.mesh.channel.refusals import UNPROVEN_ANSWER, Refusal
 from keel.mesh.invite.messages import (
@@ -12,31 +10,16 @@ from keel.mesh.invite.messages import (
     Admitted,
     EtcdPart,
     JoinAnswer,
-    JoinRequest,
-    authentication,
+    frame_answer,
     open_answer,
-    request_mac_holds,
+    open_request,
     seal_answer,
-    split_request,
 )
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse
 from tests import records
 from tests.cases import cases
-from tests.channelkit import (
-    INVITE,
-    INVITER,
-    JOINER,
-    KEYS,
-    MESH,
-    NOW,
-    OTHER,
-    invite,
-    keys_of,
-    nonce,
-    request,
-    sealed,
-)
+from tests.channelkit import INVITE, INVITER, KEYS, MESH, NOW, OTHER, nonce, request, sealed
 from tests.raises import raises
 
 REQUEST = sealed()
@@ -65,10 +48,8 @@ def _open(raw, *, sent=REQUEST):
     return open_answer(raw, KEYS, inviter=INVITER.public, request=sent)
 
 
-def _framed(envelope, *, sent=REQUEST, key=KEYS.answer):
-    ids = bytes.fromhex(INVITE), bytes.fromhex(split_request(sent).nonce)
-    digest = hashlib.sha256(sent).digest()
-    return ANSWER_MAGIC + authentication(key, b"answer", *ids, digest, envelope) + envelope
+def _framed(envelope, *, key=KEYS.answer):
+    return frame_answer(envelope, records.replace(KEYS, answer=key), REQUEST)
 
 
 def _forged(body):
@@ -86,36 +67,10 @@ def test_a_proven_refusal_is_the_inviters_own():
     assert (caught.value.text, caught.value.remedy()) == (REFUSAL.text, REFUSAL.remedy)
 
 
-def test_a_request_comes_apart_as_it_was_sealed():
-    frame = split_request(REQUEST)
-    assert (frame.invite, frame.nonce) == (INVITE, request().nonce)
-    assert request_mac_holds(frame, KEYS)
-    envelope = dsse.decode(frame.envelope, max_bytes=9999)
-    assert dsse.open_as(JoinRequest, envelope, "join-request", JOINER.public) == request()
-
-
 def test_no_single_changed_byte_of_a_request_keeps_its_mac():
-    for at in range(len(b"keel/1 join-request\n") + 16, len(REQUEST)):
+    for at in range(len(REQUEST)):
         changed = REQUEST[:at] + bytes((REQUEST[at] ^ 1,)) + REQUEST[at + 1 :]
-        assert not request_mac_holds(split_request(changed), KEYS)
-
-
-@cases(
-    "raw",
-    {
-        "empty": b"",
-        "JSON": b"{}",
-        "without an envelope": REQUEST[:84],
-        "an answer": _framed(b"x"),
-    },
-)
-def test_what_is_no_request_frame_is_a_bad_value(raw):
-    with pytest.raises(BadValue):
-        split_request(raw)
-
-
-def test_another_invites_keys_do_not_verify():
-    assert not request_mac_holds(split_request(REQUEST), keys_of(invite(1)))
+        assert open_request(changed, KEYS) is None
 
 
 OTHER_REQUEST = sealed(request(nonce=nonce("another")))
@@ -134,7 +89,7 @@ GOOD = _seal()
         "under the request's key": (_framed(b"{}", key=KEYS.request), "answer-mac"),
         "an answer to another request": (_seal(sent=OTHER_REQUEST), "answer-mac"),
         "another signer": (_seal(pair=OTHER), "answer-form"),
-        "another kind": (_framed(split_request(REQUEST).envelope), "answer-form"),
+        "another kind": (_framed(open_request(REQUEST, KEYS).envelope), "answer-form"),
         "no envelope": (_framed(b"{}"), "answer-form"),
         "another body": (_forged(REFUSAL), "answer-form"),
         "neither yes nor no": (_forged(_answer(admitted=None)), "answer-form"),
@@ -152,10 +107,7 @@ def test_a_request_names_few_endpoints():
 
 
 def test_the_vectors_of_the_macs_hold():
-    assert authentication(KEYS.request, b"request", b"a", b"bc").hex() == (
-        "8a60e3ead63b5966dbe4551540529379cfb11a8402697c801c56ab054a6adc3b"
-    )
-    assert split_request(REQUEST).mac.hex() == (
+    assert REQUEST[52:84].hex() == (
         "829d3ff672b7595c5b67bb584fc3e078b1f788b0cc536525c0a482866a6e10c5"
     )
     assert GOOD[len(ANSWER_MAGIC) :][:32].hex() == (

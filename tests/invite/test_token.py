@@ -1,4 +1,4 @@
-"""The token's rules T1 to T4, and vectors that keep the protocol where it is."""
+"""Tokens as people paste them, and test vectors of the format and the derived keys."""
 
 import base64
 import hashlib
@@ -70,7 +70,7 @@ def test_a_token_reads_back_as_it_was_written(token):
         "in bold": lambda text: f"**{text}**",
     },
 )
-def test_what_stands_around_a_token_and_between_its_lines_does_not_matter(dress):  # type: ignore[no-untyped-def]
+def test_what_stands_around_a_token_and_between_its_lines_does_not_matter(dress):
     assert parse_token(dress(encode_token(TOKEN))) == TOKEN
 
 

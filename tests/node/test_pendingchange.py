@@ -1,4 +1,4 @@
-"""The rules of the network window."""
+"""Who confirms a change to the network."""
 
 from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
@@ -9,14 +9,9 @@ import pytest
 from keel import codec
 from keel.errors import StateCorrupt
 from keel.mesh.node import pendingchange
-from keel.mesh.node.pendingchange import (
-    Means,
-    PeerRemoval,
-    PendingChange,
-    Settings,
-    SettingsChange,
-)
+from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange, Settings, SettingsChange
 from keel.types import Nonce, SigningKey
+from tests.cases import cases
 from tests.records import replace
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -64,30 +59,19 @@ def test_a_record_is_for_exactly_one_change(wrong):
         )
 
 
-@pytest.mark.parametrize(
-    ("change", "witnesses", "sessions", "operator"),
-    [
-        (REMOVING, "c", (), False),
-        (REMOVING, "c", (OUTSIDE, ADDRESS["c"]), False),
-        (REMOVING, "c", (OUTSIDE, ADDRESS["b"]), True),
-        (REMOVING, "", (), True),
-        (RESETTING, "b", (OUTSIDE,), False),
-        (RESETTING, "b", (ADDRESS["c"],), True),
-        (RESETTING, "", (), True),
-    ],
-    ids=[
-        "a witness",
-        "SSH elsewhere",
-        "SSH from the subject",
-        "a removal, and nobody answered",
-        "settings and SSH outside",
-        "settings and SSH inside",
-        "nobody answered",
-    ],
+@cases(
+    "change, witnesses, sessions, operator",
+    {
+        "a witness": (REMOVING, "c", (), False),
+        "SSH elsewhere": (REMOVING, "c", (OUTSIDE, ADDRESS["c"]), False),
+        "SSH from the subject": (REMOVING, "c", (OUTSIDE, ADDRESS["b"]), True),
+        "a removal, and nobody answered": (REMOVING, "", (), True),
+        "settings and SSH outside": (RESETTING, "b", (OUTSIDE,), False),
+        "settings and SSH inside": (RESETTING, "b", (ADDRESS["c"],), True),
+        "nobody answered": (RESETTING, "", (), True),
+    },
 )
-def test_only_the_operator_confirms_what_cuts_him_off_or_nobody_can_judge(
-    change, witnesses, sessions, operator
-):
+def test_when_only_the_operator_confirms(change, witnesses, sessions, operator):
     assert bool(armed(change, witnesses, sessions).why) is operator
 
 

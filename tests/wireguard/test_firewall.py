@@ -5,7 +5,7 @@ from ipaddress import IPv6Address, IPv6Network
 import pytest
 
 from keel.errors import Internal
-from keel.mesh.wireguard.firewall import invite_range, ruleset
+from keel.mesh.wireguard.firewall import ruleset
 
 PREFIX = IPv6Network("fd01:2345:6789::/64")
 
@@ -43,13 +43,6 @@ def test_the_text_is_exactly_this():
         ruleset(interface="keel0", prefix=PREFIX, address=IPv6Address("fd01:2345:6789::a"))
         == GOLDEN
     )
-
-
-def test_the_range_of_invites_is_the_ffff_part_of_the_prefix():
-    invites = invite_range(PREFIX)
-    assert IPv6Address("fd01:2345:6789:0:ffff:1:2:3") in invites
-    assert IPv6Address("fd01:2345:6789:0:fffe:1:2:3") not in invites
-    assert invites.subnet_of(PREFIX)
 
 
 @pytest.mark.parametrize("name", ["", "keel0; flush ruleset", 'a"b', "x" * 16, "-a"])

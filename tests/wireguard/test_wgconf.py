@@ -1,4 +1,4 @@
-"""keel.mesh.wireguard.wgconf: rules W1 to W3, and the forms of wg and ip."""
+"""The output of wg and ip, and the plan for an interface's peers."""
 
 import base64
 import json
@@ -9,13 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from keel.errors import BadValue
-from keel.mesh.wireguard.wgconf import (
-    Dump,
-    LinkFacts,
-    parse_dump,
-    parse_link,
-    plan_peers,
-)
+from keel.mesh.wireguard.wgconf import Dump, LinkFacts, parse_dump, parse_link, plan_peers
 from keel.ports import WgBackend, WgDevice, WgPeer, WgPeerState
 from keel.types import Endpoint, Secret, WgKey
 from tests.cases import cases

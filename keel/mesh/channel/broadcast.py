@@ -1,4 +1,4 @@
-"""What a node says to many members at once: a signed ping, and records that they may lack."""
+"""Messages to many members at once: pings, and new records."""
 
 from __future__ import annotations
 
@@ -15,11 +15,8 @@ from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
 
-TELL_SECONDS = 15.0
-"""What is told reaches whoever answers within it; sync tells the rest."""
-
-SMALL_SECONDS = 5.0
-"""A packet or two each way."""
+PUSH_SECONDS = 15.0  # the sync reaches those that take longer
+SMALL_PING_SECONDS = 5.0
 
 
 def ping(
@@ -32,13 +29,19 @@ def ping(
     timeout_seconds: float = rpc.PING_SECONDS,
     meanwhile: Meanwhile | None = None,
 ) -> Mapping[Member, Answered[HelloAnswer] | KeelError]:
-    """Ask each for a signed answer, in parallel. `full`: in full packets, without which nothing
-    but the small ping works; `with_self`: the same, and tells it this node's newest self record,
-    which may have another endpoint. `meanwhile` is run while the answers are on their way."""
+    """Ask each member for a signed answer. `full` pads the ping to full-size packets. `with_self`
+    does so with this node's self record, which may announce a new endpoint."""
+    digest = roster.digest(node.roster)
+    own = selfrecord.newest(node) if with_self else None
+    hellos = {}
+    for member in members:
+        # A self record is larger than a packet, and the receiver's own changes nothing there.
+        padding = selfrecord.newest_of(node, member.key) if full else None
+        hellos[member] = Hello(digest=digest, record=own or padding)
     return rpc.call_all(
         host,
         node,
-        {member: _hello(node, member, full=full, with_self=with_self) for member in members},
+        hellos,
         exchange.HELLO,
         HelloAnswer,
         timeout_seconds=timeout_seconds,
@@ -46,42 +49,29 @@ def ping(
     )
 
 
-def _hello(node: Node, member: Member, *, full: bool, with_self: bool) -> Hello:
-    """A self record fills more than a packet of any MTU that keel sets; its own is not news to the
-    one that is asked, so that nothing changes there."""
-    own = selfrecord.newest(node) if with_self else None
-    filling = selfrecord.newest_of(node, member.key) if full else None
-    return Hello(digest=roster.digest(node.roster), record=own or filling)
-
-
 def small_only(
     host: Host, node: Node, silent: Iterable[Member]
 ) -> Mapping[Member, Answered[HelloAnswer]]:
-    """Of those that kept silent to what takes full packets, who answers a small message, and still
-    no full one: a link may have come back in between."""
+    """The `silent` members that answer a small ping, but no full-size one. That is tried once more,
+    since the link may just have come back."""
     asked = tuple(silent)
-    heard = ping(host, node, asked, timeout_seconds=SMALL_SECONDS) if asked else {}
-    small = {member: answer for member, answer in heard.items() if isinstance(answer, Answered)}
-    again = ping(host, node, small, full=True, timeout_seconds=SMALL_SECONDS) if small else {}
-    whole = answered(again)
-    return {member: answer for member, answer in small.items() if member not in whole}
+    replies = ping(host, node, asked, timeout_seconds=SMALL_PING_SECONDS) if asked else {}
+    small = {member: answer for member, answer in replies.items() if isinstance(answer, Answered)}
+    again = ping(host, node, small, full=True, timeout_seconds=SMALL_PING_SECONDS) if small else {}
+    recovered = answered(again)
+    return {member: answer for member, answer in small.items() if member not in recovered}
 
 
 def answered(answers: Mapping[Member, object]) -> tuple[Member, ...]:
-    """Those that live: they answered, or refused in a signed word."""
+    """The members that sent a signed answer or a signed refusal."""
     return tuple(member for member, answer in answers.items() if time_answered(answer) is not None)
 
 
 def time_answered(answer: object) -> datetime | None:
-    """The member's clock in its signed word. A signed refusal is one, too: a clock that is minutes
-    off is met with nothing else."""
-    match answer:
-        case Answered():
-            return answer.time
-        case PeerError():
-            return answer.said_at
-        case _:
-            return None
+    """The member's clock. A signed refusal has it too, and a wrong clock gets nothing else."""
+    if isinstance(answer, PeerError):
+        return answer.said_at
+    return answer.time if isinstance(answer, Answered) else None
 
 
 def push_records(
@@ -90,20 +80,16 @@ def push_records(
     members: Iterable[Member],
     records: tuple[bytes, ...],
     *,
-    timeout_seconds: float = TELL_SECONDS,
+    timeout_seconds: float = PUSH_SECONDS,
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Give each these records, in parallel: whom it reached, and whom sync has to tell."""
-    asked = tuple(members)
-    if asked:
-        host.console.waiting(f"telling {', '.join(sorted(member.display for member in asked))}")
+    """Return the names of the members that took the records, and of those that did not."""
+    members = tuple(members)
+    names = sorted(member.display for member in members)
+    if names:
+        host.console.waiting(f"telling {', '.join(names)}")
     ask = RosterAsk(digest=roster.digest(node.roster), records=records)
-    answers = rpc.call_all(
-        host,
-        node,
-        dict.fromkeys(asked, ask),
-        exchange.ROSTER,
-        RosterAnswer,
-        timeout_seconds=timeout_seconds,
+    replies = rpc.poll(
+        host, node, members, ask, exchange.ROSTER, RosterAnswer, timeout_seconds=timeout_seconds
     )
-    told = sorted(member.display for member in rpc.bodies(answers))
-    return tuple(told), tuple(sorted(m.display for m in asked if m.display not in told))
+    reached = tuple(sorted(member.display for member in replies))
+    return reached, tuple(name for name in names if name not in reached)

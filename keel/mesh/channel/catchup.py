@@ -1,9 +1,7 @@
-"""Whether this node was away and has not heard since what the others know.
+"""Catching up: after a boot, or after it reached nobody, a node refuses requests until it has
+exchanged rosters with one member. Whoever asks may have been removed meanwhile.
 
-A removed member reaches those that have not heard of its removal. So a node that comes back, from a
-boot or from a cut that took all members from it, obeys nobody until it has exchanged rosters with
-one: what it is asked meanwhile is refused, and the exchange begins at once. Records and pings go
-through: the first prove themselves, the second prove only that somebody lives.
+Pings and records are still accepted: a ping asks for nothing, and records prove themselves.
 """
 
 from __future__ import annotations
@@ -14,15 +12,13 @@ from keel.unitnames import SYNC_UNIT
 
 
 def mark(host: Host) -> None:
-    """From here on it is behind."""
     if not host.files.exists(host.paths.behind):
         host.files.make_dir(host.paths.run)
         host.files.write(host.paths.behind, b"")
 
 
 def heard(host: Host, *, answered: int, asked: int) -> None:
-    """Rosters were exchanged with so many of the members that were asked. Where there are no
-    others nobody can know more."""
+    """Record the outcome of a sync. A node that is alone has nobody to catch up with."""
     if answered or not asked:
         host.files.remove(host.paths.behind)
     else:
@@ -30,7 +26,7 @@ def heard(host: Host, *, answered: int, asked: int) -> None:
 
 
 def refuse(host: Host, member: str) -> None:
-    """Refused (channel-behind) while it is; the exchange is on its way then."""
+    """While this node is catching up, start a sync and refuse the request."""
     if not host.files.exists(host.paths.behind):
         return
     host.units.start(SYNC_UNIT, block=False)

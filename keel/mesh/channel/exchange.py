@@ -1,8 +1,7 @@
-"""The channel's paths, the bodies of hello and roster, and what two rosters tell each other.
+"""The channel's paths, the ping, and the exchange of rosters.
 
-Pure. An exchange of rosters costs one round trip when they are equal, two when they differ: the
-first answer lists what the other holds, the second message carries what it lacks and asks for the
-rest. A message stays below the channel's bound.
+Equal rosters cost one round trip, different ones two: the first answer lists the other side's
+hashes, the second request brings what that side lacks and asks for the rest.
 """
 
 from __future__ import annotations
@@ -11,6 +10,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from keel.mesh.membership.records import check_length
 from keel.mesh.membership.roster import Roster, digest, missing, offered
 from keel.types import RecordHash
 
@@ -19,41 +19,28 @@ ROSTER = "roster"
 HELLO_PATH = "/v1/hello"
 ROSTER_PATH = "/v1/roster"
 JOIN_PATH = "/v1/join"
-ETCD_PATH = "/v1/etcd"
-"""For every kind that is neither a hello nor about the roster."""
+ETCD_PATH = "/v1/etcd"  # every other kind of message
 
-BATCH_BYTES = 120 << 10
-"""Records in one message; base64 twice and the envelope around them stay below 256 KiB."""
-
-MAX_HASHES = 4096
-"""As many as a roster holds records (keel.mesh.membership.records.KINDS)."""
-
-MAX_WANTED = 384
-"""Hashes asked for in one message, beside a batch; an answer carries about 130 records."""
-
-ALL_BUCKETS = tuple(range(64))
-"""Of a large roster the last release lists the parts alone that it is asked for by number."""
-
-MAX_SILENT_SECONDS = 2**31
-"""Of a tend: 68 years, which every clock can reckon with."""
+BATCH_BYTES = 120 << 10  # of records: base64-encoded twice, they stay below a message's 256 KiB
+MAX_HASHES = 4096  # more than a roster holds
+MAX_WANTED = 384  # hashes that fit beside a batch; an answer carries about 130 records
+MAX_SILENT_SECONDS = 2**31  # 68 years, so that no date overflows
 
 
 class Hello(Struct, frozen=True, kw_only=True):
-    """I am here. `record` is the sender's newest self record, which confirms a join, or the
-    receiver's own, which fills the packets of a ping."""
+    """A ping. `record` is the sender's newest self record, or the receiver's own as padding."""
 
     digest: str
     record: bytes | None = None
 
 
 class HelloAnswer(Struct, frozen=True, kw_only=True):
-    """`etcd` is what the answerer says of its own etcd in a word
-    (keel.mesh.monitoring.etcdstatus.Role)."""
+    """`etcd` is the role of the member's etcd (keel.mesh.monitoring.etcdstatus)."""
 
     digest: str
     etcd: str = "none"
     tend_silent_seconds: int | None = None
-    """For how long nothing tended its etcd cluster; None while all is well."""
+    """The time since its last tend, if that is overdue."""
 
     def __post_init__(self) -> None:
         if not 0 <= (self.tend_silent_seconds or 0) <= MAX_SILENT_SECONDS:
@@ -61,8 +48,7 @@ class HelloAnswer(Struct, frozen=True, kw_only=True):
 
 
 class RosterAsk(Struct, frozen=True, kw_only=True):
-    """My roster's digest; records that you lack; hashes of those that I want. `buckets` is for the
-    last release alone."""
+    """The sender's digest, records that the receiver lacks, and hashes that the sender lacks."""
 
     digest: str
     records: tuple[bytes, ...] = ()
@@ -70,13 +56,12 @@ class RosterAsk(Struct, frozen=True, kw_only=True):
     buckets: tuple[int, ...] | None = None
 
     def __post_init__(self) -> None:
-        _at_most(self.want)
+        check_length(self.want, MAX_HASHES, "hashes")
 
 
 class RosterAnswer(Struct, frozen=True, kw_only=True):
-    """The answerer's digest after it took the records; the records that were wanted; and, while
-    the digests differ, the hashes of all that it holds. With `sums` in their place the last release
-    wants to be asked for them."""
+    """The digest after the merge, the wanted records, and all hashes if the digests still
+    differ."""
 
     digest: str
     records: tuple[bytes, ...] = ()
@@ -85,29 +70,28 @@ class RosterAnswer(Struct, frozen=True, kw_only=True):
     sums: tuple[str, ...] | None = None
 
     def __post_init__(self) -> None:
-        _at_most(self.have)
+        check_length(self.have, MAX_HASHES, "hashes")
 
 
 def opening(mine: Roster) -> RosterAsk:
-    """The first message of an exchange."""
     return RosterAsk(digest=digest(mine))
 
 
 def reply_to(mine: Roster, ask: RosterAsk) -> RosterAnswer:
-    """What `mine`, which has taken the ask's records already, answers."""
+    """The request's records have to be in `mine` already."""
     own = digest(mine)
-    records = batch([mine.entries[one].raw for one in ask.want if one in mine.entries])
+    records = batch([mine.entries[record].raw for record in ask.want if record in mine.entries])
     have = () if own == ask.digest else offered(mine)
     return RosterAnswer(digest=own, records=records, have=have)
 
 
 def next_ask(mine: Roster, answer: RosterAnswer) -> RosterAsk | None:
-    """The next message after an answer whose records `mine` has taken; None when all is told."""
+    """The next request, or None when done. The answer's records have to be in `mine` already."""
     own = digest(mine)
     if own == answer.digest:
         return None
-    if answer.sums is not None:
-        return RosterAsk(digest=own, buckets=ALL_BUCKETS)
+    if answer.sums is not None:  # the last release lists a large roster only by buckets
+        return RosterAsk(digest=own, buckets=tuple(range(64)))
     give = batch(missing(mine, answer.have))
     want = [record for record in answer.have if record not in mine.entries]
     if not give and not want:
@@ -117,7 +101,7 @@ def next_ask(mine: Roster, answer: RosterAnswer) -> RosterAsk | None:
 
 
 def batch(raws: Iterable[bytes], room: int = BATCH_BYTES) -> tuple[bytes, ...]:
-    """As many of these, in their order, as one message carries; at least one."""
+    """The first records that fit into `room` bytes; at least one."""
     taken: list[bytes] = []
     for raw in raws:
         room -= len(raw)
@@ -125,8 +109,3 @@ def batch(raws: Iterable[bytes], room: int = BATCH_BYTES) -> tuple[bytes, ...]:
             break
         taken.append(raw)
     return tuple(taken)
-
-
-def _at_most(hashes: tuple[RecordHash, ...]) -> None:
-    if len(hashes) > MAX_HASHES:
-        raise ValueError(f"more than {MAX_HASHES} hashes")

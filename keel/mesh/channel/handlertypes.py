@@ -1,8 +1,4 @@
-"""What a kind of message is to whoever serves it: a question that passed every check, and an act.
-
-Owns the types alone, so that a pass which serves nothing loads none of the channel's doors
-(keel.mesh.handlers.dispatch).
-"""
+"""The types of handlers, here so that the packages below keel.mesh.handlers can define some."""
 
 from __future__ import annotations
 
@@ -19,7 +15,7 @@ from keel.spec.model import Spec
 
 
 class Request(Struct, frozen=True, kw_only=True):
-    """A message of a live member that passed every check, on this node as it was then."""
+    """A live member's message that passed all checks, with this node's state when it came."""
 
     host: Host
     spec: Spec
@@ -28,15 +24,9 @@ class Request(Struct, frozen=True, kw_only=True):
     body: Any
 
 
-Act = Callable[[Request], object]
-"""What a kind does; the body of the answer comes back."""
-
-
 class Handler(Struct, frozen=True, kw_only=True):
-    """One kind of message that a path serves."""
+    """Serves one kind of message: `act` gets a `body` of this type and returns the answer's."""
 
     body: type
-    act: Act | None = None
-    """None: hello, which a claimant may say as well, has a way of its own."""
+    act: Callable[[Request], object]
     bound: Bound = QUICK
-    """How many at once, and how often (keel.mesh.channel.limits, L1)."""

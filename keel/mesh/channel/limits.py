@@ -1,15 +1,11 @@
-"""How much the channel takes: numbers, and a token bucket without a clock of its own.
+"""The channel's limits: per source address in the server, and per member and kind of message.
 
-(L1) What a sender can make last (a kind of `at_once`) holds so few of the server's threads, all
-     such kinds together, that some are left for everything else, whoever colludes. What one member
-     has under way leaves a place for another.
-(L2) A source has two connections, and with them two threads at most.
+All slow kinds together hold only a part of the server's threads, whoever colludes.
 """
 
 from __future__ import annotations
 
 import threading
-from collections import Counter
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 
@@ -19,8 +15,6 @@ from keel.errors import Refused
 
 
 class Rate(Struct, frozen=True, kw_only=True):
-    """So many requests a second on average, and so many at once."""
-
     per_second: float
     burst: int
 
@@ -28,11 +22,11 @@ class Rate(Struct, frozen=True, kw_only=True):
 SOURCE_RATE = Rate(per_second=10.0, burst=40)
 """A member sends a few messages a minute, a bootstrap some dozens at once."""
 TOTAL_RATE = Rate(per_second=50.0, burst=200)
-"""What two small cores verify without being busy with it."""
+"""What two small cores verify with time to spare."""
 
 
 class Limits(Struct, frozen=True, kw_only=True):
-    """The server's bounds."""
+    """The limits of keel.system.channelserver."""
 
     max_body_bytes: int = 256 << 10
     connections: int = 64
@@ -49,23 +43,22 @@ class Limits(Struct, frozen=True, kw_only=True):
 
 
 class Bound(Struct, frozen=True, kw_only=True):
-    """Of one kind of message: how many are answered at once, whoever asks, and of them how many for
-    one member (None: as many as there are threads); and how often one member may ask."""
+    """How often each member may send a kind of message. A slow kind is served for `at_once`
+    members at a time, one message of each."""
 
-    at_once: int | None = None
-    of_member: int | None = None
     rate: Rate
+    at_once: int | None = None
 
 
 QUICK = Bound(rate=Rate(per_second=2.0, burst=60))
-"""Answered from this node's disk; a bootstrap or a sync of many asks often, but not for long."""
+"""For what is answered from the disk. A bootstrap asks often, but briefly."""
 KICKS = Bound(rate=Rate(per_second=0.25, burst=20))
-"""Has a pass run: hardly oftener than the fast timer would."""
-LASTS = Bound(at_once=2, of_member=1, rate=Rate(per_second=0.2, burst=10))
-"""Asks others, stops a unit or measures before it answers. Two at once: who form at the same time
-both have to hear that they do."""
-ADMITS = Bound(at_once=2, of_member=1, rate=Rate(per_second=0.5, burst=20))
-"""The etcd cluster's part of a join, which may ask the whole cluster."""
+"""For what starts a pass: about as often as the fast timer does."""
+LASTS = Bound(at_once=2, rate=Rate(per_second=0.2, burst=10))
+"""For what asks others, stops a unit or measures. Two at once, so that two members that form a
+cluster at the same time both learn of it."""
+ADMITS = Bound(at_once=2, rate=Rate(per_second=0.5, burst=20))
+"""For etcd's part of a join, which may ask the whole cluster."""
 
 
 class Buckets:
@@ -85,42 +78,33 @@ class Buckets:
 
 
 class ConcurrencyLimits:
-    """What is under way, and how often each asked; `now` is the monotonic clock's."""
+    """Enforces the Bound of each kind of message."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._under_way: Counter[tuple[str, Hashable]] = Counter()
+        self._serving: dict[str, list[Hashable]] = {}
         self._rates: dict[str, Buckets] = {}
 
     @contextmanager
     def taken(self, kind: str, member: Hashable, bound: Bound, now: float) -> Iterator[None]:
-        """A turn, for as long as the context lasts; Refused `channel-often` or `channel-busy`."""
         with self._lock:
-            self._refuse(kind, member, bound, now)
-            self._under_way[kind, member] += 1
+            if not self._rates.setdefault(kind, Buckets(bound.rate)).take(member, now):
+                raise Refused(
+                    "channel-often",
+                    f"more {kind} messages came from this member than any pass of keel sends",
+                    "wait half a minute, then run the same command again",
+                )
+            serving = self._serving.setdefault(kind, [])
+            if bound.at_once is not None and (member in serving or len(serving) >= bound.at_once):
+                raise Refused(
+                    "channel-busy",
+                    f"as many {kind} messages as may be are being answered, this member's or"
+                    " others'",
+                    "wait a minute, then run the same command again",
+                )
+            serving.append(member)
         try:
             yield
         finally:
             with self._lock:
-                self._under_way[kind, member] -= 1
-                self._under_way += Counter()  # forgets who has none
-
-    def _refuse(self, kind: str, member: Hashable, bound: Bound, now: float) -> None:
-        if not self._rates.setdefault(kind, Buckets(bound.rate)).take(member, now):
-            raise Refused(
-                "channel-often",
-                f"more {kind} messages came from this member than any pass of keel sends",
-                "wait half a minute, then run the same command again",
-            )
-        mine = self._under_way[kind, member]
-        total = sum(n for (each, _), n in self._under_way.items() if each == kind)
-        if _reached(mine, bound.of_member) or _reached(total, bound.at_once):
-            raise Refused(
-                "channel-busy",
-                f"as many {kind} messages as may be are being answered, this member's or others'",
-                "wait a minute, then run the same command again",
-            )
-
-
-def _reached(number: int, bound: int | None) -> bool:
-    return bound is not None and number >= bound
+                serving.remove(member)

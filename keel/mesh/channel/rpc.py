@@ -1,4 +1,4 @@
-"""Says something to members and believes their answers: the channel, out, with its envelopes."""
+"""The client side of the channel: sends signed messages to members and verifies their replies."""
 
 from __future__ import annotations
 
@@ -17,12 +17,8 @@ from keel.types import Nonce
 
 T = TypeVar("T")
 
-TIMEOUT_SECONDS = 30.0
-"""In all, connecting included: a fresh exchange costs two round trips, a lost packet seconds."""
-
-
+TIMEOUT_SECONDS = 30.0  # with connecting: two round trips, and seconds for each lost packet
 PING_SECONDS = 10.0
-"""What status and a window wait for a signed answer."""
 
 
 def call(
@@ -35,12 +31,12 @@ def call(
     *,
     timeout_seconds: float = TIMEOUT_SECONDS,
 ) -> Answered[T]:
-    """One signed exchange with one member; PeerError by the reason."""
-    asked = {member: body}
-    said = call_all(host, node, asked, kind, answer, timeout_seconds=timeout_seconds)[member]
-    if isinstance(said, KeelError):
-        raise said
-    return said
+    """Ask one member; raises PeerError."""
+    questions = {member: body}
+    reply = call_all(host, node, questions, kind, answer, timeout_seconds=timeout_seconds)[member]
+    if isinstance(reply, KeelError):
+        raise reply
+    return reply
 
 
 def call_all(
@@ -53,18 +49,16 @@ def call_all(
     timeout_seconds: float = TIMEOUT_SECONDS,
     meanwhile: Meanwhile | None = None,
 ) -> Mapping[Member, Answered[T] | KeelError]:
-    """A question to each, in parallel; every failure stands beside its member. `meanwhile` is run
-    while the answers are on their way."""
+    """Ask each member its own question, in parallel. `meanwhile` runs while waiting for them."""
     requests = {
-        member.address: _sealed(host, node, member, kind, body)
-        for member, body in questions.items()
+        member.address: _seal(host, node, member, kind, body) for member, body in questions.items()
     }
     path = {HELLO: HELLO_PATH, ROSTER: ROSTER_PATH}.get(kind, ETCD_PATH)
     replies = host.channel.post_all(
         requests, path, timeout_seconds=timeout_seconds, meanwhile=meanwhile
     )
     return {
-        member: _opened(replies[member.address], answer, requests[member.address], member)
+        member: _open(replies[member.address], answer, requests[member.address], member)
         for member in questions
     }
 
@@ -79,21 +73,20 @@ def poll(
     *,
     timeout_seconds: float = TIMEOUT_SECONDS,
 ) -> dict[Member, T]:
-    """One question to all of these: what those say that answer."""
+    """Ask all the same question, and leave out those that fail or refuse."""
     asked = dict.fromkeys(members, question)
     return bodies(call_all(host, node, asked, kind, answer, timeout_seconds=timeout_seconds))
 
 
-def bodies(heard: Mapping[Member, Answered[T] | KeelError]) -> dict[Member, T]:
-    """What was said, without the failures."""
-    return {one: said.body for one, said in heard.items() if isinstance(said, Answered)}
+def bodies(replies: Mapping[Member, Answered[T] | KeelError]) -> dict[Member, T]:
+    return {member: reply.body for member, reply in replies.items() if isinstance(reply, Answered)}
 
 
-def _opened(
+def _open(
     raw: bytes | Exception, answer: type[T], request: bytes, member: Member
 ) -> Answered[T] | KeelError:
     name = member.display
-    if isinstance(raw, PeerError):  # the channel knows addresses alone; people know names
+    if isinstance(raw, PeerError):  # it names an address, and the operator knows names
         return PeerError(name, raw.reason, raw.text, said_at=raw.said_at, shut=raw.shut)
     if isinstance(raw, KeelError):
         return raw
@@ -105,16 +98,14 @@ def _opened(
         return error
 
 
-def _sealed(host: Host, node: Node, member: Member, kind: str, body: object) -> bytes:
-    return messages.seal_message(
-        Message(
-            mesh=node.mesh,
-            sender=node.key,
-            receiver=member.key,
-            kind=kind,
-            time=host.clock.now(),
-            nonce=Nonce(host.random.bytes(16).hex()),
-            body=codec.to_json(body),
-        ),
-        node.identity.signing,
+def _seal(host: Host, node: Node, member: Member, kind: str, body: object) -> bytes:
+    message = Message(
+        mesh=node.mesh,
+        sender=node.key,
+        receiver=member.key,
+        kind=kind,
+        time=host.clock.now(),
+        nonce=Nonce(host.random.bytes(16).hex()),
+        body=codec.to_json(body),
     )
+    return messages.seal_message(message, node.identity.signing)

@@ -1,8 +1,7 @@
-"""What the channel's process may ask of the one that runs the passes: a word, and nothing besides.
+"""The protocol between the channel service and the worker, keel-passes.service.
 
-The channel reads what strangers send, so it may do little (keel-channel.service); what needs more
-is done by keel-passes.service, from what is on this node's disk. Owns the words and the forms of
-their answers; nothing that came from another node is ever in them.
+The channel parses what others send, so it has few rights. The worker does the rest from the disk. A
+request is one fixed word: nothing that came from another node can be in it.
 """
 
 from __future__ import annotations
@@ -22,24 +21,15 @@ _DONE, _REFUSED = b"+", b"-"
 
 
 class WorkerRequest(StrEnum):
-    """The first four get no answer."""
-
-    READY = "ready"
-    """Be loaded: a confirmation is likely to come soon."""
+    READY = "ready"  # load now: a pass is likely to be needed soon
     TEND = "tend"
     SYNC = "sync"
-    FAST = "fast"
-    """Let the fast timer run."""
-    GROUND = "ground"
-    """Measure; the answer is a DiskCheck."""
-    MARKER = "marker"
-    """What lies beside etcd's data; the answer is a Marker, or nothing."""
-    LOG = "log"
-    """How far etcd's data goes; the answer is a LogAnswer."""
-    TYPED = "typed"
-    """What people typed here; the answer is a TypedAnswer."""
-    HALT = "halt"
-    """Stop an etcd that never saw a leader, and let it not start again."""
+    FAST = "fast"  # start the fast timer
+    GROUND = "ground"  # answered with a DiskCheck
+    MARKER = "marker"  # answered with the Marker of etcd's data, or with nothing
+    LOG = "log"  # answered with the position of etcd's raft log
+    TYPED = "typed"  # answered with the log of commands
+    HALT = "halt"  # stop an etcd that never saw a leader, and keep it from starting
 
 
 ANSWERED = frozenset(WorkerRequest) - {
@@ -48,7 +38,7 @@ ANSWERED = frozenset(WorkerRequest) - {
 
 
 class DiskCheck(Struct, frozen=True, kw_only=True):
-    """What stands where this node's etcd would, and the disk below it."""
+    """Whether another etcd is in the way, and the room and speed of the disk for etcd's data."""
 
     foreign: ForeignEtcd
     free_bytes: int
@@ -56,7 +46,6 @@ class DiskCheck(Struct, frozen=True, kw_only=True):
 
 
 def parse_request(raw: bytes) -> WorkerRequest | None:
-    """None when it is no word of these."""
     try:
         return WorkerRequest(raw.decode("ascii"))
     except ValueError:
@@ -64,17 +53,15 @@ def parse_request(raw: bytes) -> WorkerRequest | None:
 
 
 def done(body: bytes) -> bytes:
-    """An answer."""
     return _DONE + body
 
 
 def refused(refusal: Refusal) -> bytes:
-    """A no, with its reason."""
     return _REFUSED + codec.dumps(refusal)
 
 
 def open_answer(raw: bytes) -> bytes:
-    """What was answered; Refused when that was a no, or nothing; BadValue when it is neither."""
+    """The body of the worker's answer. Raises Refused if it refused, or was too busy to answer."""
     if not raw:
         raise Refused(
             "channel-busy",
@@ -85,5 +72,4 @@ def open_answer(raw: bytes) -> bytes:
         return raw.removeprefix(_DONE)
     if not raw.startswith(_REFUSED):
         raise BadValue("answer", "neither an answer nor a refusal")
-    said = codec.loads(Refusal, raw.removeprefix(_REFUSED), max_bytes=MAX_ANSWER_BYTES)
-    raise Refused(said.rule, said.text, said.remedy)
+    raise codec.loads(Refusal, raw.removeprefix(_REFUSED), max_bytes=MAX_ANSWER_BYTES).as_error()

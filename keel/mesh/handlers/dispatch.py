@@ -1,26 +1,19 @@
-"""The members' channel, in: what a request to each path does on this node."""
+"""The server side of the channel: authenticates a request and hands it to its handler."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from ipaddress import IPv6Address
-from typing import Any
 
 from msgspec import Struct, field
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import catchup, exchange, messages
-from keel.mesh.channel.exchange import (
-    ETCD_PATH,
-    JOIN_PATH,
-    Hello,
-    HelloAnswer,
-    RosterAnswer,
-    RosterAsk,
-)
+from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterAsk
 from keel.mesh.channel.handlertypes import Handler, Request
-from keel.mesh.channel.limits import ADMITS, ConcurrencyLimits
-from keel.mesh.channel.messages import ChannelView, Message
+from keel.mesh.channel.limits import ADMITS, QUICK, ConcurrencyLimits
+from keel.mesh.channel.messages import Message
 from keel.mesh.channel.refusals import plain, refusal_of
 from keel.mesh.etcdca import enrol
 from keel.mesh.etcdcluster import bootstrap
@@ -28,23 +21,21 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter
-from keel.mesh.lifecycle.inviter import GiveEtcdPart
 from keel.mesh.membership import roster
 from keel.mesh.monitoring import etcdstatus
-from keel.mesh.node import lastpass, store
+from keel.mesh.node import lastpass, selfrecord, store
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.tunnel import take_records
 from keel.ports import Host
-from keel.spec.model import Spec, capability
+from keel.spec.model import Spec
 from keel.types import Capability, SigningKey
 from keel.unitnames import SYNC_UNIT
 
-JOIN = "join"
-"""The kind of a join's part of the etcd cluster, which has turns as a message of a member has."""
+JOIN = "join"  # etcd's part of a join is limited like a kind of message
 
 
 class Doors(Struct, frozen=True, kw_only=True):
-    """Who acts on what is asked about etcd, and how much of it there may be at once."""
+    """The handlers of the messages about etcd, by kind, and the limits of all kinds."""
 
     etcd: Mapping[str, Handler]
     turns: ConcurrencyLimits = field(default_factory=ConcurrencyLimits)
@@ -53,68 +44,72 @@ class Doors(Struct, frozen=True, kw_only=True):
 def receive(
     host: Host, spec: Spec, doors: Doors, path: str, source: IPv6Address, body: bytes
 ) -> tuple[int, bytes]:
-    """The HTTP status and the body that answer one request. An error of a flow is a signed
-    refusal; only what nobody could prove is answered in plain."""
-    if path == JOIN_PATH:
-        return 200, inviter.redeem_request(host, spec, source, body, _in_turn(doors))
-    kinds = _kinds(doors).get(path)
-    if kinds is None:
-        return 404, plain("no-such-path", "no such path")
+    """The HTTP status and body of the answer, which is signed if the sender is authenticated."""
+    serves: dict[str, type]
+    match path:
+        case exchange.JOIN_PATH:
+            return 200, inviter.redeem_request(host, spec, source, body, partial(_etcd_part, doors))
+        case exchange.HELLO_PATH:
+            serves = {exchange.HELLO: Hello}
+        case exchange.ROSTER_PATH:
+            serves = {exchange.ROSTER: RosterAsk}
+        case exchange.ETCD_PATH:
+            serves = {kind: handler.body for kind, handler in doors.etcd.items()}
+        case _:
+            return 404, plain("no-such-path", "no such path")
     node = store.require(host)
-    view, serves = _channel_view(host, node), {name: kind.body for name, kind in kinds.items()}
+    sender = _key_of(host, node, source, path)
     try:
-        message = messages.authenticate(body, source=source, view=view, serves=serves)
+        message = messages.authenticate(body, mesh=node.mesh, sender=sender, me=node.key)
     except Refused as refused:
         return 403, plain(refused.rule, refused.text)
-    now = host.clock.now()
+    status = 403
     try:
-        asked = messages.examine(message, source=source, view=view, serves=serves, now=now)
-        status, answer = 200, _act(host, spec, doors, node, kinds[message.kind], message, asked)
-    except Refused as refused:
-        status, answer = 403, refusal_of(refused)
+        parsed = messages.parse_body(message, serves=serves, now=host.clock.now())
+        status = 200  # also for what the handler refuses
+        answer = _handle(host, spec, doors, node, message, parsed)
+    except KeelError as error:
+        if error.for_others is not None:  # the sender is not told the details
+            host.console.say(f"refused what a member asked: {error.summary()}; {error.remedy()}")
+        answer = refusal_of(error)
     pair = node.identity.signing
     return status, messages.answer(message, body, answer, pair=pair, now=host.clock.now())
 
 
-def _act(
-    host: Host, spec: Spec, doors: Doors, node: Node, kind: Handler, message: Message, body: Any
+def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKey | None:
+    """Who may send from this address. A joiner that is not confirmed yet may only say hello."""
+    member = node.view.by_address(source)
+    if member is not None and member.key not in node.blocked:
+        return member.key
+    claim = claimed_members(load_invites(host), host.clock.now()).get(source)
+    return claim.ed25519 if claim and path == exchange.HELLO_PATH else None
+
+
+def _handle(
+    host: Host, spec: Spec, doors: Doors, node: Node, message: Message, body: object
 ) -> object:
-    sender = message.sender
-    try:
-        with doors.turns.taken(message.kind, sender, kind.bound, host.clock.monotonic()):
-            if kind.act is None:
-                return _hello(host, spec, sender, body)
-            member = next(one for one in node.view.members if one.key == sender)  # the view's check
-            if message.kind != exchange.ROSTER:  # records prove themselves
-                catchup.refuse(host, member.display)
-                _refuse_as_removed(node)
-            return kind.act(Request(host=host, spec=spec, node=node, member=member, body=body))
-    except KeelError as error:
-        if error.for_others is not None:  # its text is this node's own business
-            host.console.say(f"refused what a member asked: {error.summary()}; {error.remedy()}")
-        return refusal_of(error)
+    kind, sender = message.kind, message.sender
+    bound = doors.etcd[kind].bound if kind in doors.etcd else QUICK
+    with doors.turns.taken(kind, sender, bound, host.clock.monotonic()):
+        if isinstance(body, Hello):
+            return _hello(host, spec, sender, body)
+        if isinstance(body, RosterAsk):
+            if body.records:
+                node, _ = take_records(host, spec, body.records, sender)
+            return exchange.reply_to(node.roster, body)
+        member = next(member for member in node.view.members if member.key == sender)
+        catchup.refuse(host, member.display)
+        if node.is_removed:
+            text = "it was removed from the mesh itself"
+            raise Refused("node-removed", text, "`keel mesh sync`, then ask again")
+        request = Request(host=host, spec=spec, node=node, member=member, body=body)
+        return doors.etcd[kind].act(request)
 
 
-def _refuse_as_removed(node: Node) -> None:
-    """Who has not heard of it yet asks in vain: nothing that this node does would count."""
-    if node.is_removed:
-        raise Refused(
-            "node-removed",
-            "it was removed from the mesh itself",
-            "`keel mesh sync`, then ask again",
-        )
-
-
-def _in_turn(doors: Doors) -> GiveEtcdPart:
-    """What the etcd cluster adds to a join; while too many are asked for, the reason
-    (keel.mesh.lifecycle.inviter, A3): the joiner is a member all the same, and its own tend asks
-    for the rest."""
-
-    def give(host: Host, node: Node, claim: Claim) -> EtcdPart:
-        with doors.turns.taken(JOIN, claim.ed25519, ADMITS, host.clock.monotonic()):
-            return bootstrap.give_etcd_part(host, node, claim)
-
-    return give
+def _etcd_part(doors: Doors, host: Host, node: Node, claim: Claim) -> EtcdPart:
+    """A joiner that the limit refuses becomes a member anyway, and its tend asks for the rest."""
+    with doors.turns.taken(JOIN, claim.ed25519, ADMITS, host.clock.monotonic()):
+        return bootstrap.give_etcd_part(host, node, claim)
 
 
 def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnswer:
@@ -124,39 +119,9 @@ def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnsw
         host.units.start(SYNC_UNIT, block=False)
     elif body.record is not None:
         take_records(host, spec, (body.record,), sender)
-    held = store.require(host).roster
-    able = capability(spec, overlay_installed=host.overlay.installed()) is Capability.ETCD
+    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
     return HelloAnswer(
-        digest=roster.digest(held),
+        digest=roster.digest(store.require(host).roster),
         etcd=etcdstatus.own_role(host),
-        tend_silent_seconds=lastpass.silent_seconds(host) if able else None,
-    )
-
-
-def _roster(asked: Request) -> RosterAnswer:
-    ask: RosterAsk = asked.body
-    held = asked.node.roster
-    if ask.records:
-        node, _ = take_records(asked.host, asked.spec, ask.records, asked.member.key)
-        held = node.roster
-    return exchange.reply_to(held, ask)
-
-
-def _kinds(doors: Doors) -> Mapping[str, Mapping[str, Handler]]:
-    return {
-        exchange.HELLO_PATH: {exchange.HELLO: Handler(body=Hello)},
-        exchange.ROSTER_PATH: {exchange.ROSTER: Handler(body=RosterAsk, act=_roster)},
-        ETCD_PATH: doors.etcd,
-    }
-
-
-def _channel_view(host: Host, node: Node) -> ChannelView:
-    return ChannelView(
-        mesh=node.mesh,
-        me=node.key,
-        members={m.address: m.key for m in node.view.members if m.key not in node.blocked},
-        claims={
-            address: claim.ed25519
-            for address, claim in claimed_members(load_invites(host), host.clock.now()).items()
-        },
+        tend_silent_seconds=lastpass.silent_seconds(host) if capable else None,
     )

@@ -13,10 +13,10 @@ from keel.types import InviteId
 
 
 def load_invites(host: Host) -> tuple[InviteState, ...]:
-    """Every invite that is remembered, oldest first."""
-    place = host.paths.invites
-    found = [_load_invite(place / name, raw) for name, raw in read_all(host, place)]
-    return tuple(sorted(found, key=lambda invite: (invite.made, invite.invite)))
+    """Open and closed ones, the oldest first."""
+    directory = host.paths.invites
+    invites = [_load_invite(directory / name, raw) for name, raw in read_all(host, directory)]
+    return tuple(sorted(invites, key=lambda invite: (invite.made, invite.invite)))
 
 
 def save_invite(host: Host, invite: InviteState) -> None:

@@ -1,12 +1,11 @@
-"""An invite's record at the inviter, `invites/<id>.json`, and how it may change.
+"""An invite's state on the inviter, `invites/<id>.json`.
 
-(I1) unused -> claimed -> spent; unused or claimed -> cancelled. Nothing goes back, and a claim
-     never changes hands.
-(I2) The inviter's clock alone decides expiry, at `expires` exactly. It is not written down, so that
-     a clock which ran ahead ends nothing for good.
-(I3) The secret is kept until the record is forgotten, 24 h after it ended, because until then a
-     late joiner is told, under the invite's own keys, what became of it.
-(I4) At most 16 are open at a time.
+(I1) It goes from unused to claimed to spent, or from either open phase to cancelled. Nothing goes
+     back, and a claim never changes hands.
+(I2) Expiry follows from the inviter's clock and is not stored, so that a clock that ran ahead ends
+     nothing for good.
+(I3) The invite is kept for a day after its end, with its secret, so that a late joiner is told why
+     it is refused.
 """
 
 from __future__ import annotations
@@ -24,20 +23,10 @@ from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
 from keel.publicrecord import StateRecord
-from keel.types import (
-    Capability,
-    Endpoint,
-    InviteId,
-    MeshId,
-    NodeName,
-    Secret,
-    SigningKey,
-    WgKey,
-)
+from keel.types import Capability, Endpoint, InviteId, MeshId, NodeName, Secret, SigningKey, WgKey
 
 LIFE = timedelta(hours=24)
-REMEMBERED = timedelta(hours=24)
-"""How long a closed invite can still say what became of it (I3)."""
+REMEMBERED = timedelta(hours=24)  # I3
 MAX_OPEN = 16
 MAX_RECORD_BYTES = 256 << 10
 
@@ -46,8 +35,7 @@ class Phase(StrEnum):
     UNUSED = "unused"
     CLAIMED = "claimed"
     SPENT = "spent"
-    EXPIRED = "expired"
-    """Only the release before wrote it (I2)."""
+    EXPIRED = "expired"  # only the last release writes it (I2)
     CANCELLED = "cancelled"
 
 
@@ -70,7 +58,7 @@ class Claim(StateRecord, frozen=True, kw_only=True):
 
 
 class InviteState(StateRecord, frozen=True, kw_only=True):
-    """The record. `address` is the temporary one; `closed` is when it was spent or cancelled."""
+    """`address` is the temporary one; `closed` is when the invite was spent or cancelled."""
 
     invite: InviteId
     secret: bytes
@@ -88,18 +76,12 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)
 
 
-def parse_invite(raw: bytes) -> InviteState:
-    """From its file; BadValue when it is not one. Unknown fields are kept."""
-    return _parsed(raw)
-
-
 @secretcache.remembered
-def _parsed(raw: bytes) -> InviteState:
+def parse_invite(raw: bytes) -> InviteState:
     return codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)
 
 
 def open_at(invite: InviteState, now: datetime) -> bool:
-    """Whether it may still be claimed or confirmed."""
     return invite.phase in OPEN and now < invite.expires
 
 
@@ -113,8 +95,6 @@ def new_invite(
     now: datetime,
     life: timedelta = LIFE,
 ) -> InviteState:
-    """An unused one with whole seconds of life. Refused `invite-too-many` when 16 are open (I4),
-    `invite-life` when it would live no time or more than 24 h."""
     if sum(open_at(other, now) for other in others) >= MAX_OPEN:
         raise Refused(
             "invite-too-many",
@@ -128,38 +108,33 @@ def new_invite(
             "leave the life of the invite out, or give one of at most 24 hours",
         )
     keys = derive(secret, mesh=mesh, invite=invite, prefix=prefix)
+    made = now.replace(microsecond=0)  # a token has whole seconds
     return InviteState(
         invite=invite,
         secret=secret.reveal(),
         address=keys.address,
-        made=now.replace(microsecond=0),
-        expires=(now.replace(microsecond=0) + life).replace(microsecond=0),
+        made=made,
+        expires=(made + life).replace(microsecond=0),
     )
 
 
-def named(invites: Iterable[InviteState], text: str) -> InviteState:
-    """The invite that is meant by the start of its ID, which may be all of it. Refused
-    (invite-unknown, or invite-ambiguous naming all that begin so)."""
-    found = [one for one in invites if text and one.invite.startswith(text)]
-    if not found:
+def find_invite(invites: Iterable[InviteState], prefix: str) -> InviteState:
+    """The one invite whose ID starts with `prefix`."""
+    matches = [state for state in invites if prefix and state.invite.startswith(prefix)]
+    if not matches:
+        text = f"no invite {prefix or '<none>'} is known here"
+        raise Refused("invite-unknown", text, "look at `keel mesh invite --list`")
+    if len(matches) > 1:
+        ids = ", ".join(state.invite for state in matches)
         raise Refused(
-            "invite-unknown",
-            f"no invite {text or '<none>'} is known here",
-            "look at `keel mesh invite --list`",
+            "invite-ambiguous",
+            f"{prefix} is the start of several invites: {ids}",
+            "give as much of the ID as only one has: `keel mesh invite --list` says what each is",
         )
-    if len(found) == 1:
-        return found[0]
-    matches = ", ".join(one.invite for one in found)
-    raise Refused(
-        "invite-ambiguous",
-        f"{text} is the start of several invites: {matches}",
-        "give as much of the ID as only one has: `keel mesh invite --list` says what each is",
-    )
+    return matches[0]
 
 
 def cancel_invite(invite: InviteState, now: datetime) -> InviteState:
-    """unused or claimed -> cancelled. Of a claimed one the flow signs a removal besides. Refused
-    `invite-closed` when there is nothing left to cancel."""
     if not open_at(invite, now):
         raise Refused(
             "invite-closed",
@@ -169,19 +144,14 @@ def cancel_invite(invite: InviteState, now: datetime) -> InviteState:
     return replace(invite, phase=Phase.CANCELLED, closed=now)
 
 
-def to_forget(invite: InviteState, now: datetime) -> bool:
-    """Whether the record and the temporary peer may go (I3)."""
+def may_forget(invite: InviteState, now: datetime) -> bool:
     return now >= (invite.closed or invite.expires) + REMEMBERED
 
 
 def claimed_members(invites: Iterable[InviteState], now: datetime) -> Mapping[IPv6Address, Claim]:
-    """The members to be: unexpired claims by their address. They may only say hello."""
+    """The joiners that have not confirmed yet, by their overlay address."""
     return {claim.address: claim for claim in open_claims(invites, now).values()}
 
 
 def open_claims(invites: Iterable[InviteState], now: datetime) -> Mapping[InviteId, Claim]:
-    return {
-        invite.invite: invite.claim
-        for invite in invites
-        if invite.phase is Phase.CLAIMED and invite.claim is not None and now < invite.expires
-    }
+    return {state.invite: state.claim for state in invites if state.claim and open_at(state, now)}

@@ -1,19 +1,18 @@
-"""The join request and its answer: exact bytes, a MAC under the invite and a signature on each.
+"""What a join sends, and what the inviter answers.
 
-(J1) A frame is a magic line, for a request the invite id (16) and the nonce (16), then the MAC (32)
-     and a DSSE envelope to its end.
-(J2) MAC = HMAC-SHA256 over the length-prefixed direction, invite id, nonce, for an answer SHA-256
-     of the request's exact bytes, and the envelope. `req` keys requests, `ans` answers: neither can
-     be taken for the other.
-(J3) The request's envelope is signed by the joiner's Ed25519 key (possession), the answer's by the
-     inviter's, which the token pins.
-(J4) Every proven refusal is an answer too. What is not a frame proves nothing.
+request: magic line, invite ID (16 bytes), nonce (16), MAC (32), DSSE envelope
+answer:  magic line, MAC (32), DSSE envelope
+
+The MACs prove the invite's secret, with a key for each direction; the answer's covers the request
+too. The joiner signs the request with the key that is to be admitted. The inviter signs the answer
+with the key that the token names.
 """
 
 from __future__ import annotations
 
 import hashlib
 import hmac
+import struct
 from datetime import datetime
 
 from msgspec import Struct, field
@@ -36,22 +35,20 @@ from keel.types import (
     WgKey,
 )
 
-MAX_REQUEST_BYTES = 64 << 10
-"""An enrolment is below 4 KiB; the rest is head room."""
-MAX_ANSWER_BYTES = 1 << 20
-"""A roster of 200 members fits."""
+MAX_REQUEST_BYTES = 64 << 10  # an enrolment is below 4 KiB
+MAX_ANSWER_BYTES = 1 << 20  # a roster of 200 members fits
 MAX_ENDPOINTS = 8
 PROTOCOL = 1
 REQUEST_KIND = "join-request"
 ANSWER_KIND = "join-answer"
 
 _REQUEST_MAGIC = b"keel/1 join-request\n"
+_REQUEST_HEAD = struct.Struct(f"{len(_REQUEST_MAGIC)}s16s16s32s")
 _ANSWER_MAGIC = b"keel/1 join-answer\n"
 
 
 class JoinRequest(Struct, frozen=True, kw_only=True):
-    """What the joiner asks for. `time` is its own clock; `enrolment` is the etcd part's envelope,
-    always there when it is capable and carried unread."""
+    """`enrolment` asks for etcd's certificates, if the joiner can run etcd. It is opaque here."""
 
     mesh: MeshId
     invite: InviteId
@@ -81,9 +78,8 @@ class EtcdPart(Struct, frozen=True, kw_only=True):
 
 
 class Admitted(Struct, frozen=True, kw_only=True):
-    """What the joiner needs to be a member: envelopes as bytes. `roster` holds every record that
-    the inviter has, its own admission chain among them. The inviter's roots are not its business:
-    a joiner's root is its inviter, and no other."""
+    """The signed records that make the joiner a member. `roster` has the inviter's own chain of
+    admissions, and as much of the rest as fits."""
 
     admission: bytes
     genesis: bytes
@@ -103,43 +99,36 @@ class JoinAnswer(Struct, frozen=True, kw_only=True):
 
 
 class RequestFrame(Struct, frozen=True, kw_only=True):
-    """A request taken apart, nothing of it verified yet."""
+    """A request with a valid MAC under `keys`. Its envelope is not verified yet."""
 
-    invite: InviteId
+    keys: InviteKeys
     nonce: Nonce
-    mac: bytes
     envelope: bytes
 
 
 def seal_request(request: JoinRequest, keys: InviteKeys, pair: SigningPair) -> bytes:
-    """The request's exact bytes; every try makes new ones (nonce, time)."""
     envelope = dsse.encode(dsse.seal(REQUEST_KIND, request, pair))
-    mac = _request_mac(keys, nonce=request.nonce, envelope=envelope)
-    head = bytes.fromhex(request.invite) + bytes.fromhex(request.nonce)
-    return _REQUEST_MAGIC + head + mac + envelope
+    return frame_request(envelope, keys, request.nonce)
 
 
-def split_request(raw: bytes) -> RequestFrame:
-    """The frame alone (J1); BadValue when it is none."""
-    at = len(_REQUEST_MAGIC)
-    if not raw.startswith(_REQUEST_MAGIC) or len(raw) <= at + 64:
-        raise BadValue("", "not a join request")
-    return RequestFrame(
-        invite=InviteId(raw[at : at + 16].hex()),
-        nonce=Nonce(raw[at + 16 : at + 32].hex()),
-        mac=raw[at + 32 : at + 64],
-        envelope=raw[at + 64 :],
-    )
+def frame_request(envelope: bytes, keys: InviteKeys, nonce: Nonce) -> bytes:
+    ids = bytes.fromhex(keys.invite), bytes.fromhex(nonce)
+    mac = _mac(keys.request, b"request", *ids, envelope)
+    return _REQUEST_HEAD.pack(_REQUEST_MAGIC, *ids, mac) + envelope
 
 
-def request_mac_holds(frame: RequestFrame, keys: InviteKeys) -> bool:
-    """Whether its sender holds the invite's secret (J2)."""
-    wanted = _request_mac(keys, nonce=frame.nonce, envelope=frame.envelope)
-    return hmac.compare_digest(wanted, frame.mac)
+def open_request(raw: bytes, keys: InviteKeys) -> RequestFrame | None:
+    """None unless the sender has the invite's secret."""
+    if not _REQUEST_HEAD.size < len(raw) <= MAX_REQUEST_BYTES:
+        return None
+    _, _, nonce, _ = _REQUEST_HEAD.unpack_from(raw)
+    frame = RequestFrame(keys=keys, nonce=Nonce(nonce.hex()), envelope=raw[_REQUEST_HEAD.size :])
+    expected = frame_request(frame.envelope, keys, frame.nonce)
+    return frame if hmac.compare_digest(expected, raw) else None
 
 
 def seal_answer(
-    said: Admitted | Refusal,
+    result: Admitted | Refusal,
     request: bytes,
     keys: InviteKeys,
     pair: SigningPair,
@@ -147,29 +136,35 @@ def seal_answer(
     mesh: MeshId,
     now: datetime,
 ) -> bytes:
-    """The answer to exactly these request bytes."""
     answer = JoinAnswer(
         mesh=mesh,
         invite=keys.invite,
         request=message_hash(request),
         time=now,
-        admitted=said if isinstance(said, Admitted) else None,
-        refusal=said if isinstance(said, Refusal) else None,
+        admitted=result if isinstance(result, Admitted) else None,
+        refusal=result if isinstance(result, Refusal) else None,
     )
-    envelope = dsse.encode(dsse.seal(ANSWER_KIND, answer, pair))
-    return _ANSWER_MAGIC + _answer_mac(keys, request=request, envelope=envelope) + envelope
+    return frame_answer(dsse.encode(dsse.seal(ANSWER_KIND, answer, pair)), keys, request)
+
+
+def frame_answer(envelope: bytes, keys: InviteKeys, request: bytes) -> bytes:
+    _, invite, nonce, _ = _REQUEST_HEAD.unpack_from(request)
+    mac = _mac(keys.answer, b"answer", invite, nonce, hashlib.sha256(request).digest(), envelope)
+    return _ANSWER_MAGIC + mac + envelope
 
 
 def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: bytes) -> Admitted:
-    """What a proven answer grants; Refused by the inviter's own reason. PeerError where nothing is
-    proven: unproven (not a frame, or a plain no), answer-mac, answer-form."""
-    mac, envelope = _split_answer(raw)
-    if not hmac.compare_digest(_answer_mac(keys, request=request, envelope=envelope), mac):
+    """Raises Refused with the inviter's reason, or PeerError if the answer proves nothing."""
+    body = raw[len(_ANSWER_MAGIC) + 32 :]
+    if not raw.startswith(_ANSWER_MAGIC) or not body or len(raw) > MAX_ANSWER_BYTES:
+        plain = parse_plain(raw)
+        text = f"it said only: {plain.summary}" if plain else "its answer is not a join answer"
+        raise _bad("unproven", text)
+    if not hmac.compare_digest(frame_answer(body, keys, request), raw):
         raise _bad("answer-mac", "the answer does not belong to this invite and request")
     try:
-        answer = dsse.open_as(
-            JoinAnswer, dsse.decode(envelope, max_bytes=MAX_ANSWER_BYTES), ANSWER_KIND, inviter
-        )
+        envelope = dsse.decode(body, max_bytes=MAX_ANSWER_BYTES)
+        answer = dsse.open_as(JoinAnswer, envelope, ANSWER_KIND, inviter)
     except (BadSignature, BadValue) as error:
         raise _bad("answer-form", f"the answer makes no sense: {error.summary()}") from error
     if answer.refusal is not None:
@@ -179,39 +174,11 @@ def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: b
     return answer.admitted
 
 
-def authentication(key: Secret, *fields: bytes) -> bytes:
-    """HMAC-SHA256 over the fields, each behind its length in 8 bytes (J2)."""
+def _mac(key: Secret, *fields: bytes) -> bytes:
     message = b"".join(len(item).to_bytes(8, "big") + item for item in fields)
     return hmac.digest(key.reveal(), message, "sha256")
 
 
-def _split_answer(raw: bytes) -> tuple[bytes, bytes]:
-    at = len(_ANSWER_MAGIC)
-    if not raw.startswith(_ANSWER_MAGIC) or not at + 32 < len(raw) <= MAX_ANSWER_BYTES:
-        said = parse_plain(raw)
-        raise _bad(
-            "unproven",
-            f"it said only: {said.summary}" if said else "its answer is not a join answer",
-        )
-    return raw[at : at + 32], raw[at + 32 :]
-
-
-def _request_mac(keys: InviteKeys, *, nonce: str, envelope: bytes) -> bytes:
-    ids = bytes.fromhex(keys.invite), bytes.fromhex(nonce)
-    return authentication(keys.request, b"request", *ids, envelope)
-
-
-def _answer_mac(keys: InviteKeys, *, request: bytes, envelope: bytes) -> bytes:
-    frame = split_request(request)
-    ids = bytes.fromhex(keys.invite), bytes.fromhex(frame.nonce)
-    digest = hashlib.sha256(request).digest()
-    return authentication(keys.answer, b"answer", *ids, digest, envelope)
-
-
 def _bad(reason: str, text: str) -> PeerError:
-    return PeerError(
-        "the inviter",
-        reason,
-        text,
-        remedy="run the same `keel mesh join` again; if it stays, make a new invite",
-    )
+    remedy = "run the same `keel mesh join` again; if it stays, make a new invite"
+    return PeerError("the inviter", reason, text, remedy=remedy)

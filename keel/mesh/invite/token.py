@@ -1,14 +1,10 @@
-"""The invite's token, and the keys that both sides derive from the secret inside it.
+"""The invite's token, and the keys that both sides derive from its secret.
 
-(T1) `keel1.` and base64url of these fields, integers big endian: version (1), mesh id (16), invite
-     id (16), secret (32), Ed25519 key (32), WireGuard key (32), overlay address (16), expiry in
-     seconds since 1970 (8), etcd hint (1), flags (1), root fingerprint (32, when flag 1 is set),
-     number of endpoints (1) and each as family (1: 4 or 6), address, port (2), length (1) and text
-     of the signer's name; then the first 4 bytes of SHA-256 over `keel1.` and all of it.
-(T2) White space, quotes of any language and what cannot be seen do not matter, wherever they stand,
-     nor does every other byte of UTF-16; everything else does.
-(T3) The check finds a damaged copy. It is no proof: the proofs are the MACs under the secret.
-(T4) HKDF-SHA256, salt = mesh id, info = "keel/1 " + label + 0x00 + invite id, 32 bytes a label.
+A token is `keel1.` and the base64url of these fields (sizes in bytes, integers big-endian): version
+(1), mesh ID (16), invite ID (16), secret (32), Ed25519 key (32), WireGuard key (32), overlay
+address (16), expiry in Unix seconds (8), etcd hint (1), flags (1), root fingerprint (32, with flag
+1), number of endpoints (1) and for each its family (1), address and port (2), length (1) and text
+of the signer's name, checksum (4). The checksum only detects a damaged copy.
 """
 
 from __future__ import annotations
@@ -44,12 +40,11 @@ from keel.types import (
 PREFIX = "keel1."
 VERSION = 1
 MAX_ENDPOINTS = 4
-MAX_TEXT = 4096
-"""Far more than any token; a larger paste is not one."""
-_AROUND = frozenset("\"'`<>()[]*")
-"""What a mail, a chat or a shell puts around a text or before its lines; no token has any of it."""
+MAX_TEXT = 4096  # far more than any token
+
+_QUOTES = frozenset("\"'`<>()[]*")  # of mails, chats and shells
 _HYPHENS = str.maketrans({**dict.fromkeys("\u2010\u2011\u2012\u2013\u2212", "-"), "\u2014": "--"})
-"""What a word processor makes of them."""
+_COPY = "copy the whole line that `keel mesh invite` printed and try again"
 
 _CHECK_BYTES = 4
 _HEAD = struct.Struct(">B16s16s32s32s32s16sQBB")
@@ -57,7 +52,7 @@ _HAS_ROOT = 1
 
 
 class EtcdHint(StrEnum):
-    """What the inviter believed of the etcd cluster when it made the token or the answer."""
+    """The etcd cluster's state as the inviter knows it. A token has the position in this list."""
 
     NONE = "none"
     FORMS = "forms"
@@ -82,7 +77,7 @@ class Token(Struct, frozen=True, kw_only=True):
 
 
 class InviteKeys(Struct, frozen=True, kw_only=True):
-    """Everything under the invite's secret, one label each (T4)."""
+    """The keys of the two MACs, and the joiner's temporary WireGuard identity."""
 
     invite: InviteId
     request: Secret
@@ -93,42 +88,34 @@ class InviteKeys(Struct, frozen=True, kw_only=True):
 
 
 def encode_token(token: Token) -> str:
-    """The one text of a token: a single line without white space. ValueError for what T1 cannot
-    hold: more than four endpoints, an expiry that is not whole seconds."""
     if len(token.endpoints) > MAX_ENDPOINTS:
         raise ValueError(f"a token carries at most {MAX_ENDPOINTS} endpoints")
     if token.expires.microsecond:
         raise ValueError("a token's expiry is in whole seconds")
-    root = bytes.fromhex(token.root) if token.root else b""
-    holder = (token.holder or "").encode("ascii")
-    fields = b"".join(
-        (
-            _HEAD.pack(
-                VERSION,
-                bytes.fromhex(token.mesh),
-                bytes.fromhex(token.invite),
-                token.secret.reveal(),
-                bytes.fromhex(token.inviter),
-                base64.b64decode(token.wireguard),
-                token.address.packed,
-                int(token.expires.timestamp()),
-                _HINTS.index(token.etcd),
-                _HAS_ROOT if root else 0,
-            ),
-            root,
-            bytes((len(token.endpoints),)),
-            *(_pack_endpoint(endpoint) for endpoint in token.endpoints),
-            bytes((len(holder),)),
-            holder,
-        )
+    fields = _HEAD.pack(
+        VERSION,
+        bytes.fromhex(token.mesh),
+        bytes.fromhex(token.invite),
+        token.secret.reveal(),
+        bytes.fromhex(token.inviter),
+        base64.b64decode(token.wireguard),
+        token.address.packed,
+        int(token.expires.timestamp()),
+        list(EtcdHint).index(token.etcd),
+        _HAS_ROOT if token.root else 0,
     )
-    return PREFIX + base64.urlsafe_b64encode(fields + _check(fields)).decode().rstrip("=")
+    fields += bytes.fromhex(token.root or "") + bytes([len(token.endpoints)])
+    for endpoint in token.endpoints:
+        fields += bytes([endpoint.host.version]) + endpoint.host.packed + endpoint.port.to_bytes(2)
+    signer = (token.holder or "").encode("ascii")
+    fields += bytes([len(signer)]) + signer
+    return PREFIX + base64.urlsafe_b64encode(fields + _checksum(fields)).decode().rstrip("=")
 
 
 def parse_token(text: str) -> Token:
-    """Refused by the reason: token-empty, token-prefix, token-version, token-characters,
-    token-damaged, token-fields (T1, T2, T3)."""
-    compact = "".join(filter(_counts, text[: MAX_TEXT + 1].translate(_HYPHENS)))
+    """Parse a pasted token, or raise Refused. White space, quotes, invisible characters,
+    typographic hyphens and the zero bytes of UTF-16 do no harm."""
+    compact = "".join(filter(_is_significant, text[: MAX_TEXT + 1].translate(_HYPHENS)))
     if not compact:
         raise Refused("token-empty", "there is no token in the input", _COPY)
     if not re.match(r"keel[0-9]+\.", compact):
@@ -137,52 +124,48 @@ def parse_token(text: str) -> Token:
         raise _other_version()
     raw = _decode_base64(compact.removeprefix(PREFIX))
     fields, check = raw[:-_CHECK_BYTES], raw[-_CHECK_BYTES:]
-    if len(text) > MAX_TEXT or not fields or check != _check(fields):
+    if len(text) > MAX_TEXT or not fields or check != _checksum(fields):
         raise _damaged()
     if fields[0] != VERSION:
         raise _other_version()
     try:
         token = _unpack(fields)
-        again = encode_token(token)
+        canonical = encode_token(token)
     except (ValueError, LookupError, OverflowError, struct.error) as error:
-        raise Refused("token-fields", "the token makes no sense", _ANEW) from error
-    if again != compact:  # fields too short or too many, bits that nothing stands for
+        remedy = "make a new one with `keel mesh invite` on a member"
+        raise Refused("token-fields", "the token makes no sense", remedy) from error
+    if canonical != compact:  # a truncated field, trailing bytes or unknown flags
         raise _damaged()
     return token
 
 
-def _counts(one: str) -> bool:
-    """Whether this character may be a part of the token, or damage to it (T2)."""
-    if one.isascii():
-        return "!" <= one <= "~" and one not in _AROUND
-    return unicodedata.category(one)[0] in "LN"
+def _is_significant(char: str) -> bool:
+    if char.isascii():
+        return "!" <= char <= "~" and char not in _QUOTES
+    return unicodedata.category(char)[0] in "LN"
 
 
 def derive(secret: Secret, *, mesh: MeshId, invite: InviteId, prefix: IPv6Network) -> InviteKeys:
-    """The invite's keys (T4), and its temporary address: prefix:ffff: + 6 derived bytes."""
+    """HKDF-SHA256 with the mesh ID as salt, spelled out so that a sync need not load
+    cryptography."""
     extracted = hmac.digest(bytes.fromhex(mesh), secret.reveal(), "sha256")
 
-    def labelled(label: bytes) -> Secret:
-        """HKDF's one block of 32 bytes, for which no sync has to load a library."""
+    def expand(label: bytes) -> Secret:
         info = b"keel/1 " + label + b"\x00" + bytes.fromhex(invite)
         return Secret(hmac.digest(extracted, info + b"\x01", "sha256"))
 
+    invite_range = prefix.network_address.packed[:8] + b"\xff\xff"
     return InviteKeys(
         invite=invite,
-        request=labelled(b"req"),
-        answer=labelled(b"ans"),
-        preshared=labelled(b"psk"),
-        pair=wg_pair(labelled(b"x25519")),
-        address=temporary_address(prefix, labelled(b"addr").reveal()[:6]),
+        request=expand(b"req"),
+        answer=expand(b"ans"),
+        preshared=expand(b"psk"),
+        pair=wg_pair(expand(b"x25519")),
+        address=IPv6Address(invite_range + expand(b"addr").reveal()[:6]),
     )
 
 
-def temporary_address(prefix: IPv6Network, six: bytes) -> IPv6Address:
-    """prefix:ffff: and six bytes: the range that no member's address can be in."""
-    return IPv6Address(prefix.network_address.packed[:8] + b"\xff\xff" + six)
-
-
-def _check(fields: bytes) -> bytes:
+def _checksum(fields: bytes) -> bytes:
     return hashlib.sha256(PREFIX.encode() + fields).digest()[:_CHECK_BYTES]
 
 
@@ -207,20 +190,15 @@ def _damaged() -> Refused:
     return Refused("token-damaged", "the token was damaged while it was copied", _COPY)
 
 
-def _pack_endpoint(endpoint: Endpoint) -> bytes:
-    return bytes((endpoint.host.version,)) + endpoint.host.packed + endpoint.port.to_bytes(2, "big")
-
-
 def _unpack(fields: bytes) -> Token:
-    """What these fields say, if they are a token's at all: whether they are is shown by writing it
-    again."""
+    """Lenient: `parse_token` checks the result by encoding it again."""
     rest = io.BytesIO(fields)
     _, mesh, invite, secret, inviter, wireguard, address, expires, hint, flags = _HEAD.unpack(
         rest.read(_HEAD.size)
     )
     root = Fingerprint(rest.read(32).hex()) if flags else None
     endpoints = tuple(_unpack_endpoint(rest) for _ in range(rest.read(1)[0]))
-    holder = rest.read(rest.read(1)[0]).decode("ascii")
+    signer = rest.read(rest.read(1)[0]).decode("ascii")
     return Token(
         mesh=MeshId(mesh.hex()),
         invite=InviteId(invite.hex()),
@@ -230,9 +208,9 @@ def _unpack(fields: bytes) -> Token:
         address=IPv6Address(address),
         expires=datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=expires),
         endpoints=endpoints,
-        etcd=_HINTS[hint],
+        etcd=list(EtcdHint)[hint],
         root=root,
-        holder=parse_name(holder) if holder else None,
+        holder=parse_name(signer) if signer else None,
     )
 
 
@@ -242,8 +220,3 @@ def _unpack_endpoint(rest: io.BytesIO) -> Endpoint:
     if port == 0:
         raise ValueError("an endpoint without a port")
     return Endpoint(host=host, port=port)
-
-
-_HINTS = tuple(EtcdHint)
-_COPY = "copy the whole line that `keel mesh invite` printed and try again"
-_ANEW = "make a new one with `keel mesh invite` on a member"

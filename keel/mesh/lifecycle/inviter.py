@@ -154,7 +154,7 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
     """The invite whose ID begins with `wanted`, cancelled; a claimant is removed besides, unless it
     is a member already, who claimed it only to be admitted once more."""
     with commitconfirm.changing(host) as node:
-        state = invitestate.named(load_invites(host), wanted)
+        state = invitestate.find_invite(load_invites(host), wanted)
         cancelled = invitestate.cancel_invite(state, host.clock.now())
         claim, others = state.claim, ", ".join(sorted(one.display for one in store.others(node)))
         goes = claim is not None and node.view.by_key(claim.ed25519) is None
@@ -183,17 +183,19 @@ def redeem_request(
     with store.locked(host, "the mesh"):
         node = store.require(host)
         invites, view = load_invites(host), _join_view(node)
-        asked = checks.prove(raw, source=source, invites=invites, view=view)
-        if asked is None:
-            return refusals.UNPROVEN_ANSWER  # to a stranger all answers look alike
+        proven = checks.authenticate(raw, source=source, invites=invites, view=view)
+        if proven is None:
+            return refusals.UNPROVEN_ANSWER
+        state, frame = proven
         try:
-            request = checks.judge(asked, invites=invites, view=view, now=host.clock.now())
-            _refuse_new(host, node, asked.invite)
+            request = checks.validate(
+                state, frame, invites=invites, view=view, now=host.clock.now()
+            )
+            _refuse_new(host, node, state)
         except Refused as refused:
             if refused.rule == "join-behind":
                 host.units.start(SYNC_UNIT, block=False)  # which asks them
-            return _sealed(host, node, refusals.refusal_of(refused), raw, asked.keys)
-        state = asked.invite
+            return _sealed(host, node, refusals.refusal_of(refused), raw, frame.keys)
         if state.claim is None:
             state = _claim(host, node, state, request)
             warm_passes(host)  # for what the confirmation kicks
@@ -205,7 +207,7 @@ def redeem_request(
         roster=_records(node),
         etcd=claim.etcd,
     )
-    return _sealed(host, node, admitted, raw, asked.keys)
+    return _sealed(host, node, admitted, raw, frame.keys)
 
 
 def _sealed(
@@ -253,7 +255,7 @@ def due_to_forget(host: Host, node: Node) -> tuple[InviteState, ...]:
         or (found and not store.others(node) and _awaits_ntp(host))
     ):
         return ()
-    return tuple(one for one in found if invitestate.to_forget(one, now))
+    return tuple(one for one in found if invitestate.may_forget(one, now))
 
 
 def _awaits_ntp(host: Host) -> bool:

@@ -10,8 +10,8 @@ from datetime import datetime
 
 from keel import codec
 from keel.errors import Refused
+from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite import pendingjoin
-from keel.mesh.invite.checks import MAX_CLOCK_SKEW
 from keel.mesh.invite.invitestate import LIFE
 from keel.mesh.invite.token import Token
 from keel.mesh.lifecycle import create

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 def confirm(host: Host, spec: Spec) -> Done[Removed | None]:
     """The change that waits holds for good, and what follows from it is done; the removal, when it
     is one. Refused (window-none)."""
-    found = commitconfirm.standing(host)
+    found = commitconfirm.require_pending(host)
     confirms = (True, "confirm", pendingchange.describe(found), "no timer undoes it any more")
     match found.change:
         case PeerRemoval() as change:
@@ -33,7 +33,7 @@ def confirm(host: Host, spec: Spec) -> Done[Removed | None]:
             names = pendingchange.differences(change.before, change.after)
             keeps = (True, "keep-settings", ", ".join(names), "they hold from here on")
             host.begin(Plan.of(confirms, keeps))
-            with commitconfirm.settling(host, spec, found):
+            with commitconfirm.committing(host, spec, found):
                 netsettings.save(host, change.after)
             return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
 

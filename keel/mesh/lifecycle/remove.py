@@ -131,7 +131,7 @@ def _under_window(
 
 def carry_out(host: Host, spec: Spec, found: PendingChange, removing: PeerRemoval) -> Done[Removed]:
     """What follows from a confirmed removal (V2)."""
-    with commitconfirm.settling(host, spec, found) as node:
+    with commitconfirm.committing(host, spec, found) as node:
         node, records = _settle(host, node, removing)
     return _spread(host, node, removing, records)
 

@@ -131,9 +131,9 @@ class SelfRecord(Struct, frozen=True, kw_only=True):
     time: datetime
 
     def __post_init__(self) -> None:
-        _check_length(self.endpoints, MAX_ENDPOINTS, "endpoints")
-        _check_length(self.roots, MAX_ROOTS, "roots")
-        _check_length(self.versions, MAX_VERSIONS, "versions")
+        check_length(self.endpoints, MAX_ENDPOINTS, "endpoints")
+        check_length(self.roots, MAX_ROOTS, "roots")
+        check_length(self.versions, MAX_VERSIONS, "versions")
         in_range(self.lived, "lived")
         in_range(self.counter, "counter")
 
@@ -150,7 +150,7 @@ class CrlRecord(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         in_range(self.generation, "generation")
         in_range(self.number, "number")
-        _check_length(self.der, MAX_CRL_BYTES, "bytes of DER")
+        check_length(self.der, MAX_CRL_BYTES, "bytes of DER")
 
 
 class Generation(Struct, frozen=True, kw_only=True):
@@ -171,7 +171,7 @@ class SignerRecord(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         in_range(self.epoch, "epoch")
-        _check_length(self.generations, MAX_GENERATIONS, "generations")
+        check_length(self.generations, MAX_GENERATIONS, "generations")
 
 
 class Direction(StrEnum):
@@ -204,7 +204,7 @@ class SigningRecord(Struct, frozen=True, kw_only=True):
         if len(self.roots) not in (1, 2):
             raise ValueError("one root is trusted, or two")
         for root in self.roots:
-            _check_length(root, MAX_ROOT_BYTES, "bytes of a root")
+            check_length(root, MAX_ROOT_BYTES, "bytes of a root")
 
 
 class ResetRecord(Struct, frozen=True, kw_only=True):
@@ -271,7 +271,7 @@ VERSIONS = tuple(
 )
 
 
-def _check_length(items: Sequence[object], limit: int, what: str) -> None:
+def check_length(items: Sequence[object], limit: int, what: str) -> None:
     if len(items) > limit:
         raise ValueError(f"more than {limit} {what}")
 
@@ -282,6 +282,6 @@ def in_range(value: int, what: str) -> None:
 
 
 def _check_hashes(items: Sequence[RecordHash], what: str) -> None:
-    _check_length(items, MAX_LISTED, what)
+    check_length(items, MAX_LISTED, what)
     if len(set(items)) != len(items):
         raise ValueError(f"{what} stand twice")

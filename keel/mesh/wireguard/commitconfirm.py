@@ -1,12 +1,8 @@
-"""The network window on this node: armed, applied, confirmed or undone.
+"""Changes to the network that are undone unless they are confirmed (keel.mesh.node.pendingchange).
 
-What may confirm a change is keel.mesh.node.pendingchange's to say.
-
-(D1) The timer stands before the record, the record before the effect: whenever this process dies,
-     the change is undone after 120 s. A reboot forgets the timer; a record that is armed without
-     one is undone by the next `keel mesh up`, which raises no peer before, or by the next sync.
-(D2) A record that cannot be read is undone like an armed one: what it said does not hold.
-(D3) Nothing is asked of others under the lock: members are pinged first, and again after.
+The undo timer is started first, then the change is stored, then it is applied: wherever this
+process dies, the change is undone. A reboot forgets the timer, so `keel mesh up` and the sync undo
+a change that has none. One whose file cannot be read is undone like any other.
 """
 
 from __future__ import annotations
@@ -36,21 +32,17 @@ from keel.spec.model import Spec
 from keel.types import Nonce
 
 UNDO_UNIT = "keel-window.service"
-UNREADABLE = "a change whose record cannot be read"
-POLL_SECONDS = 1.0
 LAST_PING_SECONDS = pendingchange.WINDOW_SECONDS - rpc.PING_SECONDS
 """A ping that began later might be answered after the timer has undone the change."""
 
 
 def refuse_pending(host: Host) -> None:
-    """Refused (window-open) while one waits: for every flow that changes something. Hold the
-    lock."""
-    found = store.load_pending_change(host)
-    if found is not None:
-        said, ends = pendingchange.describe(found), codec.time_text(found.ends)
+    pending = store.load_pending_change(host)
+    if pending is not None:
+        what, ends = pendingchange.describe(pending), codec.time_text(pending.ends)
         raise Refused(
             "window-open",
-            f"{said} waits for its confirmation until {ends}",
+            f"{what} waits for its confirmation until {ends}",
             "confirm it with `keel network confirm` or take it back with `keel network undo`, then"
             " run this again",
         )
@@ -58,8 +50,7 @@ def refuse_pending(host: Host) -> None:
 
 @contextlib.contextmanager
 def changing(host: Host) -> Iterator[Node]:
-    """The lock, and this node under it: for every flow that changes something. Refused
-    (window-open) while a change to the network waits."""
+    """Take the lock and load the node for a change, which is refused while another is pending."""
     with store.locked(host, "the mesh"):
         refuse_pending(host)
         yield store.require(host)
@@ -68,119 +59,114 @@ def changing(host: Host) -> Iterator[Node]:
 def change(
     host: Host, spec: Spec, wanted: Callable[[Node], Change]
 ) -> PendingChange | Incomplete[PendingChange]:
-    """A change in force that the members confirmed, for its flow to settle; or one that waits for
-    the operator's word. `wanted` is asked twice, before the ping and under the lock; it raises
-    Refused when the node forbids it. Refused (window-open) while another waits, and
-    (window-unconfirmed) when nobody answered: all is as before then."""
-    found = _arm(host, spec, wanted)
-    if not found.why:
-        _await_members(host, spec, found)
-        return found
+    """Apply a change and wait until the members confirm it; the caller then uses `committing`. If
+    they do not, undo it and raise Refused. Incomplete: only the operator can confirm it.
+
+    `wanted` may refuse. It is called before the members are pinged, and again afterwards.
+    """
+    pending = _begin(host, spec, wanted)
+    if not pending.why:
+        _await_members(host, spec, pending)
+        return pending
     return Incomplete(
-        value=found,
-        missing=(f"{pendingchange.describe(found)} waits for your word: {found.why}",),
+        value=pending,
+        missing=(f"{pendingchange.describe(pending)} waits for your word: {pending.why}",),
         remedy=f"`keel network confirm` within {pendingchange.WINDOW_SECONDS:.0f} s, or it is"
         " undone; open a new session first to see that you can still get in",
     )
 
 
-def _arm(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingChange:
-    """The change in force with its timer running (keel.mesh.node.pendingchange, W1). What the
-    machine does not take, as a port that is taken, is undone at once."""
+def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingChange:
+    """A change that the machine rejects, such as a port that is in use, is undone at once."""
     with changing(host) as node:
         wanted = change(node)
     subject = wanted.subject if isinstance(wanted, PeerRemoval) else None
-    others = [one for one in store.others(node) if one.key != subject]
+    others = [member for member in store.others(node) if member.key != subject]
     if others:
         host.console.waiting(f"asking {_names(others)} for an answer before the change")
-    witnesses = [
-        member.key for member in broadcast.answered(broadcast.ping(host, node, others, full=True))
-    ]
+    witnesses = broadcast.answered(broadcast.ping(host, node, others, full=True))
     with changing(host) as node:
-        found = pendingchange.begin(
+        pending = pendingchange.begin(
             change(node),
             id=Nonce(host.random.bytes(16).hex()),
             now=host.clock.now(),
-            witnesses=witnesses,
+            witnesses=[member.key for member in witnesses],
             sessions=host.machine.ssh_sessions(),
             prefix=node.prefix,
         )
-        if found.resetting is not None:
-            netsettings.save(host, found.resetting.before)
+        if pending.resetting is not None:
+            netsettings.save(host, pending.resetting.before)
         host.units.unschedule(UNDO_UNIT)
         host.units.schedule(UNDO_UNIT, seconds=pendingchange.WINDOW_SECONDS)
-        store.save_pending_change(host, found)
+        store.save_pending_change(host, pending)
         try:
             put_right(host, spec)
         except KeelError:
             with contextlib.suppress(KeelError):  # the timer tries until it can
                 _undo(host, spec)
             raise
-    return found
+    return pending
 
 
-def _await_members(host: Host, spec: Spec, found: PendingChange) -> None:
+def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
     deadline = Deadline.after(host.clock, LAST_PING_SECONDS)
     silent: list[Member] = []
     while not deadline.passed(host.clock):
         node = store.require(host)
-        asked = [member for member in node.view.members if member.key in found.witnesses]
+        asked = [member for member in node.view.members if member.key in pending.witnesses]
         answers = broadcast.answered(broadcast.ping(host, node, asked, with_self=True))
-        if pendingchange.suffices(found, [member.key for member in answers]):
+        if pendingchange.suffices(pending, [member.key for member in answers]):
             return
-        standing(host, found)  # Refused once the operator has ended it meanwhile
+        require_pending(host, pending)  # the operator may have ended it meanwhile
         silent = [member for member in asked if member not in answers]
         host.console.waiting(
             f"waiting for {_names(silent)} to answer: {len(answers)} of {len(asked)} did,"
             f" {deadline.remaining(host.clock):.0f} s left"
         )
-        host.clock.sleep(POLL_SECONDS)
+        host.clock.sleep(1.0)
     undo(host, spec)
     raise Refused(
         "window-unconfirmed",
-        f"{pendingchange.describe(found)} was undone: {_names(silent)} did not answer after it",
+        f"{pendingchange.describe(pending)} was undone: {_names(silent)} did not answer after it",
         "see in `keel mesh status` that the network is as before, and why they did not answer",
     )
 
 
 @contextlib.contextmanager
-def settling(host: Host, spec: Spec, found: PendingChange) -> Iterator[Node]:
-    """Around what a confirmed change leaves for good: it is written under the lock, before the
-    window ends. Refused (window-none) when that was first."""
+def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]:
+    """The body makes the change permanent, under the lock; then the timer is stopped. Refused if
+    the change was undone first."""
     with store.locked(host, "the mesh"):
-        standing(host, found)
+        require_pending(host, pending)
         yield store.require(host)
         _end(host, spec)
 
 
-def standing(host: Host, expected: PendingChange | None = None) -> PendingChange:
-    """The window that stands (only the `expected` one). Refused (window-none; not-in-mesh)."""
-    found = store.load_pending_change(host)
-    if found is None or (expected is not None and found.id != expected.id):
+def require_pending(host: Host, expected: PendingChange | None = None) -> PendingChange:
+    pending = store.load_pending_change(host)
+    if pending is None or (expected is not None and pending.id != expected.id):
         store.require(host)  # where no mesh is, it was never there
         raise Refused(
             "window-none",
             "no change to the network waits: it was undone, or confirmed already",
             "`keel mesh status` shows what holds now",
         )
-    return found
+    return pending
 
 
 def undo(host: Host, spec: Spec) -> Done[None]:
-    """All as before the change that waits, if one does."""
     with store.locked(host, "the mesh"):
         host.begin(_plan_undo(host))
-        said = _undo(host, spec)
-    return Done(value=None, changed=() if said is None else (f"{said} undone",))
+        what = _undo(host, spec)
+    return Done(value=None, changed=() if what is None else (f"{what} undone",))
 
 
 def _plan_undo(host: Host) -> Plan:
-    said = _waiting(host) or ""
-    return Plan.of((bool(said), "undo-change", said, "all as it was before"))
+    what = _describe_pending(host) or ""
+    return Plan.of((bool(what), "undo-change", what, "all as it was before"))
 
 
 def plan_undo_abandoned(host: Host) -> Plan:
-    """What `undo_abandoned` would do now."""
     if not _is_abandoned(host):
         return Plan()
     why = "interface, peers and firewall by the state below it"
@@ -188,13 +174,13 @@ def plan_undo_abandoned(host: Host) -> Plan:
 
 
 def undo_abandoned(host: Host, spec: Spec) -> str | None:
-    """As `undo`, but only of a window whose timer is gone (D1, D2): what it was."""
+    """Undo a change that has lost its timer, and return its description."""
     with store.locked(host, "the mesh"):
         return _undo(host, spec) if _is_abandoned(host) else None
 
 
 def put_right(host: Host, spec: Spec) -> Node:
-    """The machine as state and window say, and the self record with it; idempotent. Hold the
+    """Apply the state, with any pending change, to the machine and the self record. Hold the
     lock."""
     node = store.require(host)
     tunnel.bring_up(host, spec, node, load_invites(host))
@@ -202,22 +188,21 @@ def put_right(host: Host, spec: Spec) -> Node:
 
 
 def reset(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
-    """The settings that the spec wants, under a window; or that, where it waits for the operator's
-    word."""
+    """Change to the spec's port, MTU and endpoints. Incomplete if the operator has to confirm."""
     before, after = settings_of(netsettings.in_force(host, spec)), settings_of(spec)
-    found = change(host, spec, lambda _: SettingsChange(before=before, after=after))
-    if isinstance(found, Incomplete):
-        return found
-    with settling(host, spec, found):
+    pending = change(host, spec, lambda _: SettingsChange(before=before, after=after))
+    if isinstance(pending, Incomplete):
+        return pending
+    with committing(host, spec, pending):
         netsettings.save(host, after)
     return None
 
 
 def _undo(host: Host, spec: Spec) -> str | None:
-    said = _waiting(host)
+    what = _describe_pending(host)
     if store.change_is_pending(host):
         _end(host, spec)
-    return said
+    return what
 
 
 def _end(host: Host, spec: Spec) -> None:
@@ -226,18 +211,18 @@ def _end(host: Host, spec: Spec) -> None:
     host.units.unschedule(UNDO_UNIT)
 
 
-def _waiting(host: Host) -> str | None:
-    """What waits, in words (D2); None also when it was settled and only its end was cut off."""
+def _describe_pending(host: Host) -> str | None:
+    """None also if the change was made permanent, and only its cleanup was interrupted."""
     try:
-        found = store.load_pending_change(host)
+        pending = store.load_pending_change(host)
     except StateCorrupt:
-        return UNREADABLE
-    if found is None or _is_settled(host, found.change):
+        return "a change whose record cannot be read"
+    if pending is None or _is_committed(host, pending.change):
         return None
-    return pendingchange.describe(found)
+    return pendingchange.describe(pending)
 
 
-def _is_settled(host: Host, change: Change) -> bool:
+def _is_committed(host: Host, change: Change) -> bool:
     match change:
         case PeerRemoval(subject=key):
             node = store.require(host)

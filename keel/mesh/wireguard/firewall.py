@@ -1,11 +1,8 @@
-"""The text of nftables' table `inet keel`: pure.
+"""The nftables table `inet keel`.
 
-(N1) Packets from or to the mesh's prefix use its own interface only: an address of the mesh that
-     is claimed elsewhere is a lie, and one that would leave elsewhere would be readable.
-(N2) A source in prefix:ffff::/80, the range of open invites, reaches TCP 4780 of this node's own
-     address and nothing else, gets nothing but the answers, and is never forwarded.
-(N3) Everything else is the machine's own firewall's affair: these chains come before the usual
-     ones, and what they let pass may still be dropped there.
+* Mesh addresses use the mesh's interface only. Elsewhere they are forged, or would leave in clear.
+* The temporary addresses of invites reach this node's channel and nothing else.
+* All else is left to the machine's own firewall, which may still drop what these chains let pass.
 """
 
 from __future__ import annotations
@@ -16,9 +13,7 @@ from ipaddress import IPv6Address, IPv6Network
 from keel.errors import Internal
 from keel.ports import CHANNEL_PORT
 
-INVITES_LENGTH = 80
-GONE = "table inet keel\ndelete table inet keel\n"
-"""What `nft -f -` takes to end the table, whether or not it is there."""
+GONE = "table inet keel\ndelete table inet keel\n"  # deletes the table, whether it exists or not
 
 _INTERFACE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
@@ -50,11 +45,11 @@ table inet keel {{
 
 def invite_range(prefix: IPv6Network) -> IPv6Network:
     """prefix:ffff::/80, where the temporary addresses of open invites lie."""
-    return IPv6Network((int(prefix.network_address) | (0xFFFF << 48), INVITES_LENGTH))
+    return IPv6Network((int(prefix.network_address) | (0xFFFF << 48), 80))
 
 
 def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str:
-    """What `nft -f -` loads in one transaction: the table as it should be, whatever it was."""
+    """The input for `nft -f -` that replaces the table in one transaction."""
     if not _INTERFACE.fullmatch(interface):
         raise Internal(f"{interface!r} is no interface's name")
     return GONE + _RULES.format(

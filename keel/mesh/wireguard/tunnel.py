@@ -1,16 +1,6 @@
-"""Raises what a node's state says: interface, firewall, peers, the channel's socket.
+"""Sets up the interface, the firewall, the peers and the channel's socket from this node's state.
 
-Idempotent: at boot, after every change and in every sync. The caller holds the lock.
-
-(U1) The firewall stands before any peer that it is there for.
-(U2) An endpoint that WireGuard learned is never overwritten while the peer is heard there; a wanted
-     one is set when none is known, or, by the sync, while the member is silent.
-(U3) A peer goes only when a record says so: a removal, a lapsed claim, a forgotten invite.
-(U4) A claimant's peer has no endpoint until it confirmed: before it has its own key on its
-     interface it could not answer, and two ends that both knock at once delay each other.
-(U5) What a stranger claims is left out where it does not fit, so that it keeps nobody else's peer
-     from being set: an endpoint that no packet should go to, and a claimant's key or address that
-     a member has, or a temporary peer's that a member or claimant took.
+All of it is idempotent, and runs at boot, after every change and in every sync.
 """
 
 from __future__ import annotations
@@ -22,21 +12,21 @@ from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import InviteState, claimed_members
 from keel.mesh.membership.members import Member
-from keel.mesh.node import netsettings, store
+from keel.mesh.node import netsettings, selfrecord, store
 from keel.mesh.node.pendingchange import settings_of
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import drop_in, lay_channel, wake_tend
 from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
 from keel.ports import Host, WgDevice, WgPeer
-from keel.spec.model import Spec, TcpBound, capability
+from keel.spec.model import Spec, TcpBound
 from keel.types import Capability, Endpoint, RecordHash, SigningKey, WgKey
 from keel.unitnames import SYNC_UNIT
 
 
 def bring_up(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState]) -> WgDevice:
-    """Interface, address, firewall, peers and the channel's address, as the state says. Gives the
-    interface as it was before. What is raised first is in force until other ones are applied."""
+    """Return the interface as it was before. The firewall is loaded before any peer that it
+    restricts. Hold the lock."""
     spec = netsettings.in_force(host, spec)
     if netsettings.load(host) is None:
         netsettings.save(host, settings_of(spec))
@@ -48,34 +38,34 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState])
     rules = firewall.ruleset(interface=wanted.interface, prefix=node.prefix, address=node.address)
     host.proc.run(("nft", "-f", "-"), stdin=rules.encode())
     _change_peers(host, device, wanted_peers(spec, node, tuple(invites), host.clock.now()))
-    bound_tcp(host, spec)
+    if _wants_tcp_bound(host, spec):
+        host.machine.bound_tcp()
     lay_channel(host, node.address)
     return device
 
 
 def plan(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState]) -> Plan:
-    """What `bring_up` would do now; the firewall's table it loads every time."""
+    """What `bring_up` would do now."""
     spec, invites = netsettings.in_force(host, spec), tuple(invites)
     wanted, now = spec.network.wireguard, host.clock.now()
     device = host.wireguard.show(wanted.interface)
-    differ = _differences(spec, node, device)
+    differences = _differences(spec, node, device)
     changes = wgconf.plan_peers(
         wanted_peers(spec, node, invites, now), device.peers if device else ()
     )
     names = peer_names(node, invites, now)
-    loose = may_bound_tcp(host, spec) and host.machine.tcp_bound_now() == "off"
-    lacks = host.files.read(host.paths.channel_drop_in) != drop_in(node.address)
+    unbounded = _wants_tcp_bound(host, spec) and host.machine.tcp_bound_now() == "off"
+    outdated = host.files.read(host.paths.channel_drop_in) != drop_in(node.address)
     return Plan.of(
-        (bool(differ), "raise", wanted.interface, differ),
+        (bool(differences), "raise", wanted.interface, differences),
         (True, "load-firewall", "inet keel", "in one piece, as every time"),
-        *((True, *_said(change, names)) for change in changes),
-        (loose, "bound-tcp", "this host", "after a cut TCP would stay silent for long"),
-        (lacks, "write-channel-address", str(node.address), "where the members ask this node"),
+        *((True, *_describe(change, names)) for change in changes),
+        (unbounded, "bound-tcp", "this host", "after a cut TCP would stay silent for long"),
+        (outdated, "write-channel-address", str(node.address), "where the members ask this node"),
     )
 
 
 def _differences(spec: Spec, node: Node, device: WgDevice | None) -> str:
-    """What of the interface is not as wanted, in words."""
     wanted = spec.network.wireguard
     if device is None:
         return "it is not there"
@@ -85,27 +75,26 @@ def _differences(spec: Spec, node: Node, device: WgDevice | None) -> str:
         ("MTU", device.mtu, wanted.mtu),
         ("address", device.addresses, (node.address,)),
     )
-    found = ", ".join(name for name, is_now, wants in pairs if is_now != wants)
-    return found and f"not as the state says: {found}"
+    names = ", ".join(name for name, actual, expected in pairs if actual != expected)
+    return names and f"not as the state says: {names}"
 
 
 def peer_names(node: Node, invites: tuple[InviteState, ...], now: datetime) -> Mapping[WgKey, str]:
-    """What the peers are called, by their keys."""
     return {
-        **{temporary_peer(node, one).key: f"invite {one.invite}" for one in invites},
+        **{temporary_peer(node, state).key: f"invite {state.invite}" for state in invites},
         **{claim.wireguard: claim.name for claim in claimed_members(invites, now).values()},
-        **{one.wireguard: one.display for one in node.view.members if one.wireguard is not None},
+        **{member.wireguard: member.display for member in node.view.members if member.wireguard},
     }
 
 
-def _said(change: wgconf.Change, names: Mapping[WgKey, str]) -> tuple[str, str, str]:
+def _describe(change: wgconf.Change, names: Mapping[WgKey, str]) -> tuple[str, str, str]:
     if isinstance(change, WgPeer):
         return "set-peer", names[change.key], "not there as the records say"
     return "remove-peer", names.get(change, change), "no record has it as it is"
 
 
 def follow(host: Host, spec: Spec, node: Node) -> None:
-    """The interface's peers after new records or invites, if it is there. Hold the lock."""
+    """Update the peers after new records or invites, if the interface exists. Hold the lock."""
     device = host.wireguard.show(spec.network.wireguard.interface)
     if device is not None:
         peers = wanted_peers(spec, node, load_invites(host), host.clock.now())
@@ -113,8 +102,7 @@ def follow(host: Host, spec: Spec, node: Node) -> None:
 
 
 def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None:
-    """One by one (U2, U3). One that WireGuard does not take is told and keeps nobody else's from
-    being set (U5)."""
+    """A peer that WireGuard rejects must not keep the others from being set."""
     for change in wgconf.plan_peers(peers, device.peers):
         try:
             if isinstance(change, WgPeer):
@@ -128,84 +116,59 @@ def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None
 def wanted_peers(
     spec: Spec, node: Node, invites: tuple[InviteState, ...], now: datetime
 ) -> tuple[WgPeer, ...]:
-    """Live members, unexpired claims, and the temporary peers of remembered invites (U5)."""
+    """Members, joiners and invites. Where a key or an address comes twice, the first has it."""
     keepalive = spec.network.wireguard.keepalive
-    members = tuple(
+    candidates = [
         WgPeer(
             key=member.wireguard,
             allowed=member.address,
             endpoint=next(iter(endpoints_of(node, member)), None),
             keepalive_seconds=keepalive,
         )
-        for member in node.view.members
-        if member.key != node.key
-        and member.wireguard is not None
-        and member.key not in node.blocked
-    )
-    claims = tuple(
-        WgPeer(
-            key=claim.wireguard,
-            allowed=address,
-            endpoint=None,  # U4
-            keepalive_seconds=keepalive,
-        )
-        for address, claim in claimed_members(invites, now).items()
-    )
-    temporary = tuple(temporary_peer(node, invite) for invite in invites)
-    return _first_of_each((*members, *claims, *temporary), node.identity.wireguard.public)
-
-
-def _first_of_each(peers: Iterable[WgPeer], own: WgKey) -> tuple[WgPeer, ...]:
-    """The peers without those whose key or address an earlier one, or this node, has (U5)."""
-    keys, addresses = {own}, set()
-    kept = []
-    for peer in peers:
-        if peer.key not in keys and peer.allowed not in addresses:
-            kept.append(peer)
-            keys.add(peer.key)
-            addresses.add(peer.allowed)
-    return tuple(kept)
+        for member in store.others(node)
+        if member.wireguard is not None
+    ]
+    # A joiner gets no endpoint: it cannot answer before it has switched to its own key, and
+    # handshakes from both ends at once delay each other.
+    for address, claim in claimed_members(invites, now).items():
+        candidates.append(WgPeer(key=claim.wireguard, allowed=address, keepalive_seconds=keepalive))
+    candidates += [temporary_peer(node, invite) for invite in invites]
+    taken: set[object] = {node.identity.wireguard.public}
+    peers = []
+    for peer in candidates:
+        if peer.key not in taken and peer.allowed not in taken:
+            peers.append(peer)
+            taken |= {peer.key, peer.allowed}
+    return tuple(peers)
 
 
 def temporary_peer(node: Node, invite: InviteState) -> WgPeer:
-    """The peer through which an invite's signer makes first contact."""
-    derived = invite.keys(node.mesh, node.prefix)
+    """The peer through which whoever has the token makes first contact."""
+    keys = invite.keys(node.mesh, node.prefix)
     return WgPeer(
-        key=derived.pair.public,
-        allowed=derived.address,
-        keepalive_seconds=0,
-        preshared=derived.preshared,
+        key=keys.pair.public, allowed=keys.address, keepalive_seconds=0, preshared=keys.preshared
     )
 
 
 def endpoints_of(node: Node, member: Member) -> tuple[Endpoint, ...]:
-    """Where a member says it can be reached, without what no packet should go to (U5). The first
-    is wanted; sync tries the others while the member is silent."""
-    return tuple(
-        one for one in member.endpoints if not one.is_special() and one.host not in node.prefix
-    )
+    """A member's usable endpoints. The first is set; the sync tries the rest if it is silent."""
+    routable = (endpoint for endpoint in member.endpoints if not endpoint.is_special())
+    return tuple(endpoint for endpoint in routable if endpoint.host not in node.prefix)
 
 
-def bound_tcp(host: Host, spec: Spec) -> None:
-    """Bound TCP's silence after a cut for the whole host, on capable nodes whose spec wants it."""
-    if may_bound_tcp(host, spec):
-        host.machine.bound_tcp()
-
-
-def may_bound_tcp(host: Host, spec: Spec) -> bool:
-    able = capability(spec, overlay_installed=host.overlay.installed()) is Capability.ETCD
-    return able and spec.network.tcp_bound is TcpBound.HOST
+def _wants_tcp_bound(host: Host, spec: Spec) -> bool:
+    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
+    return capable and spec.network.tcp_bound is TcpBound.HOST
 
 
 def take_records(
     host: Host, spec: Spec, records: tuple[bytes, ...], sender: SigningKey | None = None
 ) -> tuple[Node, tuple[RecordHash, ...]]:
-    """The node with what somebody sent, and the hashes of what it lacked; the peers follow."""
+    """Merge received records and update the peers. Return the node and the new records' hashes."""
     with store.locked(host, "the mesh"):
         node, merged = store.merge_held(host, store.require(host), records)
         if merged.added and sender in node.view.removed:
-            # It tells its own removal and waits for this answer: its peer goes a moment later, in
-            # the sync.
+            # The sender is leaving, and needs its peer for this answer. The sync removes it.
             host.units.start(SYNC_UNIT, block=False)
         elif merged.added:
             follow(host, spec, node)

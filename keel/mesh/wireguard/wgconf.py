@@ -1,11 +1,4 @@
-"""What a WireGuard interface should look like against what it does: pure, no effects.
-
-(W1) A peer has one allowed address, a /128, and no two keys have the same: before it moves, the
-     old key's peer is removed.
-(W2) An endpoint is set only when none is known: whoever moved says so by its next packet.
-(W3) Peers change one by one, removals first; a peer that is as wanted is left alone, so that its
-     session goes on.
-"""
+"""Parses the output of `wg` and `ip`, and plans the changes to an interface's peers."""
 
 from __future__ import annotations
 
@@ -22,9 +15,7 @@ from keel.ports import WgDevice, WgPeer, WgPeerState
 from keel.spec.model import MIN_MTU
 from keel.types import Endpoint, WgKey, parse_wg_key
 
-FULL_PACKET = MIN_MTU + 80
-"""Bytes on the network below of a full packet of that MTU, with WireGuard's, UDP's and IPv6's
-headers."""
+FULL_PACKET = MIN_MTU + 80  # on the underlay, with the headers of WireGuard, UDP and IPv6
 
 _NONE = "(none)"
 
@@ -38,36 +29,30 @@ class Dump(Struct, frozen=True, kw_only=True):
 
 
 class LinkFacts(Struct, frozen=True, kw_only=True):
-    """What `ip -j address show dev NAME` says of an interface."""
-
     mtu: int
     up: bool
-    kind: str
-    """`wireguard` for the kernel's; wireguard-go makes a `tun`."""
-    addresses: tuple[IPv6Interface, ...]
-    """The global ones, with whatever prefix length they have."""
+    kind: str  # `wireguard` in the kernel, `tun` with wireguard-go
+    addresses: tuple[IPv6Interface, ...]  # the global ones
 
 
 Change = WgPeer | WgKey
-"""A peer to be added or changed, whose endpoint of None leaves the one it has; or the key of one
-that is to go."""
+"""A peer to set (an endpoint of None keeps the present one), or the key of a peer to remove."""
 
 
 def parse_dump(text: str) -> Dump:
-    """BadValue for anything else than what `wg show NAME dump` prints."""
     try:
         (_, public, port, _), *peers = (line.split("\t") for line in text.splitlines())
         return Dump(
             key=None if public == _NONE else parse_wg_key(public),
             port=int(port),
-            peers=tuple(_peer(*fields) for fields in peers),
+            peers=tuple(_parse_peer(fields) for fields in peers),
         )
-    except (ValueError, TypeError) as error:
+    except ValueError as error:
         raise BadValue("wg", "not what `wg show NAME dump` prints") from error
 
 
 def parse_link(text: str) -> LinkFacts:
-    """The one link of `ip -j -d address show dev NAME`; BadValue for anything else."""
+    """Parse the output of `ip -j -d address show dev NAME`."""
     try:
         (link,) = json.loads(text)
         return LinkFacts(
@@ -75,9 +60,9 @@ def parse_link(text: str) -> LinkFacts:
             up="UP" in link["flags"],
             kind=str(link.get("linkinfo", {}).get("info_kind", "")),
             addresses=tuple(
-                IPv6Interface((each["local"], each["prefixlen"]))
-                for each in link.get("addr_info", ())
-                if each.get("family") == "inet6" and each.get("scope") == "global"
+                IPv6Interface((address["local"], address["prefixlen"]))
+                for address in link.get("addr_info", ())
+                if address.get("family") == "inet6" and address.get("scope") == "global"
             ),
         )
     except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -85,40 +70,42 @@ def parse_link(text: str) -> LinkFacts:
 
 
 def find_peer(device: WgDevice | None, key: WgKey) -> WgPeerState | None:
-    """The peer with that key, if it is there."""
     return next((peer for peer in device.peers if peer.key == key), None) if device else None
 
 
-def plan_peers(wanted: Iterable[WgPeer], there: Iterable[WgPeerState]) -> tuple[Change, ...]:
-    """The changes that turn these peers into the wanted ones, each of which has a key and an
-    address of its own, in an order that is safe at every step (W1, W3)."""
+def plan_peers(wanted: Iterable[WgPeer], current: Iterable[WgPeerState]) -> tuple[Change, ...]:
+    """The changes that lead to the wanted peers, which all differ in key and address.
+
+    Removals come first, so that no step takes an address from another peer. A peer that is right is
+    left alone and keeps its session. A known endpoint is kept: WireGuard follows a peer that moves.
+    """
     peers = tuple(wanted)
     owners = {_allowed(peer): peer.key for peer in peers}
-    present = {peer.key: peer for peer in there}
+    present = {peer.key: peer for peer in current}
     keys = frozenset(owners.values())
     removed = {
         key
         for key, peer in present.items()
-        if key not in keys or any(owners.get(one, key) != key for one in peer.allowed)
+        if key not in keys or any(owners.get(address, key) != key for address in peer.allowed)
     }
     changes: list[Change] = [key for key in present if key in removed]
     for peer in peers:
-        found = present.get(peer.key)
-        if found is None:
+        state = present.get(peer.key)
+        if state is None:
             changes.append(peer)
-        elif peer.key in removed:  # it gives its address to another, and is as before otherwise
-            changes.append(replace(peer, endpoint=found.endpoint or peer.endpoint))
-        elif not _is_so(peer, found):
-            changes.append(replace(peer, endpoint=None) if found.endpoint else peer)
+        elif peer.key in removed:  # only because another peer gets its address
+            changes.append(replace(peer, endpoint=state.endpoint or peer.endpoint))
+        elif not _matches(peer, state):
+            changes.append(replace(peer, endpoint=None) if state.endpoint else peer)
     return tuple(changes)
 
 
-def _is_so(peer: WgPeer, found: WgPeerState) -> bool:
+def _matches(peer: WgPeer, state: WgPeerState) -> bool:
     return (
-        found.allowed == (_allowed(peer),)
-        and found.keepalive_seconds == peer.keepalive_seconds
-        and found.has_preshared == (peer.preshared is not None)
-        and (found.endpoint is not None or peer.endpoint is None)
+        state.allowed == (_allowed(peer),)
+        and state.keepalive_seconds == peer.keepalive_seconds
+        and state.has_preshared == (peer.preshared is not None)
+        and (state.endpoint is not None or peer.endpoint is None)
     )
 
 
@@ -126,16 +113,8 @@ def _allowed(peer: WgPeer) -> str:
     return f"{peer.allowed.compressed}/128"
 
 
-def _peer(
-    public: str,
-    preshared: str,
-    endpoint: str,
-    allowed: str,
-    handshake: str,
-    received: str,
-    _sent: str,
-    keepalive: str,
-) -> WgPeerState:
+def _parse_peer(fields: list[str]) -> WgPeerState:
+    public, preshared, endpoint, allowed, handshake, received, _sent, keepalive = fields
     known = endpoint != _NONE and "%" not in endpoint  # link-local means nothing to anybody else
     return WgPeerState(
         key=parse_wg_key(public),
