@@ -15,7 +15,7 @@ VIEW = RemovalView(
     is_self=False,
     name="b",
     right=Right.NONE,
-    is_holder=False,
+    is_signer=False,
     answers=False,
     blocked=False,
     voted=False,
@@ -24,7 +24,7 @@ VIEW = RemovalView(
 
 
 @pytest.mark.parametrize(
-    ("right", "holder", "mode", "means"),
+    ("right", "signer", "mode", "means"),
     [
         (Right.ADMITTER, False, Mode.PLAIN, Means.REMOVAL),
         (Right.MUTUAL_ROOTS, False, Mode.PLAIN, Means.REMOVAL),
@@ -36,19 +36,19 @@ VIEW = RemovalView(
         (Right.ADMITTER, True, Mode.LOST, Means.VOTE),
     ],
 )
-def test_the_strongest_means_is_taken_and_a_lost_holder_goes_by_votes_alone(
-    right, holder, mode, means
+def test_the_strongest_means_is_taken_and_a_lost_signer_goes_by_votes_alone(
+    right, signer, mode, means
 ):
-    assert removalpolicy.decide(replace(VIEW, right=right, is_holder=holder), mode) is means
+    assert removalpolicy.decide(replace(VIEW, right=right, is_signer=signer), mode) is means
 
 
 @pytest.mark.parametrize(
     ("view", "mode", "rule"),
     [
         (replace(VIEW, is_self=True), Mode.PLAIN, "remove-self"),
-        (replace(VIEW, is_holder=True, right=Right.ADMITTER), Mode.PLAIN, "remove-holder"),
-        (replace(VIEW, is_holder=True), Mode.VOTE, "remove-holder"),
-        (replace(VIEW, is_holder=True, answers=True), Mode.LOST, "remove-holder"),
+        (replace(VIEW, is_signer=True, right=Right.ADMITTER), Mode.PLAIN, "remove-holder"),
+        (replace(VIEW, is_signer=True), Mode.VOTE, "remove-holder"),
+        (replace(VIEW, is_signer=True, answers=True), Mode.LOST, "remove-holder"),
         (replace(VIEW, answers=True), Mode.LOST, "lost-answers"),
     ],
     ids=["itself", "the signer", "the signer by vote", "a living signer", "one that answers"],

@@ -6,20 +6,20 @@ from functools import partial
 import pytest
 
 from keel.mesh.node import clockskew
-from keel.mesh.node.clockskew import Heard, Highest, ahead_by, vouched
+from keel.mesh.node.clockskew import HighestTime, Offsets, ahead_by, vouched
 
 NOW = datetime(2026, 5, 4, 3, 2, 1, tzinfo=UTC)
 BUILT = datetime(2026, 1, 1, tzinfo=UTC)
 judge = partial(clockskew.judge, earliest=BUILT)
 
 
-def heard(*ahead):
-    return Heard(ahead=ahead, now=NOW, monotonic=1000.0)
+def offsets(*ahead):
+    return Offsets(ahead=ahead, now=NOW, monotonic=1000.0)
 
 
-def is_off(heard, *, now, monotonic):
+def is_off(offsets, *, now, monotonic):
     """The highest time seen says nothing against it."""
-    return judge(heard, Highest(time=now), now=now, monotonic=monotonic).off
+    return judge(offsets, HighestTime(time=now), now=now, monotonic=monotonic).off
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def is_off(heard, *, now, monotonic):
     ],
 )
 def test_most_of_those_that_answered_decide(ahead, off):
-    assert is_off(heard(*ahead), now=NOW, monotonic=1000.0) is off
+    assert is_off(offsets(*ahead), now=NOW, monotonic=1000.0) is off
 
 
 def test_nobody_heard_says_nothing_against_it():
@@ -51,24 +51,26 @@ def test_nobody_heard_says_nothing_against_it():
 )
 def test_a_clock_that_was_set_since_is_judged_at_once(ahead, jump, off):
     later = NOW + timedelta(seconds=30 + jump)
-    assert is_off(heard(ahead), now=later, monotonic=1030.0) is off
+    assert is_off(offsets(ahead), now=later, monotonic=1030.0) is off
 
 
 def test_nobody_makes_a_clock_right_that_is_before_keel_was_built():
-    agreed = Heard(ahead=(0.0, 0.0), now=BUILT - SECOND, monotonic=1000.0)
+    agreed = Offsets(ahead=(0.0, 0.0), now=BUILT - SECOND, monotonic=1000.0)
     assert "2026-01-01T00:00:00Z" in judge(agreed, None, now=BUILT - SECOND, monotonic=1000.0).why
     assert is_off(agreed, now=BUILT - SECOND, monotonic=1000.0)
     assert not is_off(agreed, now=BUILT, monotonic=1001.0)
 
 
 def test_what_another_boot_heard_is_forgotten():
-    assert not is_off(heard(600.0), now=NOW, monotonic=3.0)
+    assert not is_off(offsets(600.0), now=NOW, monotonic=3.0)
 
 
-@pytest.mark.parametrize(("said", "seconds"), [(-5, -5.0), (0, 0.0), (1, 0.0), (2, 0.0), (7, 5.0)])
-def test_only_what_is_sure_counts_as_a_difference(said, seconds):
-    heard_at = NOW + timedelta(seconds=2)
-    assert ahead_by(NOW + timedelta(seconds=said), NOW, heard_at).total_seconds() == seconds
+@pytest.mark.parametrize(
+    ("theirs", "seconds"), [(-5, -5.0), (0, 0.0), (1, 0.0), (2, 0.0), (7, 5.0)]
+)
+def test_only_what_is_sure_counts_as_a_difference(theirs, seconds):
+    received = NOW + timedelta(seconds=2)
+    assert ahead_by(NOW + timedelta(seconds=theirs), NOW, received).total_seconds() == seconds
 
 
 SECOND = timedelta(seconds=1)
@@ -76,19 +78,19 @@ SECOND = timedelta(seconds=1)
 
 @pytest.mark.parametrize(
     ("others", "off"),
-    [(None, True), (heard(600.0), True), (heard(0.0), False), (heard(), False)],
+    [(None, True), (offsets(600.0), True), (offsets(0.0), False), (offsets(), False)],
     ids=["alone", "contradicted", "agreed", "nobody answered in this boot"],
 )
 def test_the_highest_time_seen_counts_only_while_nobody_was_heard(others, off):
-    found = judge(others, Highest(time=NOW + SECOND), now=NOW, monotonic=1000.0)
+    found = judge(others, HighestTime(time=NOW + SECOND), now=NOW, monotonic=1000.0)
     assert (found.off, "which it has seen" in found.why) == (off, others is None)
 
 
 @pytest.mark.parametrize(
     ("others", "ntp", "kept"),
     [
-        (heard(0.0), False, True),
-        (heard(600.0), True, False),
+        (offsets(0.0), False, True),
+        (offsets(600.0), True, False),
         (None, True, True),
         (None, False, False),
     ],

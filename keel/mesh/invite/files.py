@@ -15,8 +15,12 @@ from keel.types import InviteId
 def load_invites(host: Host) -> tuple[InviteState, ...]:
     """Open and closed ones, the oldest first."""
     directory = host.paths.invites
-    invites = [_load_invite(directory / name, raw) for name, raw in read_all(host, directory)]
+    invites = [_parse(directory / name, raw) for name, raw in read_all(host, directory)]
     return tuple(sorted(invites, key=lambda invite: (invite.made, invite.invite)))
+
+
+def load_invite(host: Host, invite: InviteId) -> InviteState | None:
+    return next((state for state in load_invites(host) if state.invite == invite), None)
 
 
 def save_invite(host: Host, invite: InviteState) -> None:
@@ -28,7 +32,7 @@ def forget_invite(host: Host, invite: InviteId) -> None:
     host.files.remove(host.paths.invite(invite))
 
 
-def _load_invite(path: Path, raw: bytes) -> InviteState:
+def _parse(path: Path, raw: bytes) -> InviteState:
     try:
         invite = parse_invite(raw)
     except BadValue as error:

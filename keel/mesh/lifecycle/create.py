@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from keel.errors import Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.membership import dsse, roster
+from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Genesis
 from keel.mesh.membership.truststore import TrustStore
 from keel.mesh.node import lastpass, selfrecord, store
@@ -19,22 +19,24 @@ from keel.spec.model import Spec
 from keel.types import Capability, NodeName, Nonce, parse_name
 
 
-def lays_units(host: Host) -> tuple[bool, str, str, str]:
-    """Of a Plan: whether this host has none that a package brought."""
+def install_units_step(host: Host) -> tuple[bool, str, str, str]:
+    """The plan's step for a keel that was not installed from its package."""
     packaged = host.files.exists(host.paths.packaged)
     return not packaged, "lay-units", "/usr/local", "no package of keel's brought them"
 
 
 def create(host: Host, spec: Spec) -> Done[Node]:
-    """This node as the founder of a mesh; run again it goes on where it stopped."""
+    """Found a mesh, or finish an interrupted `create`."""
     with store.locked(host, "the mesh"):
         refuse_pending(host)
         before = store.load(host)
         etcd = selfrecord.own_capability(host, spec) is Capability.ETCD
         if before is None:
-            _refuse_host(host, spec)
+            own_name(host, spec)  # these three may refuse, before anything is made
+            host.wireguard.show(spec.network.wireguard.interface)
+            refuse_wrong_clock(host)  # etcd's root would expire by it
             plan = Plan.of(
-                lays_units(host),
+                install_units_step(host),
                 (True, "make-keys", "this node", "a signing and a WireGuard key"),
                 (True, "found-mesh", "genesis", "the founder admits itself"),
                 (True, "raise", "interface", "the overlay address and the channel"),
@@ -45,7 +47,7 @@ def create(host: Host, spec: Spec) -> Done[Node]:
             plan = Plan()
         host.begin(plan)
         host.installation.complete(etcd=etcd)
-        node = before or _found(host, spec)
+        node = before or _found_mesh(host, spec)
         node = selfrecord.refresh(host, spec, node)
         tunnel.bring_up(host, spec, node, load_invites(host))
     start_units(host)
@@ -53,29 +55,18 @@ def create(host: Host, spec: Spec) -> Done[Node]:
     return Done(value=node, changed=changed)
 
 
-def _refuse_host(host: Host, spec: Spec) -> None:
-    """Refused (no-name, interface-taken, no-ipv6, clock-off) before anything is made: by a clock
-    that is years behind its root would end years early."""
-    own_name(host, spec)
-    host.wireguard.show(spec.network.wireguard.interface)
-    refuse_wrong_clock(host)
-
-
 def refuse_pending(host: Host) -> None:
-    """A claim in another mesh may still be open there: not without its operator's word."""
     pending = host.files.names(host.paths.pending_joins)
     if pending:
         raise Refused(
             "pending-join",
             f"a join of mesh {pending[0]} was begun here and not finished",
             "finish it with `keel mesh join` and the same token, or a new one of that mesh; or give"
-            " it up with"
-            " `keel mesh join --discard-pending`",
+            " it up with `keel mesh join --discard-pending`",
         )
 
 
 def own_name(host: Host, spec: Spec) -> NodeName:
-    """The spec's name, else the host name's first label; Refused when that is none."""
     if spec.node.name is not None:
         return spec.node.name
     try:
@@ -88,7 +79,7 @@ def own_name(host: Host, spec: Spec) -> NodeName:
         ) from error
 
 
-def _found(host: Host, spec: Spec) -> Node:
+def _found_mesh(host: Host, spec: Spec) -> Node:
     identity = store.make_identity(host, host.paths.signing_key, host.paths.wireguard_key)
     genesis = Genesis(
         name=own_name(host, spec),
@@ -98,9 +89,7 @@ def _found(host: Host, spec: Spec) -> Node:
         time=host.clock.now(),
         nonce=Nonce(host.random.bytes(16).hex()),
     )
-    raw, trust = dsse.encode(dsse.seal(GENESIS, genesis, identity.signing)), TrustStore()
-    store.save_trust(host, trust)
+    store.save_trust(host, TrustStore())
     lastpass.note(host)
-    store.save_genesis(host, raw)
-    held = roster.founded(raw)
-    return store.assemble(identity, held, trust)
+    store.save_genesis(host, dsse.encode(dsse.seal(GENESIS, genesis, identity.signing)))
+    return store.require(host)

@@ -1,17 +1,17 @@
-"""The inviter's side: makes invites, redeems them, confirms, lets them lapse.
+"""The inviter's side of a join: makes an invite, answers the request, takes the confirmation.
 
-(A1) A claim is on disk before its peer is raised, and the peer before the answer leaves.
-(A2) An admission enters the roster only with the joiner's confirmation; until then it is kept in
-     the claim, and the same joiner is given it again.
-(A3) The etcd part is added to a claim that stands already: no join fails because of it.
-(A4) An admission carries its invite's ID, so that the roster knows what was used when this disk is
-     put back to a time at which it was not.
+(A1) The claim is stored, then its peer is set, then the answer leaves.
+(A2) The admission enters the roster only when the joiner confirms. Until then it is in the claim,
+     and the same joiner gets it again.
+(A3) No join fails because of etcd's part.
+(A4) An admission's nonce is its invite's ID. So the roster still knows that the invite was used
+     after this disk is restored from an older backup.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -20,42 +20,37 @@ from msgspec.structs import replace
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
-from keel.mesh.channel.refusals import Refusal
 from keel.mesh.invite import checks, invitestate, messages
 from keel.mesh.invite.checks import JoinView
-from keel.mesh.invite.files import forget_invite, load_invites, save_invite
+from keel.mesh.invite.files import forget_invite, load_invite, load_invites, save_invite
 from keel.mesh.invite.invitestate import Claim, InviteState, Phase
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
-from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, InviteKeys, Token, encode_token
+from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import dsse, members, recordbuilder, roster
 from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.clockcheck import clock_is_off, refuse_wrong_clock
 from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend, warm_passes
+from keel.mesh.node.units import kick_tend
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Deadline, Host
 from keel.spec.model import Spec
-from keel.types import Endpoint, Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
-from keel.unitnames import SYNC_UNIT
+from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
+from keel.unitnames import PASSES_UNIT, SYNC_UNIT
 
-WAIT_POLL_SECONDS = 1.0
 NTP_SECONDS = 3600.0
-"""So long after a boot a clock that nobody vouches for may still be set right; where no NTP is,
-invites have to end all the same."""
+"""How long after a boot NTP may still correct the clock. Without NTP, invites must end too."""
 ANSWER_RECORDS_BYTES = 320 << 10
 """Records in the answer to a join: base64 twice, the genesis and certificates stay below 1 MiB."""
 
 GiveEtcdPart = Callable[[Host, Node, Claim], EtcdPart]
-"""What the etcd cluster's flows add to an admission; KeelError when they cannot."""
-Confirming = Callable[[Host, Claim], None]
-"""What the etcd cluster's flows keep of a claim before it is spent; the lock is held."""
+RelayEnrolment = Callable[[Host, Claim], None]
 
 
 class EtcdWords(Struct, frozen=True, kw_only=True):
-    """What a token says of the etcd cluster; hints but for the root's fingerprint."""
+    """What a token says about etcd. The joiner pins `root`; the rest are hints."""
 
     hint: EtcdHint = EtcdHint.NONE
     root: Fingerprint | None = None
@@ -63,16 +58,19 @@ class EtcdWords(Struct, frozen=True, kw_only=True):
 
 
 class MadeInvite(Struct, frozen=True, kw_only=True):
-    """A new invite; `token` is secret and is shown once."""
-
     state: InviteState
     token: Secret
 
 
-def make_invite(host: Host, spec: Spec, words: EtcdWords, *, life: timedelta) -> Done[MadeInvite]:
-    """An open invite with its temporary peer raised, and the token for it."""
-    refuse_wrong_clock(host)  # its end counts by it
-    endpoints = _endpoints(host, spec)
+def make_invite(host: Host, spec: Spec, etcd: EtcdWords, *, life: timedelta) -> Done[MadeInvite]:
+    refuse_wrong_clock(host)
+    endpoints = selfrecord.own_endpoints(host, spec)
+    if not endpoints:
+        raise Refused(
+            "no-endpoint",
+            "no address is known at which others could reach this node",
+            f"set network.wireguard.endpoints in {host.paths.spec}",
+        )
     with commitconfirm.changing(host) as node:
         refuse_removed(host, node)
         invites = load_invites(host)
@@ -104,33 +102,20 @@ def make_invite(host: Host, spec: Spec, words: EtcdWords, *, life: timedelta) ->
         address=node.address,
         expires=state.expires,
         endpoints=endpoints[:MAX_ENDPOINTS],
-        etcd=words.hint,
-        root=words.root,
-        holder=words.holder,
+        etcd=etcd.hint,
+        root=etcd.root,
+        holder=etcd.holder,
     )
     made = MadeInvite(state=state, token=Secret(encode_token(token).encode()))
     return Done(value=made, changed=(f"invite/{state.invite} created",))
 
 
-def _endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
-    """Where the invited node finds this one; Refused `no-endpoint`."""
-    found = selfrecord.own_endpoints(host, spec)
-    if not found:
-        raise Refused(
-            "no-endpoint",
-            "no address is known at which others could reach this node",
-            f"set network.wireguard.endpoints in {host.paths.spec}",
-        )
-    return found
-
-
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:
-    """The invite once it is spent; PeerError when it lapses or the deadline passes first."""
     while True:
-        found = next((i for i in load_invites(host) if i.invite == wanted), None)
-        if found is not None and found.phase is Phase.SPENT:
-            return found
-        if found is None or not invitestate.open_at(found, host.clock.now()):
+        state = load_invite(host, wanted)
+        if state is not None and state.phase is Phase.SPENT:
+            return state
+        if state is None or not invitestate.open_at(state, host.clock.now()):
             raise PeerError(
                 "the invited node",
                 "invite-lapsed",
@@ -145,28 +130,28 @@ def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> Invite
                 "it has not joined yet",
                 remedy="the invite stays open; look at it with `keel mesh invite --list`",
             )
-        who = f", claimed by {found.claim.name}" if found.claim else ""
+        who = f", claimed by {state.claim.name}" if state.claim else ""
         host.console.waiting(f"waiting for the invited node to join{who}")
-        host.clock.sleep(WAIT_POLL_SECONDS)
+        host.clock.sleep(1.0)
 
 
 def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
-    """The invite whose ID begins with `wanted`, cancelled; a claimant is removed besides, unless it
-    is a member already, who claimed it only to be admitted once more."""
+    """Cancel the invite whose ID starts with `wanted`. A joiner that claimed it has a signed
+    admission, so it is removed, unless it was a member before."""
     with commitconfirm.changing(host) as node:
         state = invitestate.find_invite(load_invites(host), wanted)
         cancelled = invitestate.cancel_invite(state, host.clock.now())
-        claim, others = state.claim, ", ".join(sorted(one.display for one in store.others(node)))
-        goes = claim is not None and node.view.by_key(claim.ed25519) is None
+        claim, others = state.claim, ", ".join(sorted(peer.display for peer in store.others(node)))
+        removes = claim is not None and node.view.by_key(claim.ed25519) is None
         why = "it claimed the invite and is no member yet"
         host.begin(
             Plan.of(
                 (True, "cancel-invite", state.invite, "nobody joins with it any more"),
-                (goes, "sign-removal", claim.name if claim else "", why),
-                (goes and bool(others), "tell-members", others, "by the sync that follows"),
+                (removes, "sign-removal", claim.name if claim else "", why),
+                (removes and bool(others), "tell-members", others, "by the sync that follows"),
             )
         )
-        if claim is not None and goes:
+        if claim is not None and removes:
             node, _ = store.merge_into(host, node, (claim.admission,))
             node, _ = store.sign(host, node, recordbuilder.new_removal, claim.ed25519)
         save_invite(host, cancelled)
@@ -179,96 +164,74 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
 def redeem_request(
     host: Host, spec: Spec, source: IPv6Address, raw: bytes, give_etcd_part: GiveEtcdPart
 ) -> bytes:
-    """The body that answers one request to /v1/join."""
+    """Answer a request to /v1/join (A1)."""
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        invites, view = load_invites(host), _join_view(node)
+        invites, view, now = load_invites(host), _join_view(node), host.clock.now()
         proven = checks.authenticate(raw, source=source, invites=invites, view=view)
         if proven is None:
             return refusals.UNPROVEN_ANSWER
         state, frame = proven
+        pair = node.identity.signing
         try:
-            request = checks.validate(
-                state, frame, invites=invites, view=view, now=host.clock.now()
-            )
-            _refuse_new(host, node, state)
+            request = checks.validate(state, frame, invites=invites, view=view, now=now)
+            _check_own_state(host, node, state)
         except Refused as refused:
-            if refused.rule == "join-behind":
-                host.units.start(SYNC_UNIT, block=False)  # which asks them
-            return _sealed(host, node, refusals.refusal_of(refused), raw, frame.keys)
-        if state.claim is None:
-            state = _claim(host, node, state, request)
-            warm_passes(host)  # for what the confirmation kicks
+            refusal = refusals.refusal_of(refused)
+            return messages.seal_answer(refusal, raw, frame.keys, pair, mesh=node.mesh, now=now)
+        claim = state.claim
+        if claim is None:
+            claim = _new_claim(node, request, now)
+            save_invite(host, replace(state, phase=Phase.CLAIMED, claim=claim))
+            host.units.start(PASSES_UNIT, block=False)  # the confirmation will need a pass
         tunnel.follow(host, spec, node)
-    claim = _with_etcd_part(host, node, state, give_etcd_part)
     admitted = Admitted(
         admission=claim.admission,
         genesis=node.roster.founding.raw,
         roster=_records(node),
-        etcd=claim.etcd,
+        etcd=_etcd_part(host, node, state.invite, claim, give_etcd_part),
     )
-    return _sealed(host, node, admitted, raw, frame.keys)
-
-
-def _sealed(
-    host: Host, node: Node, said: Admitted | Refusal, raw: bytes, keys: InviteKeys
-) -> bytes:
-    pair, now = node.identity.signing, host.clock.now()
-    return messages.seal_answer(said, raw, keys, pair, mesh=node.mesh, now=now)
+    return messages.seal_answer(admitted, raw, frame.keys, pair, mesh=node.mesh, now=now)
 
 
 def confirm(
-    host: Host, spec: Spec, key: SigningKey, record: bytes | None, confirming: Confirming
+    host: Host, spec: Spec, key: SigningKey, record: bytes | None, relay: RelayEnrolment
 ) -> bool:
-    """The joiner's first hello: its admission enters the roster, the invite is spent. Whether
-    this was the first one; a repeated one is fine."""
+    """Take a hello as a joiner's confirmation (A2). False if the key has no open claim."""
     with store.locked(host, "the mesh"):
         node, now = store.require(host), host.clock.now()
-        claimed = (one for one in load_invites(host) if invitestate.open_at(one, now))
-        state = next((one for one in claimed if one.claim and one.claim.ed25519 == key), None)
-        if state is None or state.claim is None:
-            return False
-        claim = state.claim
-        records = (claim.admission,) if record is None else (claim.admission, record)
-        node, _ = store.merge_into(host, node, records)
-        _keep_for_etcd(host, claim, confirming)
-        save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
-        tunnel.follow(host, spec, node)  # the joiner waits: its peer is all that changes
-    return True
+        for state in load_invites(host):
+            claim = state.claim
+            if claim is None or claim.ed25519 != key or not invitestate.open_at(state, now):
+                continue
+            records = (claim.admission,) if record is None else (claim.admission, record)
+            node, _ = store.merge_held(host, node, records)
+            try:
+                relay(host, claim)
+            except KeelError as error:  # A3
+                host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
+            save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
+            tunnel.follow(host, spec, node)
+            return True
+    return False
 
 
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
-    """Forget what is due; the invites that are left. Hold the lock."""
+    """Delete the invites that are due, and return the rest. Hold the lock."""
     due = due_to_forget(host, node)
     for state in due:
         forget_invite(host, state.invite)
-    return tuple(one for one in load_invites(host) if one not in due)
+    return tuple(state for state in load_invites(host) if state not in due)
 
 
 def due_to_forget(host: Host, node: Node) -> tuple[InviteState, ...]:
-    """Those that ended a day ago. By a clock that is off, or that nobody was asked about since this
-    node was away, nothing is forgotten."""
-    found, now = load_invites(host), host.clock.now()
-    if (
-        host.files.exists(host.paths.behind)
-        or clock_is_off(host)
-        or (found and not store.others(node) and _awaits_ntp(host))
-    ):
+    """The invites that ended a day ago; none while the clock is wrong or in doubt."""
+    now = host.clock.now()
+    due = tuple(state for state in load_invites(host) if invitestate.may_forget(state, now))
+    if host.files.exists(host.paths.behind) or clock_is_off(host) or not due:
         return ()
-    return tuple(one for one in found if invitestate.may_forget(one, now))
-
-
-def _awaits_ntp(host: Host) -> bool:
-    """Who is alone has nobody to ask about the clock that it booted with."""
-    return host.clock.monotonic() < NTP_SECONDS and not host.machine.clock_synchronized()
-
-
-def _keep_for_etcd(host: Host, claim: Claim, confirming: Confirming) -> None:
-    """No confirmation fails because of the etcd cluster's part (A3)."""
-    try:
-        confirming(host, claim)
-    except KeelError as error:
-        host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
+    needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
+    return () if needs_ntp and not host.machine.clock_synchronized() else due
 
 
 def _join_view(node: Node) -> JoinView:
@@ -282,8 +245,8 @@ def _join_view(node: Node) -> JoinView:
     )
 
 
-def _refuse_new(host: Host, node: Node, invite: InviteState) -> None:
-    """Refused while this node lets nobody in by that invite. Who has claimed already goes on."""
+def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
+    """Refuse while this node cannot admit anybody by this invite."""
     if node.is_removed:
         raise Refused(
             "join-inviter-removed",
@@ -292,12 +255,13 @@ def _refuse_new(host: Host, node: Node, invite: InviteState) -> None:
         )
     if invite.claim is not None:
         return
-    admitted = [one.body for one in node.roster.entries.values() if one.signer == node.key]
-    used = {one.nonce: one.name for one in admitted if isinstance(one, Admission)}
+    own = [entry.body for entry in node.roster.entries.values() if entry.signer == node.key]
+    used = {body.nonce: body.name for body in own if isinstance(body, Admission)}
     if Nonce(invite.invite) in used:  # A4
         raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())
     if host.files.exists(host.paths.behind) and invite.made < booted:
+        host.units.start(SYNC_UNIT, block=False)
         raise Refused(
             "join-behind",
             "the inviter was away and asks the others first whether the invite was used since",
@@ -312,8 +276,7 @@ def _refuse_new(host: Host, node: Node, invite: InviteState) -> None:
         )
 
 
-def _claim(host: Host, node: Node, invite: InviteState, request: JoinRequest) -> InviteState:
-    now = host.clock.now()
+def _new_claim(node: Node, request: JoinRequest, now: datetime) -> Claim:
     admission = Admission(
         mesh=node.mesh,
         name=request.name,
@@ -323,9 +286,9 @@ def _claim(host: Host, node: Node, invite: InviteState, request: JoinRequest) ->
         capability=request.capability,
         admitted_by=node.key,
         time=now,
-        nonce=Nonce(invite.invite),  # A4
+        nonce=Nonce(request.invite),  # A4
     )
-    claim = Claim(
+    return Claim(
         ed25519=request.ed25519,
         wireguard=request.wireguard,
         name=request.name,
@@ -336,39 +299,33 @@ def _claim(host: Host, node: Node, invite: InviteState, request: JoinRequest) ->
         endpoints=request.endpoints,
         enrolment=request.enrolment,
     )
-    claimed = replace(invite, phase=Phase.CLAIMED, claim=claim)
-    save_invite(host, claimed)
-    return claimed
 
 
-def _with_etcd_part(
-    host: Host, node: Node, state: InviteState, give_etcd_part: GiveEtcdPart
-) -> Claim:
-    """The claim with its etcd part, made once and kept; on any failure the reason instead (A3)."""
-    claim = state.claim
-    assert claim is not None  # noqa: S101  # it was granted
+def _etcd_part(
+    host: Host, node: Node, invite: InviteId, claim: Claim, give: GiveEtcdPart
+) -> EtcdPart:
+    """Made once, and kept in the claim. If that fails, the part has only the reason (A3)."""
     if claim.etcd != EtcdPart():
-        return claim
+        return claim.etcd
     try:
-        part = give_etcd_part(host, node, claim)
+        part = give(host, node, claim)
     except KeelError as error:
-        return replace(claim, etcd=EtcdPart(note=refusals.refusal_of(error).text))
-    claim = replace(claim, etcd=part)
+        return EtcdPart(note=refusals.refusal_of(error).text)
     with store.locked(host, "the mesh"):
-        held = {i.invite: i for i in load_invites(host)}.get(state.invite)
-        if held is None or held.phase not in (Phase.CLAIMED, Phase.SPENT):
+        state = load_invite(host, invite)
+        if state is None or state.phase not in (Phase.CLAIMED, Phase.SPENT):
             raise Refused(
                 "invite-closed",
                 "the invite was closed while it was redeemed",
                 "run the same command again: the inviter then says why",
             )
-        save_invite(host, replace(held, claim=claim))
-    return claim
+        save_invite(host, replace(state, claim=replace(claim, etcd=part)))
+    return part
 
 
 def _records(node: Node) -> tuple[bytes, ...]:
-    """What a joiner needs to believe its inviter and to find it, and as much more as fits; sync
-    brings the rest, so that no roster is too large to be joined."""
+    """The records that prove and locate the inviter, and as many more as fit. The sync brings the
+    rest, so that no mesh is too large to join."""
     own = selfrecord.newest(node)
     needed = (*members.chain(node.roster, node.key)[1:], *(() if own is None else (own,)))
     others = (raw for raw in roster.missing(node.roster, ()) if raw not in needed)

@@ -1,14 +1,11 @@
 """`keel mesh join`: the new node's side, from a token to a confirmed member.
 
-Every step can be cut off, and the same command goes on.
+1. Make the keys. Every later try on the same mesh uses them again.
+2. Ask the inviter, inside WireGuard, with the temporary key and address of the token.
+3. Store the membership, and bring the interface up with the node's own key.
+4. Confirm with a hello, and delete the pending join.
 
-(N1) All keys are on disk before the first packet, and are used again by every later try on the
-     same mesh.
-(N2) First contact is inside WireGuard: a temporary key and address that follow from the token.
-(N3) What the answer promises is on disk, genesis last, before the confirmation is sent;
-     `pending-join` goes when the confirmation was answered. In between the sync goes on with it.
-(N4) One join at a time on a host, by a lock of its own: of two, each would take the interface from
-     under the other.
+After an interruption the same command goes on. From step 4 on, the sync does too.
 """
 
 from __future__ import annotations
@@ -22,20 +19,19 @@ from functools import partial
 from msgspec import Struct
 
 from keel.errors import BadSignature, BadValue, KeelError, PeerError, Refused
-from keel.mesh.channel import exchange, rpc
-from keel.mesh.channel.exchange import JOIN_PATH, Hello, HelloAnswer
+from keel.mesh.channel import rpc
+from keel.mesh.channel.exchange import HELLO, JOIN_PATH, Hello, HelloAnswer
 from keel.mesh.invite import messages, pendingjoin
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.pendingjoin import Pending
 from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, joinplan
-from keel.mesh.membership import roster
+from keel.mesh.membership import members, roster
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.truststore import Origin, TrustRoot, TrustStore
-from keel.mesh.node import lastpass, removed, selfrecord, store
-from keel.mesh.node.clockcheck import keep_first_clock
+from keel.mesh.node import clockcheck, lastpass, removed, selfrecord, store
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.node.units import start_units
 from keel.mesh.wireguard import tunnel
@@ -51,20 +47,14 @@ TRY_SECONDS = 15.0
 CONFIRM_SECONDS = 60.0
 RETRY_SECONDS = 1.0
 KEY_REMOVED = "join-key-removed"
-"""What an inviter says to a node that the mesh removed while it was away."""
-
 
 AskEtcd = Callable[[Identity], bytes | None]
-"""The enrolment that a request carries; None for a node that cannot run etcd."""
-
+"""Makes the request's enrolment, or None on a node that cannot run etcd."""
 Prepare = Callable[[Node, EtcdPart], None]
-"""What can be done with the etcd cluster's part of an answer before the confirmation: from then on
-others wait for this node. Never fails."""
+"""Prepares etcd before the confirmation, after which others wait for this node. Never fails."""
 
 
 class Joined(Struct, frozen=True, kw_only=True):
-    """This node as a member, its inviter, and what the answer said of etcd."""
-
     node: Node
     inviter: Member
     etcd: EtcdPart
@@ -73,50 +63,43 @@ class Joined(Struct, frozen=True, kw_only=True):
 def join(
     host: Host, spec: Spec, token: Token, *, ask_etcd: AskEtcd, prepare: Prepare, discard: bool
 ) -> Done[Joined]:
-    """This node as a confirmed member of the token's mesh; run again it goes on. Refused by the
-    inviter's own reason; PeerError `no-answer` when there is only silence; LockHeld beside another
-    join."""
     with locked(host):
         with store.locked(host, "the mesh"):
             before = store.load(host)
-            others = joinplan.allow(host, before, token, discard=discard)
+            others = joinplan.check(host, before, token, discard=discard)
             host.begin(joinplan.plan(host, spec, token, before, others))
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)
             if before is None:
                 host.installation.complete(etcd=False)
-        admitted = None
+        pending = pendingjoin.load(host, token.mesh)
         if before is not None:
-            _raise(host, spec, before)
-            finishes = pendingjoin.load(host, before.mesh) is not None
-            known = _already_member(host, before, token)
-            if known is not None:
-                return Done(value=known, changed=_joined(known) if finishes else ())
+            _bring_up(host, spec, before)
+            if joined := _confirm_again(host, before, token, pending):
+                return Done(value=joined, changed=_changed(before) if pending else ())
+        if before is None and pending and pending.invite == token.invite and pending.admitted:
+            admitted = pending.admitted
         else:
-            begun = pendingjoin.load(host, token.mesh)
-            admitted = begun.admitted if begun and begun.invite == token.invite else None
-        if admitted is None:
             admitted = _first_contact(host, spec, token, before, ask_etcd)
-        node = _become_member(host, spec, token.mesh, token.inviter, admitted)
+        node = _save_membership(host, spec, token, admitted)
+        _bring_up(host, spec, node)
         prepare(node, admitted.etcd)
         deadline = Deadline.after(host.clock, CONFIRM_SECONDS)
         joined = confirm(host, token.inviter, admitted.etcd, deadline=deadline)
-        return Done(value=joined, changed=_joined(joined))
+        return Done(value=joined, changed=_changed(node))
 
 
 def locked(host: Host) -> AbstractContextManager[None]:
-    """Held by a join throughout (N4), and by what would pull the ground from under it."""
+    """Held throughout a join: another join, or a leave, would take its interface away."""
     return host.locks.hold(host.paths.join_lock, what="a join of this node")
 
 
-def _joined(joined: Joined) -> tuple[str, ...]:
-    return (f"member/{joined.node.address} joined",)
+def _changed(node: Node) -> tuple[str, ...]:
+    return (f"member/{node.address} joined",)
 
 
 def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadline) -> Joined:
-    """Tell the inviter that its answer arrived, until it says that it knows; then the pending
-    join is over, which the timer's sync may have found out before. PeerError when the deadline
-    passes: the timer goes on."""
+    """Say hello to the inviter until it answers, which ends the pending join."""
     node = store.require(host)
     member = node.view.by_key(inviter)
     if member is None:
@@ -132,19 +115,18 @@ def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadli
 
 
 def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
-    """Give up every join that was begun and not finished; its keys go with it, and so does the
-    temporary interface of one that was cut off. LockHeld while one runs."""
+    """Give up all unfinished joins, with their keys and any temporary interface."""
     with locked(host), store.locked(host, "the mesh"):
         names = host.files.names(host.paths.pending_joins)
         interface, alone = spec.network.wireguard.interface, store.load(host) is None
         host.begin(
             Plan.of(
                 (bool(names) and alone, "lower", interface, "that of a join that was cut off"),
-                *((True, "discard-pending", one, "its keys go with it") for one in names),
+                *((True, "discard-pending", name, "its keys go with it") for name in names),
             )
         )
         if names and alone:
-            with contextlib.suppress(Refused):  # not WireGuard's: then it was refused to the join
+            with contextlib.suppress(Refused):  # not a WireGuard interface, so not the join's
                 host.wireguard.drop_interface(interface)
             host.installation.clear()
         for name in names:
@@ -152,18 +134,15 @@ def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
     return Done(value=names, changed=tuple(f"pending-join/{name} discarded" for name in names))
 
 
-def _already_member(host: Host, node: Node, token: Token) -> Joined | None:
-    """The finished join of a node whose inviter knows it; None when the token has to be redeemed
-    (again): refused as unknown, or only silence, or another invite than the one that is pending."""
-    pending = pendingjoin.load(host, node.mesh)
+def _confirm_again(host: Host, node: Node, token: Token, pending: Pending | None) -> Joined | None:
+    """For a node that is in the mesh already. None if it has to redeem the token all the same."""
     if pending is None and node.view.by_key(token.inviter) is None:
         return None
     if pending is not None and pending.invite != token.invite:
         return None
-    given = pending.admitted.etcd if pending and pending.admitted else EtcdPart()
+    etcd = pending.admitted.etcd if pending and pending.admitted else EtcdPart()
     try:
-        deadline = Deadline.after(host.clock, TRY_SECONDS)
-        return confirm(host, token.inviter, given, deadline=deadline)
+        return confirm(host, token.inviter, etcd, deadline=Deadline.after(host.clock, TRY_SECONDS))
     except PeerError:
         return None
 
@@ -172,15 +151,13 @@ def _first_contact(
     host: Host, spec: Spec, token: Token, before: Node | None, ask_etcd: AskEtcd
 ) -> Admitted:
     """Redeem the token over its temporary tunnel; the machine is as before after a refusal."""
-    wanted = spec.network.wireguard
+    wanted, prefix = spec.network.wireguard, prefix_of(token.mesh)
+    keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
     with store.locked(host, "the mesh"):
         identity = _identity(host, token.mesh, before)
-        if before is None:  # a member has nothing to give up, nor may it lose an open confirmation
+        if before is None:  # on a member this could overwrite an open confirmation
             pending = Pending(invite=token.invite, inviter=token.inviter)
             pendingjoin.save(host, token.mesh, pending)
-        keys = derive(
-            token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix_of(token.mesh)
-        )
         request = partial(
             JoinRequest,
             mesh=token.mesh,
@@ -195,11 +172,11 @@ def _first_contact(
         host.wireguard.raise_interface(
             wanted.interface, port=wanted.port, mtu=wanted.mtu, private=keys.pair.private
         )
-        host.wireguard.set_address(wanted.interface, keys.address, prefix_of(token.mesh))
+        host.wireguard.set_address(wanted.interface, keys.address, prefix)
     try:
         admitted = _redeem(host, spec, token, keys, identity, request)
     except KeelError as error:
-        _lower_temporary(host, spec)
+        _undo_first_contact(host, spec)
         if before is not None and isinstance(error, Refused) and error.rule == KEY_REMOVED:
             removed.note(host)
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
@@ -212,16 +189,14 @@ def _first_contact(
 
 
 def _identity(host: Host, mesh: MeshId, before: Node | None) -> Identity:
-    """The keys of this mesh: a member's own, else those of an earlier try, else new ones (N1)."""
+    """A member's own keys, or those of an earlier try, or new ones."""
     if before is not None:
         return before.identity
-    place = host.paths.pending_join(mesh)
-    host.files.make_dir(place)
-    return store.make_identity(host, place / "signing.key", place / "wireguard.key")
+    directory = host.paths.pending_join(mesh)
+    return store.make_identity(host, directory / "signing.key", directory / "wireguard.key")
 
 
-def _lower_temporary(host: Host, spec: Spec) -> None:
-    """Nothing of a refused first contact stays: a member is raised again as it was."""
+def _undo_first_contact(host: Host, spec: Spec) -> None:
     with store.locked(host, "the mesh"):
         node = store.load(host)
         if node is None:
@@ -237,7 +212,7 @@ def _redeem(
     token: Token,
     keys: InviteKeys,
     identity: Identity,
-    ask: partial[JoinRequest],
+    new_request: partial[JoinRequest],
 ) -> Admitted:
     deadline, since = Deadline.after(host.clock, FIRST_CONTACT_SECONDS), host.clock.now()
     tries, shut = 0, False
@@ -245,139 +220,112 @@ def _redeem(
         endpoint = token.endpoints[tries % len(token.endpoints)] if token.endpoints else None
         left = f"{deadline.remaining(host.clock):.0f} s left"
         host.console.waiting(f"asking the inviter at {endpoint}, {left}")
-        host.wireguard.set_peer(
-            spec.network.wireguard.interface,
-            WgPeer(
-                key=token.wireguard,
-                allowed=token.address,
-                endpoint=endpoint,
-                keepalive_seconds=spec.network.wireguard.keepalive,
-                preshared=keys.preshared,
-            ),
+        peer = WgPeer(
+            key=token.wireguard,
+            allowed=token.address,
+            endpoint=endpoint,
+            keepalive_seconds=spec.network.wireguard.keepalive,
+            preshared=keys.preshared,
         )
+        host.wireguard.set_peer(spec.network.wireguard.interface, peer)
         tries += 1
-        asked = ask(nonce=Nonce(host.random.bytes(16).hex()), time=host.clock.now())
-        request = messages.seal_request(asked, keys, identity.signing)
+        body = new_request(nonce=Nonce(host.random.bytes(16).hex()), time=host.clock.now())
+        request = messages.seal_request(body, keys, identity.signing)
+        timeout = _try_seconds(host, deadline)
         try:
-            raw = host.channel.post(
-                token.address,
-                JOIN_PATH,
-                request,
-                timeout_seconds=min(TRY_SECONDS, max(1.0, deadline.remaining(host.clock))),
-            )
+            raw = host.channel.post(token.address, JOIN_PATH, request, timeout_seconds=timeout)
         except PeerError as error:
             shut = error.shut
             host.clock.sleep(RETRY_SECONDS)
             continue
         return messages.open_answer(raw, keys, inviter=token.inviter, request=request)
     device = host.wireguard.show(spec.network.wireguard.interface)
-    raise of_inviter(token, device, since=since, seconds=FIRST_CONTACT_SECONDS, shut=shut)
+    raise _no_answer(token, device, since=since, shut=shut)
 
 
-def _become_member(
-    host: Host, spec: Spec, mesh: MeshId, inviter: SigningKey, admitted: Admitted
-) -> Node:
-    """Everything of the membership on disk, genesis last (N3); then the machine follows."""
+def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -> Node:
+    try:
+        records = roster.founded(admitted.genesis, token.mesh)
+    except (BadValue, BadSignature, Refused) as error:
+        raise PeerError("the inviter", "wrong-genesis", error.summary()) from error
+    records = roster.merge(records, (*admitted.roster, admitted.admission)).roster
     with store.locked(host, "the mesh"):
-        node = store.load(host)
-        place = host.paths.pending_join(mesh)
-        if node is None:
-            identity = store.make_identity(host, place / "signing.key", place / "wireguard.key")
-            root = TrustRoot(key=inviter, origin=Origin.JOINED, since=host.clock.now())
+        before = store.load(host)
+        identity = _identity(host, token.mesh, before)
+        if before is None:
+            root = TrustRoot(key=token.inviter, origin=Origin.JOINED, since=host.clock.now())
             trust = TrustStore(roots=(root,))
         else:
-            identity, trust = node.identity, node.trust
-        held = _checked_roster(mesh, admitted)
-        if node is not None:
-            held = roster.merge(held, node.roster.raws.values()).roster
-        node = store.assemble(identity, held, trust)
-        if node.view.by_key(identity.signing.public) is None:
+            trust = before.trust
+            records = roster.merge(records, before.roster.raws.values()).roster
+        node = Node(identity=identity, roster=records, view=members.view(records), trust=trust)
+        if node.view.by_key(node.key) is None:
             raise PeerError("the inviter", "not-admitted", "its answer does not admit this node")
-        store.keep_pending(host, mesh)
+        store.adopt_pending_keys(host, token.mesh)
         store.save_trust(host, trust)
-        store.save_roster(host, held)
+        store.save_roster(host, records)
         node = selfrecord.refresh(host, spec, node)
         lastpass.note(host)
-        store.save_genesis(host, held.founding.raw)
-        # Nothing of the first contact stays: its connection goes with its address, and a handshake
-        # with this node's own key and the old preshared one would cost WireGuard five seconds.
+        store.save_genesis(host, admitted.genesis)
+        # The connection is from the temporary address. And a handshake with this node's own key
+        # and the old preshared key would fail, and cost WireGuard five seconds.
         host.channel.close()
         host.wireguard.drop_interface(spec.network.wireguard.interface)
-    _raise(host, spec, node)
     return node
 
 
-def _raise(host: Host, spec: Spec, node: Node) -> None:
-    """The machine as the state says, which an interrupted join may not have come to."""
+def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     with store.locked(host, "the mesh"):
         host.installation.complete(etcd=selfrecord.own_capability(host, spec) is Capability.ETCD)
         tunnel.bring_up(host, spec, node, load_invites(host))
     start_units(host)
 
 
-def _checked_roster(mesh: MeshId, admitted: Admitted) -> roster.Roster:
-    try:
-        held = roster.founded(admitted.genesis, mesh)
-    except (BadValue, BadSignature, Refused) as error:
-        raise PeerError("the inviter", "wrong-genesis", error.summary()) from error
-    return roster.merge(held, (*admitted.roster, admitted.admission)).roster
-
-
 def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> None:
-    """One answered hello; PeerError when the deadline passes or the member refuses."""
-    body = Hello(digest=roster.digest(node.roster), record=selfrecord.newest(node))
+    hello = Hello(digest=roster.digest(node.roster), record=selfrecord.newest(node))
     while True:
-        asked = host.clock.now()
+        sent, timeout = host.clock.now(), _try_seconds(host, deadline)
         try:
-            said = rpc.call(
-                host,
-                node,
-                member,
-                exchange.HELLO,
-                body,
-                HelloAnswer,
-                timeout_seconds=min(TRY_SECONDS, max(1.0, deadline.remaining(host.clock))),
-            )
+            reply = rpc.call(host, node, member, HELLO, hello, HelloAnswer, timeout_seconds=timeout)
+            break
         except PeerError as error:
             if error.reason not in ("unreachable", "timeout") or deadline.passed(host.clock):
                 raise
             host.console.waiting(f"waiting for {member.display} to confirm")
             host.clock.sleep(RETRY_SECONDS)
-            continue
-        if node.told_removed:
-            removed.forget(host)
-        keep_first_clock(host, said.time, asked=asked)
-        return
+    if node.told_removed:
+        removed.forget(host)
+    if not clockcheck.judge_clock(host).heard:  # else a sync has the times of more members
+        clockcheck.keep_clocks(host, (reply.time,), asked=sent)
 
 
-NOTHING_CAME = (
-    "one of three: its UDP port cannot be reached from here, this token is not its (a wrong secret"
-    " or key is met with silence, and so is one that was used or ended a day ago), or keel is not"
-    " running there; look at `keel mesh invite --list` and `keel mesh status` there, then run this"
-    " again"
-)
-ONLY_WIREGUARD = (
-    "WireGuard there answered, so port and token are right: its channel does not listen (`keel mesh"
-    f" status` there), or the network between carries no full packets ({FULL_PACKET} bytes); then"
-    " run this again"
-)
-FIREWALL = (
-    "WireGuard there answered, and a firewall there drops what comes in through it: `ufw allow in"
-    " on keel0` there lets it in, and docs/install.md has the lines for others; then run this again"
-)
+def _try_seconds(host: Host, deadline: Deadline) -> float:
+    return min(TRY_SECONDS, max(1.0, deadline.remaining(host.clock)))
 
 
-def of_inviter(
-    token: Token, device: WgDevice | None, *, since: datetime, seconds: float, shut: bool
-) -> PeerError:
-    """`no-answer`. A handshake with it since `since` means that a small packet came back; an older
-    one is that of a command that was cut off, and says nothing of now. `shut`: as PeerError's."""
+def _no_answer(token: Token, device: WgDevice | None, *, since: datetime, shut: bool) -> PeerError:
+    """Tell the likely cause. A handshake before `since` is that of an earlier, interrupted join."""
     peer = find_peer(device, token.wireguard)
-    last = None if peer is None else peer.latest_handshake
-    met = last is not None and last >= since.replace(microsecond=0)  # WireGuard tells seconds
-    return PeerError(
-        "the inviter",
-        "no-answer",
-        f"no answer from {' or '.join(map(str, token.endpoints))} in {seconds:.0f} s",
-        remedy=(FIREWALL if shut else ONLY_WIREGUARD) if met else NOTHING_CAME,
-    )
+    handshake = peer.latest_handshake if peer else None
+    if handshake is None or handshake < since.replace(microsecond=0):  # `wg` has whole seconds
+        remedy = (
+            "one of three: its UDP port cannot be reached from here, this token is not its (a wrong"
+            " secret or key is met with silence, and so is one that was used or ended a day ago),"
+            " or keel is not running there; look at `keel mesh invite --list` and `keel mesh"
+            " status` there, then run this again"
+        )
+    elif shut:
+        remedy = (
+            "WireGuard there answered, and a firewall there drops what comes in through it: `ufw"
+            " allow in on keel0` there lets it in, and docs/install.md has the lines for others;"
+            " then run this again"
+        )
+    else:
+        remedy = (
+            "WireGuard there answered, so port and token are right: its channel does not listen"
+            " (`keel mesh status` there), or the network between carries no full packets"
+            f" ({FULL_PACKET} bytes); then run this again"
+        )
+    endpoints = " or ".join(map(str, token.endpoints))
+    text = f"no answer from {endpoints} in {FIRST_CONTACT_SECONDS:.0f} s"
+    return PeerError("the inviter", "no-answer", text, remedy=remedy)

@@ -1,8 +1,4 @@
-"""What a join will do from here, and what forbids it before anybody is asked.
-
-Owns the checks that need this node and the token alone, and the steps of a dry run. Sends nothing
-to anybody: to the inviter a request would be the use of its invite.
-"""
+"""A join's local checks and its plan. Nothing is sent: any request would claim the invite."""
 
 from __future__ import annotations
 
@@ -12,6 +8,7 @@ from keel import codec
 from keel.errors import Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite import pendingjoin
+from keel.mesh.invite.checks import NEW_INVITE, SET_CLOCK
 from keel.mesh.invite.invitestate import LIFE
 from keel.mesh.invite.token import Token
 from keel.mesh.lifecycle import create
@@ -24,16 +21,17 @@ from keel.spec.model import Spec
 from keel.types import Capability
 
 
-def allow(host: Host, node: Node | None, token: Token, *, discard: bool) -> tuple[str, ...]:
-    """The joins of other meshes that are given up for this one. Refused (other-mesh, pending-join,
-    window-open, join-own-invite) with nothing changed."""
+def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tuple[str, ...]:
+    """Refuse what this node's state forbids. Return the other meshes' pending joins, to discard."""
     if node is not None and node.mesh != token.mesh:
         raise Refused(
             "other-mesh",
             f"this node is in mesh {node.mesh} and the token is for mesh {token.mesh}",
             "`keel mesh leave` first, if this node is to change meshes",
         )
-    others = tuple(one for one in host.files.names(host.paths.pending_joins) if one != token.mesh)
+    others = tuple(
+        mesh for mesh in host.files.names(host.paths.pending_joins) if mesh != token.mesh
+    )
     if others and not discard:
         create.refuse_pending(host)
     if node is None:
@@ -52,59 +50,50 @@ def allow(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
 def plan(
     host: Host, spec: Spec, token: Token, node: Node | None, given_up: tuple[str, ...]
 ) -> Plan:
-    """What a join with this token is about to do. Refused by what the inviter would say, as far as
-    that is known here."""
     inviter = node.view.by_key(token.inviter) if node else None
     whom = inviter.display if inviter else "the inviter"
     pending = pendingjoin.load(host, token.mesh)
     begun = pending is not None and pending.invite == token.invite
-    raising = (True, "raise", "interface", "the overlay address and the channel")
+    bring_up = (True, "raise", "interface", "the overlay address and the channel")
     if node is not None and begun:
         return Plan.of(
-            raising, (True, "confirm", whom, "the join that was begun here ends with it")
+            bring_up, (True, "confirm", whom, "the join that was begun here ends with it")
         )
     if inviter is not None and pending is None:
         why = "this node is a member; only if it knows nothing of that is the invite used"
-        return Plan.of(raising, (True, "say-hello", whom, why))
+        return Plan.of(bring_up, (True, "say-hello", whom, why))
     redeems = node is not None or not (pending and begun and pending.admitted)
-    if redeems and host.dry_run:  # else the inviter says so, and what its clock says
+    if redeems and host.dry_run:  # a real join leaves this to the inviter, who knows better
         _refuse_by_clock(token, host.clock.now())
         host.wireguard.show(spec.network.wireguard.interface)  # Refused when it is another's
-    place = host.paths.pending_join(token.mesh)
-    has_keys = node is not None or host.files.exists(place / "wireguard.key")
+    directory = host.paths.pending_join(token.mesh)
+    has_keys = node is not None or host.files.exists(directory / "wireguard.key")
     name, ends = create.own_name(host, spec), codec.format_time(token.expires)
-    able = selfrecord.own_capability(host, spec) is Capability.ETCD
+    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
     where = ", ".join(map(str, token.endpoints)) or "the inviter"
     return Plan.of(
-        *((True, "discard-pending", one, "its keys go with it") for one in given_up),
-        create.lays_units(host),
+        *((True, "discard-pending", mesh, "its keys go with it") for mesh in given_up),
+        create.install_units_step(host),
         (not has_keys, "make-keys", "this node", "a signing and a WireGuard key"),
-        (able and redeems, "make-request", "etcd", "a capable node asks for its certificate"),
+        (capable and redeems, "make-request", "etcd", "a capable node asks for its certificate"),
         (redeems, "first-contact", where, "inside WireGuard, by a key and address of the token's"),
         (redeems, "redeem", f"invite {token.invite}", f"good until {ends} by the inviter's clock"),
         (True, "become-member", f"mesh {token.mesh}", f"as {name}, with what the answer brings"),
-        raising,
+        bring_up,
         (True, "confirm", whom, "from then on the others know this node"),
-        (able, "settle", "etcd", "what the answer brings for it; the timer goes on"),
+        (capable, "settle", "etcd", "what the answer brings for it; the timer goes on"),
     )
 
 
 def _refuse_by_clock(token: Token, now: datetime) -> None:
-    """Refused (join-expired, join-clock) where the inviter refuses whatever its clock says: it
-    takes no request whose time is not its own, so it says either this or that the clocks differ.
-    Its clock alone decides in all other cases."""
-    ours, ends = (codec.time_text(one) for one in (now, token.expires))
+    """Refuse only what the inviter would refuse whatever its own clock says."""
+    ours, ends = codec.time_text(now), codec.time_text(token.expires)
     if now - token.expires > MAX_CLOCK_SKEW:
         raise Refused(
             "join-expired",
             f"the invite expired at {ends}, and this node's clock says {ours}",
-            "make a new invite with `keel mesh invite` on a member and join with its token; if it"
-            " is this clock that is wrong: `timedatectl set-ntp true`",
+            f"{NEW_INVITE}; if it is this clock that is wrong: `timedatectl set-ntp true`",
         )
     if token.expires - LIFE - now > MAX_CLOCK_SKEW:
-        raise Refused(
-            "join-clock",
-            f"this node's clock says {ours}: an invite that is good until {ends} was made later",
-            "set the wrong clock right (`timedatectl set-ntp true`), then run the same command"
-            " again; the invite is still open",
-        )
+        text = f"this node's clock says {ours}: an invite that is good until {ends} was made later"
+        raise Refused("join-clock", text, SET_CLOCK)

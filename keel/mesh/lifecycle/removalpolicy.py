@@ -1,12 +1,7 @@
-"""Who may take whom out of the mesh, and by what means: decided from what was observed.
+"""Decides how `keel mesh remove` takes a member out: by right, by a vote, or by a local block.
 
-(R1) By right the removal counts for all at once: the subject's admitter, or mutual roots that the
-     two operators made. Only the subject itself leaves; nobody removes itself.
-(R2) By votes (--vote; --lost for one that does not answer): a block here at once, and for all when
-     more than half voted.
-(R3) Without right and without votes it is a block here and nothing else, and the plan says so.
-(R4) The signer stays while it lives: nobody else can grant, renew or revoke. A lost one goes by
-     votes alone, so that no single member decides it.
+The signer stays as long as it answers, since nobody else can grant, renew or revoke. A lost signer
+goes by votes only, so that no single member decides that.
 """
 
 from __future__ import annotations
@@ -27,42 +22,35 @@ TELL = "tell-members"
 class Mode(StrEnum):
     PLAIN = "plain"
     VOTE = "vote"
-    LOST = "lost"
-    """As a vote, for a member that is gone for good; it has to be silent."""
+    LOST = "lost"  # a vote on a member that is gone for good, and must not answer
 
 
 class RemovalView(Struct, frozen=True, kw_only=True):
-    """The subject as this node sees it. `answers`: it gave a signed answer just now; `blocked`: it
-    is no peer here already; `voted`: this node's vote is in the roster; `listed`: etcd lists it;
-    `admitter`: what the member is called that may remove it as its admitter, when one lives."""
+    """What this node knows of the member that is to go."""
 
     is_self: bool
     name: str
     right: Right
-    is_holder: bool
-    answers: bool
+    is_signer: bool
+    answers: bool  # it is pinged only with --lost
     blocked: bool
-    voted: bool
-    listed: bool
+    voted: bool  # this node has voted against it already
+    listed: bool  # in the etcd cluster
     admitter: str = ""
 
 
 def decide(view: RemovalView, mode: Mode) -> Means:
-    """By what means the subject goes. Refused (remove-self, remove-holder, lost-answers)."""
     if view.is_self:
-        raise Refused(
-            "remove-self",
-            "this node does not remove itself",
-            "`keel mesh leave` takes it out of its mesh",
-        )
-    if view.is_holder and view.answers and mode is Mode.LOST:
+        text = "this node does not remove itself"
+        raise Refused("remove-self", text, "`keel mesh leave` takes it out of its mesh")
+    if view.is_signer and view.answers and mode is Mode.LOST:
         raise Refused(
             "remove-holder",
             f"{view.name} is not lost: it answered just now, and it holds the etcd root, which the"
             " other members need",
             "nothing: it stays a member",
         )
-    if view.is_holder and mode is not Mode.LOST:
+    if view.is_signer and mode is not Mode.LOST:
         raise Refused(
             "remove-holder",
             f"{view.name} is the signer, which the other members need",
@@ -75,13 +63,13 @@ def decide(view: RemovalView, mode: Mode) -> Means:
             f"{view.name} is not lost: it answered just now",
             f"it may well stay; if it is to go all the same, `keel mesh remove {view.name}`",
         )
-    if view.right is not Right.NONE and not view.is_holder:
+    if view.right is not Right.NONE and not view.is_signer:
         return Means.REMOVAL
     return Means.BLOCK if mode is Mode.PLAIN else Means.VOTE
 
 
-def refuse_slip(name: str, typed: str | None) -> None:
-    """Nobody goes for good by a name that was mistyped once."""
+def require_typed_name(name: str, typed: str | None) -> None:
+    """One typing error must not remove a member for good."""
     if typed != name:
         raise Refused(
             "name-not-typed",
@@ -98,18 +86,16 @@ def is_done(view: RemovalView, means: Means) -> bool:
 
 
 def plan(view: RemovalView, means: Means) -> Plan:
-    """The steps from here: what the dry run shows and the real run does."""
     opens, name = not view.blocked, view.name
     window = Plan.of(
         (opens, "arm-window", name, "undone after 120 s unless it is confirmed"),
         (opens, "drop-peer", name, "this node hears and reaches it no more"),
         (opens, "confirm", name, "most members have to answer as before, or the operator"),
     )
-    return window.then(following(view, means))
+    return window.then(plan_confirmed(view, means))
 
 
-def following(view: RemovalView, means: Means) -> Plan:
-    """The steps that a confirmed window leads to, or that need none."""
+def plan_confirmed(view: RemovalView, means: Means) -> Plan:
     signs, votes, name = means is Means.REMOVAL, means is Means.VOTE, view.name
     whose = f", {view.admitter} has" if view.admitter else ""
     alone = f"no right to remove it for all{whose}: here alone"
@@ -123,12 +109,11 @@ def following(view: RemovalView, means: Means) -> Plan:
 
 
 def count_text(tally: Tally | None) -> str:
-    """`k of n`, and whether it suffices."""
     if tally is None:
         return "no vote counts yet"
     needed = tally.electorate // 2 + 1
-    said = f"{tally.voters} of {tally.electorate} voted, {needed} are needed"
-    return f"{said}: removed for all" if tally.counts else said
+    text = f"{tally.voters} of {tally.electorate} voted, {needed} are needed"
+    return f"{text}: removed for all" if tally.counts else text
 
 
 _RIGHTS = {

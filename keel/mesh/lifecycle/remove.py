@@ -1,12 +1,8 @@
-"""`keel mesh remove`: a member out of WireGuard and channel, and out of the roster where it may be.
+"""`keel mesh remove`: drop the peer as a pending change; once that is confirmed sign the removal,
+send it, and take the member out of etcd.
 
-Owns the order: the peer goes under a network window; only once that is confirmed is anything
-signed; then it is told; then etcd's part. Decides nothing: keel.mesh.lifecycle.removalpolicy does.
-
-(V1) What the window guards is this node's own peer. Everywhere else the peer goes when the record
-     comes, so nothing is signed that might still be undone.
-(V2) Signed and blocked before the window's record ends: a kill in between leaves the member out,
-     and nothing is signed twice.
+A signed record cannot be undone, so it waits for the confirmation. It is stored before the pending
+change ends, so that a crash in between leaves the member out.
 """
 
 from __future__ import annotations
@@ -46,21 +42,16 @@ VOTED = "voted out by `keel mesh remove`"
 
 
 class Removed(Struct, frozen=True, kw_only=True):
-    """What became of it. `counts`: it is no member any more for anybody who has the records;
-    `votes` is the count, where votes are what it goes by; `etcd`: what its etcd member does;
-    `enforced`: what holds in etcd now, and what does not yet; `admitter`: who may remove for all
-    what is only blocked here."""
-
     name: str
     address: IPv6Address
     means: Means
-    counts: bool
+    counts: bool  # for the whole mesh
     votes: str = ""
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
-    etcd: str = ""
+    etcd: str = ""  # a note, if it stays in the etcd cluster
     enforced: Enforced = field(default_factory=Enforced)
-    admitter: str = ""
+    admitter: str = ""  # who could remove it for all
 
 
 def remove(
@@ -72,12 +63,11 @@ def remove(
     typed: str | None = None,
     consent: Override | None = None,
 ) -> Done[Removed] | Incomplete[PendingChange]:
-    """The member gone, or an open window that only the operator may confirm. `typed`: its name,
-    given once more, which a lost one needs, and a consent. Refused by rule, with nothing
-    changed."""
+    """Incomplete if the operator has to confirm. --lost and a `consent` need the name in
+    `typed`."""
     node = store.require(host)
     refuse_removed(host, node)
-    gone = _gone(node, text)
+    gone = _already_removed(node, text)
     if gone is not None:
         return Done(value=gone)
     member = members.find(node.view, text)
@@ -86,54 +76,56 @@ def remove(
     removing = PeerRemoval(
         subject=member.key, name=member.display, address=member.address, means=means
     )
-    _say_cost(host, view)
+    if view.is_signer:
+        host.console.say(
+            f"{view.name} is the signer: nobody else can grant, renew or revoke a certificate of"
+            " etcd's, which ends with the first of them; if its disk can be read, put that into"
+            " another machine instead"
+        )
     if (mode is Mode.LOST or consent not in (None, Override())) and not host.dry_run:
-        removalpolicy.refuse_slip(member.display, typed)
+        removalpolicy.require_typed_name(member.display, typed)
     if removalpolicy.is_done(view, means):
-        return Done(value=_removed(node, removing))
+        return Done(value=_result(node, removing))
     option = "" if mode is Mode.PLAIN else f"--{mode.value} "
     commitconfirm.refuse_pending(host)
-    for told in memberremoval.check_removal(  # before the window opens
-        host,
-        node,
-        member,
-        consent,
-        command=f"keel mesh remove {option}{member.display}",
-        means=means,
-    ):
-        host.console.say(told)
+    command = f"keel mesh remove {option}{member.display}"
+    notes = memberremoval.check_removal(host, node, member, consent, command=command, means=means)
+    for note in notes:
+        host.console.say(note)
     host.begin(removalpolicy.plan(view, means))
     if view.blocked:  # its peer is gone already
         with commitconfirm.changing(host) as node:
-            node, records = _settle(host, node, removing)
-        return _spread(host, node, removing, records)
-    return _under_window(host, spec, removing)
+            node, records = _sign_or_block(host, node, removing)
+        return _announce(host, node, removing, records)
+    return _drop_peer(host, spec, removing)
 
 
-def _under_window(
+def _drop_peer(
     host: Host, spec: Spec, removing: PeerRemoval
 ) -> Done[Removed] | Incomplete[PendingChange]:
-    def still(at: Node) -> PeerRemoval:
-        members.find(at.view, removing.subject)  # Refused when it went meanwhile
+    def check_still_member(node: Node) -> PeerRemoval:
+        members.find(node.view, removing.subject)  # Refused when it went meanwhile
         return removing
 
     try:
-        found = commitconfirm.change(host, spec, still)
+        pending = commitconfirm.change(host, spec, check_still_member)
     except Refused:
-        gone = _gone(store.require(host), removing.subject)
+        gone = _already_removed(store.require(host), removing.subject)
         if gone is None:
             raise
-        return Done(value=gone)  # another's removal came, or the operator's word, meanwhile
-    if isinstance(found, Incomplete):
-        return found
-    return carry_out(host, spec, found, removing)
+        return Done(value=gone)  # meanwhile another member removed it, or the operator confirmed
+    if isinstance(pending, Incomplete):
+        return pending
+    return carry_out(host, spec, pending, removing)
 
 
-def carry_out(host: Host, spec: Spec, found: PendingChange, removing: PeerRemoval) -> Done[Removed]:
-    """What follows from a confirmed removal (V2)."""
-    with commitconfirm.committing(host, spec, found) as node:
-        node, records = _settle(host, node, removing)
-    return _spread(host, node, removing, records)
+def carry_out(
+    host: Host, spec: Spec, pending: PendingChange, removing: PeerRemoval
+) -> Done[Removed]:
+    """Finish a removal that was confirmed."""
+    with commitconfirm.committing(host, spec, pending) as node:
+        node, records = _sign_or_block(host, node, removing)
+    return _announce(host, node, removing, records)
 
 
 def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
@@ -145,16 +137,7 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
     view = _observe(host, node, member, Mode.PLAIN)
     lost = removing.means is Means.REMOVAL and view.right is Right.NONE
     means = Means.BLOCK if lost else removing.means
-    return removalpolicy.following(view, means)
-
-
-def _say_cost(host: Host, view: RemovalView) -> None:
-    if view.is_holder:
-        host.console.say(
-            f"{view.name} is the signer: nobody else can grant, renew or revoke a certificate of"
-            " etcd's, which ends with the first of them; if its disk can be read, put that into"
-            " another machine instead"
-        )
+    return removalpolicy.plan_confirmed(view, means)
 
 
 def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
@@ -164,24 +147,23 @@ def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
         is_self=member.key == node.key,
         name=member.display,
         right=recordbuilder.right_to_remove(node.roster, node.key, member.key),
-        is_holder=signer.signer_of(State(host, node)) == member.key,
+        is_signer=signer.signer_of(State(host, node)) == member.key,
         answers=answers,
         blocked=member.key in node.blocked,
         voted=_own_vote(node, member.key) is not None,
         listed=record is not None and member.address in record.members,
-        admitter=_admitter(node, member.key),
+        admitter=_admitter_name(node, member.key),
     )
 
 
-def _settle(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node, tuple[bytes, ...]]:
-    """Sign and block what is not yet; the node then, and the records to tell. What a right would
-    have signed is a block when the right is gone. Hold the lock."""
+def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node, tuple[bytes, ...]]:
+    """Sign or block, unless that is done. Return the node and the records to send. If the right to
+    remove was lost meanwhile, only a block remains. Hold the lock."""
     subject, means = removing.subject, removing.means
-    if subject in node.view.removed:
-        return node, tuple(node.roster.raws[record] for record in node.view.removed[subject])
     live = node.view.by_key(node.key) is not None
     right = recordbuilder.right_to_remove(node.roster, node.key, subject)
-    if means is Means.REMOVAL and live and right is not Right.NONE:
+    by_right = means is Means.REMOVAL and live and right is not Right.NONE
+    if by_right or subject in node.view.removed:
         return store.sign(host, node, recordbuilder.new_removal, subject)
     why = VOTED if means is Means.VOTE else BLOCKED
     store.save_trust(host, with_block(node.trust, subject, why=why, now=host.clock.now()))
@@ -194,29 +176,23 @@ def _settle(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node, tuple[
     return store.sign(host, node, recordbuilder.new_vote, subject)
 
 
-def _spread(
+def _announce(
     host: Host, node: Node, removing: PeerRemoval, records: tuple[bytes, ...]
 ) -> Done[Removed]:
-    """Tell whoever answers; a block is nobody else's business."""
+    """Send the records, of which a block has none, and do etcd's part."""
     told, not_told = (
         broadcast.push_records(host, node, others(node), records) if records else ((), ())
     )
-    found = _removed(node, removing)
+    result = _result(node, removing)
     enforced = memberremoval.finish_removal(host, node, removing.subject, removing.name)
     record = savereceived.current_record(State(host))
-    stays = not found.counts and record is not None and removing.address in record.members
-    found = replace(
-        found,
-        told=told,
-        not_told=not_told,
-        etcd=ETCD_STAYS if stays else "",
-        enforced=enforced,
-    )
-    return Done(value=found, changed=(f"member/{found.name} {_DONE[found.means]}",))
+    stays = not result.counts and record is not None and removing.address in record.members
+    etcd = "it stays a member of etcd, which counts it: this removal is local" if stays else ""
+    result = replace(result, told=told, not_told=not_told, etcd=etcd, enforced=enforced)
+    return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))
 
 
-def _removed(node: Node, removing: PeerRemoval) -> Removed:
-    """What the records come to now; a right that was lost meanwhile left a block."""
+def _result(node: Node, removing: PeerRemoval) -> Removed:
     subject, means = removing.subject, removing.means
     counts = subject in node.view.removed
     votes = removalpolicy.count_text(node.view.tallies.get(subject)) if means is Means.VOTE else ""
@@ -226,45 +202,38 @@ def _removed(node: Node, removing: PeerRemoval) -> Removed:
         means=Means.BLOCK if means is Means.REMOVAL and not counts else means,
         counts=counts,
         votes=votes,
-        admitter=_admitter(node, subject),
+        admitter=_admitter_name(node, subject),
     )
 
 
-def _admitter(node: Node, subject: SigningKey) -> str:
-    """What the member is called that may remove it as its admitter; empty when none lives."""
+def _admitter_name(node: Node, subject: SigningKey) -> str:
     member = node.view.by_key(subject)
     admitter = node.view.by_key(member.remover) if member and member.remover else None
     return admitter.display if admitter else ""
 
 
-def _gone(node: Node, text: str) -> Removed | None:
-    """A former member by that name, address or key, when no live one is meant by it."""
+def _already_removed(node: Node, text: str) -> Removed | None:
+    """The result for a member that is removed already, unless `text` also names a live one."""
     if any(text in (m.display, m.key, m.address.compressed, *m.names) for m in node.view.members):
         return None
     founding = node.roster.founding
     bodies = (founding.genesis, *(entry.body for entry in node.roster.entries.values()))
-    for one in bodies:
-        if isinstance(one, Admission | Genesis) and one.ed25519 in node.view.removed:
-            key, name, address = one.ed25519, one.name, founding.address_of(one.ed25519)
+    for body in bodies:
+        if isinstance(body, Admission | Genesis) and body.ed25519 in node.view.removed:
+            key, name, address = body.ed25519, body.name, founding.address_of(body.ed25519)
             if text in (name, key, address.compressed):
                 gone = PeerRemoval(subject=key, name=name, address=address, means=Means.REMOVAL)
-                return _removed(node, gone)
+                return _result(node, gone)
     return None
 
 
 def _own_vote(node: Node, subject: SigningKey) -> bytes | None:
-    return next(
-        (
-            entry.raw
-            for entry in node.roster.entries.values()
-            if isinstance(entry.body, Vote)
-            and (entry.signer, entry.body.subject) == (node.key, subject)
-        ),
-        None,
-    )
+    for entry in node.roster.entries.values():
+        vote = entry.body
+        if isinstance(vote, Vote) and (vote.voter, vote.subject) == (node.key, subject):
+            return entry.raw
+    return None
 
-
-ETCD_STAYS = "it stays a member of etcd, which counts it: this removal is local"
 
 _DONE = {
     Means.REMOVAL: "removed",

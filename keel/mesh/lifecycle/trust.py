@@ -18,35 +18,33 @@ from keel.unitnames import SYNC_UNIT
 
 
 def listing(host: Host) -> tuple[tuple[str, str, str], ...]:
-    """Every other member, by name: display name, address, and `operator`, `joined`, `none` or
-    `blocked`."""
+    """Each other member's name, address, and `operator`, `joined`, `none` or `blocked`."""
     node = store.require(host)
     origins = {root.key: root.origin.value for root in node.trust.roots}
     origins |= {block.key: "blocked" for block in node.trust.blocks}
     return tuple(
         (member.display, member.address.compressed, origins.get(member.key, "none"))
-        for member in sorted(node.view.members, key=lambda one: (one.display, one.address))
+        for member in sorted(node.view.members, key=lambda peer: (peer.display, peer.address))
         if member.key != node.key
     )
 
 
 def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
-    """The member is a trust root of this node by its operator's word, or is none any more; its
-    membership is untouched. `add` lifts a block of it; the others are told."""
+    """Add or drop a trust root; it stays a member either way. Adding also lifts a block."""
     with commitconfirm.changing(host) as node:
         refuse_removed(host, node)
-        member, held = members.find(node.view, name), node.trust
+        member, before = members.find(node.view, name), node.trust
         if member.key == node.key:
             why = "this node needs no trust in itself"
             raise Refused("trust-self", why, "name another member")
-        rest = trust.without(held, member.key)
-        adds = add and member.key not in trust.operator_roots(held)
-        lifts = add and trust.is_blocked(held, member.key)
-        wanted = held if add else replace(held, roots=rest.roots)
+        rest = trust.without(before, member.key)
+        adds = add and member.key not in trust.operator_roots(before)
+        lifts = add and trust.is_blocked(before, member.key)
+        wanted = before if add else replace(before, roots=rest.roots)
         if adds or lifts:
             root = TrustRoot(key=member.key, origin=Origin.OPERATOR, since=host.clock.now())
             wanted = replace(rest, roots=(*rest.roots, root))
-        changes = wanted != held
+        changes = wanted != before
         signs = changes and selfrecord.due(host, spec, replace(node, trust=wanted)) is not None
         host.begin(
             Plan.of(

@@ -1,4 +1,4 @@
-"""This node's clock: what it heard and saw of the time, kept and judged; and `keel mesh doctor`."""
+"""Stores the evidence about this node's clock, and refuses to sign by a wrong one."""
 
 from __future__ import annotations
 
@@ -10,100 +10,87 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.node import clockskew, store
-from keel.mesh.node.clockskew import ACCEPT, SET_RIGHT, Heard, Highest, Judged
+from keel.mesh.node.clockskew import ACCEPT, SET_RIGHT, HighestTime, Offsets, Verdict
 from keel.mesh.node.store import Node, others
 from keel.outcome import Done, Plan
 from keel.ports import Host
 
-UNHEARD = "no member was heard since the boot, and NTP does not keep it: nothing is renewed by it"
+UNCONFIRMED = (
+    "no member was heard since the boot, and NTP does not keep it: nothing is renewed by it"
+)
 
 
-class ClockFound(Struct, frozen=True, kw_only=True):
-    """The clock and what speaks for and against it; `why` and `remedy` also where nothing does, and
-    nobody vouches for it."""
+class ClockReport(Struct, frozen=True, kw_only=True):
+    """For `keel mesh doctor`. `why` and `remedy` are also set for a clock that nobody confirms."""
 
     now: datetime
     highest: datetime | None
-    judged: Judged
+    judged: Verdict
     synchronized: bool
     why: str
     remedy: str
 
 
-def look_at_clock(host: Host) -> ClockFound:
-    """This node's clock; asks NTP, but no member: those were heard by the last sync."""
+def look_at_clock(host: Host) -> ClockReport:
+    """Asks NTP. The members' times are those of the last sync."""
     node = store.require(host)
     highest = load_highest_time(host)
-    judged = judge_clock(host)
-    why, remedy = judged.why, judged.remedy
+    verdict = judge_clock(host)
+    why, remedy = verdict.why, verdict.remedy
     if not why and clock_is_unheard(host, node):
-        why, remedy = UNHEARD, ACCEPT
-    return ClockFound(
+        why, remedy = UNCONFIRMED, ACCEPT
+    return ClockReport(
         now=host.clock.now(),
         highest=highest.time if highest else None,
-        judged=judged,
+        judged=verdict,
         synchronized=host.machine.clock_synchronized(),
         why=why,
         remedy=remedy,
     )
 
 
-def accept_clock(host: Host) -> Done[ClockFound]:
-    """The operator's word that the clock is right: the highest time seen is what it says now.
-    Refused while most members say otherwise; it would change nothing."""
-    found = look_at_clock(host)
-    if found.remedy == SET_RIGHT:
-        raise Refused("clock-contradicted", found.why, SET_RIGHT)
-    kept = codec.time_text(found.now)
-    host.begin(Plan.of((True, "accept-clock", kept, "from here on no time before it is believed")))
-    save_highest_time(host, found.now)
-    return Done(value=look_at_clock(host), changed=(f"clock {kept} accepted",))
+def accept_clock(host: Host) -> Done[ClockReport]:
+    """Take the operator's word that the clock is right, unless most members contradict it."""
+    report = look_at_clock(host)
+    if report.remedy == SET_RIGHT:
+        raise Refused("clock-contradicted", report.why, SET_RIGHT)
+    now = codec.time_text(report.now)
+    host.begin(Plan.of((True, "accept-clock", now, "from here on no time before it is believed")))
+    save_highest_time(host, report.now)
+    return Done(value=look_at_clock(host), changed=(f"clock {now} accepted",))
 
 
-def keep_clocks(host: Host, said: Iterable[datetime], *, asked: datetime) -> None:
-    """Keep what the members' clocks said in answers to questions asked at `asked`; when nobody
-    answered, what was heard before stays."""
+def keep_clocks(host: Host, times: Iterable[datetime], *, asked: datetime) -> None:
+    """Store the offsets of the members' `times`. If nobody answered, the earlier ones stay."""
     now = host.clock.now()
-    ahead = tuple(clockskew.ahead_by(one, asked, now).total_seconds() for one in said)
-    if not ahead:
-        return
-    heard = Heard(ahead=ahead, now=now, monotonic=host.clock.monotonic())
-    store.keep_hint(host, host.paths.clocks, codec.dumps(heard))
-
-
-def keep_first_clock(host: Host, said: datetime, *, asked: datetime) -> None:
-    """The same of one member's answer before the first sync; what a sync heard of many stays."""
-    if not judge_clock(host).heard:
-        keep_clocks(host, (said,), asked=asked)
+    if ahead := tuple(clockskew.ahead_by(time, asked, now).total_seconds() for time in times):
+        offsets = Offsets(ahead=ahead, now=now, monotonic=host.clock.monotonic())
+        store.keep_hint(host, host.paths.clocks, codec.dumps(offsets))
 
 
 def keep_time(host: Host) -> None:
-    """Keep the time as the highest seen, when somebody vouches for it; NTP is asked only when
-    nobody was heard in this boot."""
+    """Advance the highest time seen, if the members or NTP confirm the clock."""
     highest = load_highest_time(host)
-    now, judged = host.clock.now(), judge_clock(host)
+    now, verdict = host.clock.now(), judge_clock(host)
     if highest is not None and now - highest.time < clockskew.LIMIT:
         return
-    ntp = judged.heard == 0 and host.machine.clock_synchronized()
-    if clockskew.vouched(judged, ntp=ntp):
+    ntp = verdict.heard == 0 and host.machine.clock_synchronized()
+    if clockskew.vouched(verdict, ntp=ntp):
         save_highest_time(host, now)
 
 
 def save_highest_time(host: Host, now: datetime) -> None:
-    """From now on this node, while it hears nobody, believes no time before this one."""
     with store.locked(host, "the mesh"):
-        host.files.write(host.paths.clock, codec.dumps(Highest(time=now)))
+        host.files.write(host.paths.clock, codec.dumps(HighestTime(time=now)))
 
 
-def load_highest_time(host: Host) -> Highest | None:
-    """The highest time seen; None before there was one."""
-    return codec.read_state(Highest, host.paths.clock, host.files.read(host.paths.clock))
+def load_highest_time(host: Host) -> HighestTime | None:
+    return codec.read_state(HighestTime, host.paths.clock, host.files.read(host.paths.clock))
 
 
-def judge_clock(host: Host) -> Judged:
-    """What speaks for and against this node's clock."""
+def judge_clock(host: Host) -> Verdict:
     return clockskew.judge(
-        store.load_hint(host, Heard, host.paths.clocks),
+        store.load_hint(host, Offsets, host.paths.clocks),
         load_highest_time(host),
         now=host.clock.now(),
         monotonic=host.clock.monotonic(),
@@ -112,15 +99,12 @@ def judge_clock(host: Host) -> Judged:
 
 
 def clock_is_off(host: Host) -> bool:
-    """Whether this node's clock cannot be right: it differs from most members' that answered in
-    the last sync, or is before a time that this node has seen."""
     return judge_clock(host).off
 
 
 def clock_is_unheard(host: Host, node: Node) -> bool:
-    """Whether nobody vouches for the clock that this node booted with: NTP does not keep it, no
-    other member was heard, and since the boot none of these nor the operator agreed with it. Never
-    of one that is alone: there is nobody to hear."""
+    """Whether neither a member, NTP nor the operator has confirmed the clock since the boot. False
+    on a node that is alone."""
     if not others(node) or judge_clock(host).heard:
         return False
     highest = load_highest_time(host)
@@ -131,7 +115,7 @@ def clock_is_unheard(host: Host, node: Node) -> bool:
 
 
 def refuse_wrong_clock(host: Host) -> None:
-    """Refused while this node may sign nothing that lives by the clock."""
-    judged = judge_clock(host)
-    if judged.off:
-        raise Refused("clock-off", judged.why, f"{judged.remedy}; then run this again")
+    """Call this before signing anything that expires."""
+    verdict = judge_clock(host)
+    if verdict.off:
+        raise Refused("clock-off", verdict.why, f"{verdict.remedy}; then run this again")

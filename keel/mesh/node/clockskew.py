@@ -1,9 +1,7 @@
-"""Whether this node's clock is right, by what the members' signed answers say of the time.
+"""Whether this node's clock is right, judged by the times in the members' signed answers.
 
-Pure. keel issues and forms nothing while its clock differs from most answering members' by five
-minutes or more. Each sync keeps what it heard in /run, with both of its own
-clocks: a wall clock that was set since moves every difference by as much as it left the monotonic
-one, so that the judgement follows at once, in either direction, without asking again.
+The offsets are stored with both of this node's clocks. If the wall clock is set later, it moves
+against the monotonic one, and the verdict follows at once, without asking again.
 """
 
 from __future__ import annotations
@@ -16,38 +14,34 @@ from msgspec.structs import replace
 from keel import codec
 from keel.publicrecord import StateRecord
 
-LIMIT = timedelta(seconds=300)
-"""As far apart as two members' messages may be."""
+LIMIT = timedelta(seconds=300)  # the channel refuses messages beyond that
 
 SET_RIGHT = "set this node's clock right: `timedatectl set-ntp true`, or `timedatectl set-time`"
 ACCEPT = "if the clock is right: `keel mesh doctor --accept-clock`; if not: `timedatectl set-time`"
 
 
-class Heard(StateRecord, frozen=True, kw_only=True):
-    """How far each answering member's clock was ahead of this node's, in seconds, and what this
-    node's own two clocks said then."""
+class Offsets(StateRecord, frozen=True, kw_only=True):
+    """How many seconds each member's clock was ahead, and this node's own clocks at that time."""
 
     ahead: tuple[float, ...]
     now: datetime
     monotonic: float
 
 
-def ahead_by(said: datetime, asked: datetime, heard: datetime) -> timedelta:
-    """How far a member's clock is surely from ours: nothing while what it said lies between the
-    question and the answer; positive when it is ahead."""
-    return said - min(max(said, asked), heard)
+def ahead_by(theirs: datetime, sent: datetime, received: datetime) -> timedelta:
+    """The offset that is certain: zero if `theirs` lies between the request and its answer."""
+    return theirs - min(max(theirs, sent), received)
 
 
-class Highest(StateRecord, frozen=True, kw_only=True):
-    """The highest time that this node has seen and had reason to believe."""
+class HighestTime(StateRecord, frozen=True, kw_only=True):
+    """The latest time that this node had reason to believe."""
 
     time: datetime
 
 
-class Judged(Struct, frozen=True, kw_only=True):
-    """What speaks for and against the clock: `heard` members answered in this boot, `differ` of
-    them by five minutes or more. `why`: what is wrong, and `remedy`: what to type; both empty while
-    nothing is."""
+class Verdict(Struct, frozen=True, kw_only=True):
+    """`heard` members answered since the boot, and `differ` of them are off by LIMIT or more. `why`
+    and `remedy` are empty while nothing is wrong."""
 
     heard: int = 0
     differ: int = 0
@@ -56,41 +50,38 @@ class Judged(Struct, frozen=True, kw_only=True):
 
     @property
     def off(self) -> bool:
-        """Whether nothing may be signed by it; what cannot be judged counts as wrong."""
         return bool(self.why)
 
 
 def judge(
-    heard: Heard | None,
-    highest: Highest | None,
+    offsets: Offsets | None,
+    highest: HighestTime | None,
     *,
     now: datetime,
     monotonic: float,
     earliest: datetime,
-) -> Judged:
-    """Whether this node's clock can be right, by those that answered in this boot; by `highest`
-    while there are none. `earliest`: when keel was built; no member's agreement makes a clock right
-    that is before it."""
+) -> Verdict:
+    """Judge by the members that answered since the boot, or else by `highest`. No clock is right
+    before `earliest`, when keel was built."""
     if now < earliest:
         built = codec.format_time(earliest)
         why = f"the clock is before {built}, when this version of keel was built"
-        return Judged(why=why, remedy=SET_RIGHT)
-    if heard is None or heard.monotonic > monotonic:
+        return Verdict(why=why, remedy=SET_RIGHT)
+    if offsets is None or offsets.monotonic > monotonic:
         if highest is None or now >= highest.time:
-            return Judged()
+            return Verdict()
         seen = codec.time_text(highest.time)
         why = f"no member was heard, and the clock is before {seen}, which it has seen"
-        return Judged(why=why, remedy=ACCEPT)
-    was_set = (now - heard.now).total_seconds() - (monotonic - heard.monotonic)
-    differ = sum(abs(one - was_set) >= LIMIT.total_seconds() for one in heard.ahead)
-    judged = Judged(heard=len(heard.ahead), differ=differ)
-    if 2 * differ <= judged.heard:
-        return judged
-    why = f"{differ} of {judged.heard} members' clocks differ by five minutes or more"
-    return replace(judged, why=why, remedy=SET_RIGHT)
+        return Verdict(why=why, remedy=ACCEPT)
+    stepped = (now - offsets.now).total_seconds() - (monotonic - offsets.monotonic)
+    differ = sum(abs(ahead - stepped) >= LIMIT.total_seconds() for ahead in offsets.ahead)
+    verdict = Verdict(heard=len(offsets.ahead), differ=differ)
+    if 2 * differ <= verdict.heard:
+        return verdict
+    why = f"{differ} of {verdict.heard} members' clocks differ by five minutes or more"
+    return replace(verdict, why=why, remedy=SET_RIGHT)
 
 
-def vouched(judged: Judged, *, ntp: bool) -> bool:
-    """Whether the time may be kept as the highest seen: most members agree with it, or, while none
-    was heard, NTP does."""
-    return not judged.off if judged.heard else ntp
+def vouched(verdict: Verdict, *, ntp: bool) -> bool:
+    """Whether most members agree with the clock, or NTP does if none has answered."""
+    return not verdict.off if verdict.heard else ntp

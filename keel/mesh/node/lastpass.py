@@ -1,10 +1,4 @@
-"""What the timers' last passes came to: when this node's etcd cluster was last tended, and whether
-that was too long ago; and why the last sync could not do its work.
-
-Owns the stamps in /run: they forget with the boot, and then `keel mesh up`, which every boot begins
-with, stands for a tend: a container's clock goes on from its machine's boot, which may be long ago.
-The textfile, status, and what a member says of itself when it is greeted follow them.
-"""
+"""When the last tend ended, and why the last sync failed. Both are kept in /run."""
 
 from __future__ import annotations
 
@@ -15,50 +9,45 @@ from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
 from keel.ports import Host
 
-PERIOD_SECONDS = 300.0
-SILENT_SECONDS = 3 * PERIOD_SECONDS
+SILENT_SECONDS = 900.0  # three periods of the tend's timer
 TENDED = "keel_tend_last_success_timestamp_seconds"
 WARNING = "keel_warning"
 
 
 def note(host: Host) -> None:
-    """A pass ended, the timer was started, or this node comes into its mesh: just now."""
+    """Record a tend, or a moment from which the next is awaited."""
     store.keep_hint(host, host.paths.tended, codec.dumps(host.clock.monotonic()))
 
 
 def note_boot(host: Host) -> None:
-    """This node was booted: nothing could tend it before."""
+    """A boot counts as a tend, since a container's monotonic clock does not start at zero."""
     if _stamp(host) is None:
         note(host)
 
 
 def last(host: Host) -> datetime:
-    """When the last pass ended, or else the boot. By this node's clock of now."""
     return host.clock.now() - timedelta(seconds=_age(host))
 
 
 def silent_seconds(host: Host) -> int | None:
-    """For how long nothing tended this node's etcd cluster; None while that is as it should be."""
+    """The time since the last tend, if the next is overdue."""
     age = _age(host)
     return int(age) if age >= SILENT_SECONDS else None
 
 
 def _age(host: Host) -> float:
-    now, stamp = host.clock.monotonic(), _stamp(host)
-    return now if stamp is None else now - stamp
+    return host.clock.monotonic() - (_stamp(host) or 0.0)
 
 
 def _stamp(host: Host) -> float | None:
-    """That of this boot, by the monotonic clock, if there is one."""
     stamp = store.load_hint(host, float, host.paths.tended)
     return None if stamp is None or stamp > host.clock.monotonic() else stamp
 
 
 def note_failed_sync(host: Host, error: KeelError) -> None:
-    """Keep it for status; that another command was at work is no failure."""
-    if not isinstance(error, LockHeld):
-        said = f"{error.summary()}\n{error.remedy()}"
-        store.keep_hint(host, host.paths.sync_failed, said.encode())
+    if not isinstance(error, LockHeld):  # another command at work is no failure
+        text = f"{error.summary()}\n{error.remedy()}"
+        store.keep_hint(host, host.paths.sync_failed, text.encode())
 
 
 def note_sync(host: Host) -> None:
@@ -66,7 +55,7 @@ def note_sync(host: Host) -> None:
 
 
 def failed_sync(host: Host) -> tuple[str, str] | None:
-    """What was wrong, and what to do about it."""
+    """The error and its remedy."""
     raw = host.files.read(host.paths.sync_failed)
     if raw is None:
         return None

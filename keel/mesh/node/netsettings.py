@@ -1,7 +1,6 @@
-"""The network settings in force: port, MTU and endpoints, as they were last applied.
+"""network.json: the port, MTU and endpoints that were last applied.
 
-Owns network.json. An edit of the spec takes effect when it is applied, under a network window; the
-timers that raise the interface meanwhile go by what is in force, not by what they read.
+An edit of the spec takes effect only as a confirmed change. Until then the timers go by this file.
 """
 
 from __future__ import annotations
@@ -16,31 +15,29 @@ from keel.spec.model import Spec
 
 
 def load(host: Host) -> Settings | None:
-    """Those that were applied last; None before this node's interface was first raised."""
+    """None before the interface was first brought up."""
     path = host.paths.settings
     return codec.read_state(Settings, path, host.files.read(path))
 
 
 def save(host: Host, settings: Settings) -> None:
-    """These hold from here on; nothing is written when they do already."""
     if load(host) != settings:
         host.files.write(host.paths.settings, codec.dumps(settings))
 
 
 def in_force(host: Host, spec: Spec) -> Spec:
-    """The spec with the settings that hold now in place of its own: those of an open window, or
-    those applied last."""
-    found = store.load_pending_change(host)
-    armed = found.resetting.after if found and found.resetting else None
-    return with_settings(spec, armed or load(host) or settings_of(spec))
+    """The spec with the settings of a pending change, or else with those last applied."""
+    pending = store.load_pending_change(host)
+    on_trial = pending.resetting.after if pending and pending.resetting else None
+    return with_settings(spec, on_trial or load(host) or settings_of(spec))
 
 
-def with_settings(spec: Spec, held: Settings) -> Spec:
+def with_settings(spec: Spec, settings: Settings) -> Spec:
     wireguard = replace(
         spec.network.wireguard,
-        port=held.port,
-        mtu=held.mtu,
-        endpoints=held.endpoints,
-        interface=held.interface or spec.network.wireguard.interface,
+        port=settings.port,
+        mtu=settings.mtu,
+        endpoints=settings.endpoints,
+        interface=settings.interface or spec.network.wireguard.interface,
     )
     return replace(spec, network=replace(spec.network, wireguard=wireguard))

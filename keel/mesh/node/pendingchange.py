@@ -1,20 +1,11 @@
-"""The network window: a change to the network that undoes itself unless it is confirmed.
+"""window.json: the one change to the network that waits for its confirmation.
 
-Owns window.json and its rules; keel.mesh.wireguard.commitconfirm arms, applies, confirms and
-undoes.
+The file overrides the rest of the state: its subject is no peer, its settings are in force. To undo
+the change is to delete the file. To confirm it is to write its result into the state first. So a
+command that dies leaves nothing half done. keel.mesh.wireguard.commitconfirm does both.
 
-(W1) The record stands before the effect, and holds in place of the state below it: its subject is
-     no peer, its settings are in force. So undoing is to end the record; what raises the interface
-     next, at the latest a sync, puts the machine back.
-(W2) Witnesses are the members that answered a signed ping in full packets just before, the subject
-     not counted; a signed refusal is an answer. More than half of them have to answer again.
-(W3) Only the operator confirms when nobody answered before, or when the change touches the path of
-     an SSH session: one with the subject, or, as ports and endpoints are everybody's, with any
-     address of the mesh.
-(W4) To confirm it is to write what it leaves into the state below it, then to end the record. So
-     of a confirmation and an undoing at one moment the first to have the lock is the end, and a
-     command that dies leaves nothing half done.
-(W5) One at a time: while a record stands, other changes are refused.
+Witnesses are the members that answered a full-size ping just before. More than half of them have to
+answer again. Without witnesses, or if an SSH session is affected, only the operator confirms.
 """
 
 from __future__ import annotations
@@ -32,43 +23,32 @@ WINDOW_SECONDS = 120.0
 """Long enough for a new SSH session over a bad link and one command typed into it."""
 
 
-Sessions = Collection[IPv4Address | IPv6Address]
-"""The far ends of sshd's established connections."""
+Sessions = Collection[IPv4Address | IPv6Address]  # the remote ends of sshd's connections
 
 
 class Means(StrEnum):
-    REMOVAL = "removal"
-    """Signed by right, for all members."""
-    VOTE = "vote"
-    """A block here, and one vote of those that it takes."""
-    BLOCK = "block"
-    """A block here."""
+    REMOVAL = "removal"  # by right, for all members
+    VOTE = "vote"  # a block on this node, and one vote
+    BLOCK = "block"  # on this node only
 
 
 class Settings(StateRecord, frozen=True, kw_only=True):
-    """What the others see of this node's WireGuard; no endpoints: this host's own addresses."""
+    """Empty `endpoints` mean this host's own addresses. A member's `interface` never changes."""
 
     port: int
     mtu: int
     endpoints: tuple[Endpoint, ...] = ()
     interface: str | None = None
-    """The one that is raised; it never changes on a member."""
 
 
 def settings_of(spec: Spec) -> Settings:
-    """What a spec wants of the settings that a window guards."""
     wanted = spec.network.wireguard
     return Settings(
-        port=wanted.port,
-        mtu=wanted.mtu,
-        endpoints=wanted.endpoints,
-        interface=wanted.interface,
+        port=wanted.port, mtu=wanted.mtu, endpoints=wanted.endpoints, interface=wanted.interface
     )
 
 
 class PeerRemoval(StateRecord, frozen=True, kw_only=True):
-    """A member that is to go, as it was shown when the command was given."""
-
     subject: SigningKey
     name: str
     address: IPv6Address
@@ -84,8 +64,7 @@ Change = PeerRemoval | SettingsChange
 
 
 class PendingChange(StateRecord, frozen=True, kw_only=True):
-    """window.json. Exactly one of `removing` and `resetting` is there; `why` says why only the
-    operator confirms, and is empty when the members do."""
+    """`why` is the reason that only the operator can confirm, or empty if the members can."""
 
     id: Nonce
     opened: datetime
@@ -101,9 +80,9 @@ class PendingChange(StateRecord, frozen=True, kw_only=True):
 
     @property
     def change(self) -> Change:
-        found = self.removing or self.resetting
-        assert found is not None  # noqa: S101  # its own rule
-        return found
+        change = self.removing or self.resetting
+        assert change is not None  # noqa: S101  # see __post_init__
+        return change
 
 
 def begin(
@@ -115,49 +94,42 @@ def begin(
     sessions: Sessions,
     prefix: IPv6Network,
 ) -> PendingChange:
-    """The window for a change, with the members that answered just before (W2, W3)."""
     return PendingChange(
         id=id,
         opened=now,
         ends=now + timedelta(seconds=WINDOW_SECONDS),
-        why=_only_the_operator(change, witnesses, sessions, prefix),
+        why=_why_operator_confirms(change, witnesses, sessions, prefix),
         witnesses=tuple(sorted(witnesses)),
         removing=change if isinstance(change, PeerRemoval) else None,
         resetting=None if isinstance(change, PeerRemoval) else change,
     )
 
 
-def suffices(window: PendingChange, answered: Collection[SigningKey]) -> bool:
-    """Whether these members' answers confirm it (W2)."""
-    return 2 * len(set(window.witnesses) & set(answered)) > len(window.witnesses)
+def suffices(pending: PendingChange, answered: Collection[SigningKey]) -> bool:
+    return 2 * len(set(pending.witnesses) & set(answered)) > len(pending.witnesses)
 
 
-def describe(window: PendingChange) -> str:
-    match window.change:
+def describe(pending: PendingChange) -> str:
+    match pending.change:
         case PeerRemoval(name=name):
             return f"the removal of {name}"
-        case SettingsChange() as found:
-            return f"the change of {' and '.join(differences(found.before, found.after))}"
+        case SettingsChange(before=before, after=after):
+            return f"the change of {' and '.join(differences(before, after))}"
 
 
 def differences(before: Settings, after: Settings) -> tuple[str, ...]:
-    """Which of the settings differ, by their names in the spec."""
-    pairs = (
-        ("port", before.port, after.port),
-        ("mtu", before.mtu, after.mtu),
-        ("endpoints", before.endpoints, after.endpoints),
-    )
-    return tuple(name for name, one, other in pairs if one != other)
+    names = ("port", "mtu", "endpoints")
+    return tuple(name for name in names if getattr(before, name) != getattr(after, name))
 
 
-def _only_the_operator(
+def _why_operator_confirms(
     change: Change, witnesses: Collection[SigningKey], sessions: Sessions, prefix: IPv6Network
 ) -> str:
     match change:
         case PeerRemoval():
             touched = change.address in sessions
         case SettingsChange():
-            touched = any(one in prefix for one in sessions)
+            touched = any(remote in prefix for remote in sessions)
     if touched:
         return "an SSH session to this node goes over what it changes"
     return "" if witnesses else "no member answered just before"

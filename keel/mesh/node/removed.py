@@ -1,8 +1,7 @@
-"""What a node does once it knows that it was removed from its mesh: nothing that needs the others.
+"""A node that knows that it was removed refuses whatever needs the other members.
 
-Owns the one refusal and the note behind it. A node that was off while it was removed reaches nobody
-who could send it the record; a member whose invite it redeems says so all the same. That word is
-no proof: it is kept until any member exchanges records with this node again.
+If it was off at the time, nobody sends it the record, but an inviter tells it when it tries to join
+again. That is no proof, so it is forgotten as soon as a member exchanges rosters with it.
 """
 
 from __future__ import annotations
@@ -14,13 +13,11 @@ from keel.ports import Host
 
 
 def refuse_removed(host: Host, node: Node) -> None:
-    """Refused (node-removed) on a node that knows of its removal."""
     if node.is_removed:
         raise refusal(host)
 
 
 def refusal(host: Host) -> Refused:
-    """What is to be said there, and what to do: the same wherever it is met."""
     signs = bool(host.files.names(host.paths.roots))
     key = "; the key of etcd's root is among them, perhaps the only copy: keep it" if signs else ""
     return Refused(
@@ -32,11 +29,9 @@ def refusal(host: Host) -> Refused:
 
 
 def note(host: Host) -> None:
-    """A member said that this node was removed."""
     with store.locked(host, "the mesh"):
         host.files.write(host.paths.told_removed, b"")
 
 
 def forget(host: Host) -> None:
-    """A member listens to this node: it was not."""
     host.files.remove(host.paths.told_removed)

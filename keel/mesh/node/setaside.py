@@ -1,9 +1,4 @@
-"""State files that could not be read: set aside for the operator, and told until they are gone.
-
-Owns /var/lib/keel/damaged: each file by its path with `_` for `/`, and a note of what became of it.
-Of one file the last damage is kept. What stands in its place is
-keel.mesh.reconcile.replacements's.
-"""
+"""/var/lib/keel/damaged: state files that could not be read, each with a note for the operator."""
 
 from __future__ import annotations
 
@@ -18,23 +13,22 @@ NOTE = ".note"
 
 
 class SetAside(Struct, frozen=True, kw_only=True):
-    """A file that was damaged, and what became of it."""
-
     path: str
     became: str
 
 
 def set_aside(host: Host, path: Path, *, became: str, instead: bytes | None) -> None:
-    """The file as it is, with the note, out of the way; `instead` in its place in one step."""
+    """Keep the damaged file, and replace it by `instead` in one step. `became` goes into the
+    note."""
     host.files.make_dir(host.paths.damaged)
-    place = host.paths.damaged / "_".join(path.relative_to(host.paths.root / "var/lib").parts)
-    host.files.write(place.with_name(place.name + NOTE), f"{path}\n{became}\n".encode())
+    copy = host.paths.damaged / "_".join(path.relative_to(host.paths.root / "var/lib").parts)
+    host.files.write(copy.with_name(copy.name + NOTE), f"{path}\n{became}\n".encode())
     raw = readable(host, path)
     if raw is not None:  # etcd's marker may lie on another disk
-        host.files.write(place, raw)
+        host.files.write(copy, raw)
     elif host.files.exists(path):
-        host.files.remove(place)
-        host.files.rename(path, place)
+        host.files.remove(copy)
+        host.files.rename(path, copy)
     if instead is None:
         host.files.remove(path)
     else:
@@ -50,11 +44,11 @@ def readable(host: Host, path: Path) -> bytes | None:
 
 
 def told(host: Host) -> tuple[SetAside, ...]:
-    notes = [one for one in host.files.names(host.paths.damaged) if one.endswith(NOTE)]
-    return tuple(_read(host, host.paths.damaged / one) for one in notes)
+    notes = [name for name in host.files.names(host.paths.damaged) if name.endswith(NOTE)]
+    return tuple(_read_note(host, host.paths.damaged / name) for name in notes)
 
 
-def _read(host: Host, note: Path) -> SetAside:
+def _read_note(host: Host, note: Path) -> SetAside:
     text = (readable(host, note) or b"").decode(errors="replace")
     path, _, became = text.strip().partition("\n")
     return SetAside(path=path or str(note), became=became or "its note cannot be read either")

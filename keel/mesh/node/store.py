@@ -1,11 +1,8 @@
-"""A node's own state of the mesh on disk: loads it whole, writes it piece by piece.
+"""This node's state of the mesh on disk.
 
-(S1) `genesis` says that this node is in a mesh. It is written last of what a membership needs, so
-     a node is in a mesh with all of its state, or not at all.
-(S2) A file that must be there and is not, is empty or does not parse is StateCorrupt with its path;
-     never an empty default. A roster without its genesis is corrupt, unless a join is under way.
-(S3) Keys are created, never overwritten: an interrupted flow goes on with the keys it made.
-(S4) A record goes from disk only when a newer one of the same kind and signer has replaced it.
+(S1) `genesis` is written last, so a node is in a mesh with all of its state or not at all.
+(S2) Keys are never overwritten: an interrupted command goes on with those that it made.
+(S3) A record is deleted only after the one that replaces it is written.
 """
 
 from __future__ import annotations
@@ -37,20 +34,11 @@ from keel.types import MeshId, Nonce, Secret, SigningKey, parse_wg_key
 
 T = TypeVar("T")
 
-LOCK_WAIT_SECONDS = 20.0
-"""Longer than any flow holds the lock: none holds it across a remote call."""
+NamedFiles = tuple[tuple[str, bytes], ...]
 
-PASS_SECONDS = 60.0
-"""A pass of the tend with nothing unusual takes far less."""
-
-LOOKS = 10
-"""At a directory that changes; what then still is listed and cannot be read is damaged."""
-
-BELOW = Paths(Path())
-"""Where the files are below any root."""
-
-REMEMBERED = 4
-"""Rosters whose meaning is kept in memory: a command meets one, and a new one per message."""
+LOCK_WAIT_SECONDS = 20.0  # ample, since nobody holds the lock across a remote call
+PASS_SECONDS = 60.0  # an ordinary tend takes far less
+_RELATIVE = Paths(Path())
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -59,16 +47,14 @@ class Identity(Struct, frozen=True, kw_only=True):
 
 
 class Node(Struct, frozen=True, kw_only=True):
-    """A node that is in a mesh, as its disk has it; `view` is what the roster comes to."""
+    """A snapshot of this node's state."""
 
     identity: Identity
     roster: Roster
     view: View
     trust: TrustStore
-    suspended: frozenset[SigningKey] = frozenset()
-    """Whose removal waits for its confirmation."""
-    told_removed: bool = False
-    """A member said that this node was removed; the record never came."""
+    suspended: frozenset[SigningKey] = frozenset()  # the subject of a pending removal
+    told_removed: bool = False  # see keel.mesh.node.removed
 
     @property
     def key(self) -> SigningKey:
@@ -88,18 +74,15 @@ class Node(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """What the members call this node."""
         me = self.view.by_key(self.key)
         return me.display if me else members.name_of(self.roster, self.key)
 
     @property
     def is_removed(self) -> bool:
-        """Whether this node knows that it is no member any more."""
         return self.told_removed or self.key in self.view.removed
 
     @property
     def blocked(self) -> frozenset[SigningKey]:
-        """The keys that this node alone has done with, for good or while a window is open."""
         return frozenset(block.key for block in self.trust.blocks) | self.suspended
 
 
@@ -109,44 +92,44 @@ def locked(host: Host, what: str) -> AbstractContextManager[None]:
 
 
 def between_passes(host: Host) -> AbstractContextManager[None]:
-    """No pass of the tend, which changes the same files and may start etcd. LockHeld, and nothing
-    was changed, when one goes on for long."""
+    """Keep out the tend, which changes the same files and may start etcd."""
     return host.locks.hold(
         host.paths.tend_lock, what="the etcd cluster's state", wait_seconds=PASS_SECONDS
     )
 
 
 def load(host: Host) -> Node | None:
-    """This node's state; None when it is in no mesh (S1, S2)."""
-    genesis = host.files.read(host.paths.genesis)
+    """None if this node is in no mesh."""
+    paths, missing = host.paths, "missing, though this node is in a mesh"
+    genesis = host.files.read(paths.genesis)
     if genesis is None:
-        if host.files.names(host.paths.roster) and not host.files.names(host.paths.pending_joins):
-            raise StateCorrupt(host.paths.genesis, "missing, though this node is in a mesh")
+        if host.files.names(paths.roster) and not host.files.names(paths.pending_joins):
+            raise StateCorrupt(paths.genesis, missing)
         return None
-    identity = _load_identity(host, host.paths.signing_key, host.paths.wireguard_key)
-    held, view = _load_roster(host, genesis)
-    found = load_pending_change(host)
+    identity = _load_identity(host, paths.signing_key, paths.wireguard_key)
+    try:
+        records, view = _parse_roster(genesis, read_all(host, paths.roster))
+    except StateCorrupt as error:
+        raise StateCorrupt(paths.root / error.path, error.problem) from error
+    pending = load_pending_change(host)
+    trust = codec.read_state(TrustStore, paths.trust, host.files.read(paths.trust))
+    if trust is None:
+        raise StateCorrupt(paths.trust, missing)
     return Node(
         identity=identity,
-        roster=held,
+        roster=records,
         view=view,
-        trust=_load_trust(host),
-        suspended=frozenset((found.removing.subject,) if found and found.removing else ()),
-        told_removed=host.files.exists(host.paths.told_removed),
+        trust=trust,
+        suspended=frozenset((pending.removing.subject,) if pending and pending.removing else ()),
+        told_removed=host.files.exists(paths.told_removed),
     )
 
 
-def assemble(identity: Identity, held: Roster, trust: TrustStore) -> Node:
-    """A node of these parts; what it is follows from them."""
-    return Node(identity=identity, roster=held, view=members.view(held), trust=trust)
-
-
-def with_roster(node: Node, held: Roster) -> Node:
-    return replace(node, roster=held, view=members.view(held))
+def with_roster(node: Node, records: Roster) -> Node:
+    return replace(node, roster=records, view=members.view(records))
 
 
 def require(host: Host) -> Node:
-    """This node's state; Refused when it is in no mesh."""
     node = load(host)
     if node is None:
         raise Refused(
@@ -161,29 +144,27 @@ def require(host: Host) -> Node:
 
 
 def own_key(host: Host) -> SigningKey:
-    """The name by which this node signs, without the rest of its state."""
     return keypairs.signing_pair(_load_key(host, host.paths.signing_key)).public
 
 
 def make_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
-    """The keys in these files, made first where there are none (S3)."""
+    """Load the keys, after making those that are missing (S2)."""
     for path in (signing, wireguard):
         host.files.make_dir(path.parent)
         if host.files.read(path) is None:
-            made = Secret(host.random.bytes(keypairs.KEY_BYTES))
+            seed = Secret(host.random.bytes(keypairs.KEY_BYTES))
             # clamped, so that the file holds what WireGuard shows
-            kept = keypairs.wg_pair(made).private if path == wireguard else made
-            host.files.create(path, _key_text(kept))
+            key = keypairs.wg_pair(seed).private if path == wireguard else seed
+            host.files.create(path, base64.b64encode(key.reveal()) + b"\n")
     return _load_identity(host, signing, wireguard)
 
 
-def keep_pending(host: Host, mesh: MeshId) -> None:
-    """A joiner's keys become the node's, and for etcd the key of its certificate request and the
-    root's fingerprint, if it has them. A member that joins once more made none."""
-    paths, made = host.paths, host.paths.pending_join(mesh)
+def adopt_pending_keys(host: Host, mesh: MeshId) -> None:
+    """Make the keys of a pending join this node's own. A member that joins again has none there."""
+    paths, pending = host.paths, host.paths.pending_join(mesh)
     for source, target in (
-        (made / paths.signing_key.name, paths.signing_key),
-        (made / paths.wireguard_key.name, paths.wireguard_key),
+        (pending / paths.signing_key.name, paths.signing_key),
+        (pending / paths.wireguard_key.name, paths.wireguard_key),
         (paths.pending_etcd_key(mesh), paths.intermediate(1) / "key.pem"),
         (paths.pending_etcd_root(mesh), paths.etcd_pinned),
     ):
@@ -193,14 +174,14 @@ def keep_pending(host: Host, mesh: MeshId) -> None:
             host.files.write(target, raw)
 
 
-def save_roster(host: Host, held: Roster) -> None:
-    """Make the directory hold exactly these records: new ones first, then the replaced go (S4)."""
+def save_roster(host: Host, records: Roster) -> None:
+    """Make the directory hold exactly these records (S3)."""
     host.files.make_dir(host.paths.roster)
     present = set(host.files.names(host.paths.roster))
-    for record, raw in sorted(held.raws.items()):
+    for record, raw in sorted(records.raws.items()):
         if record not in present:
             host.files.write(host.paths.roster / record, raw)
-    for name in sorted(present - held.raws.keys()):
+    for name in sorted(present - records.raws.keys()):
         host.files.remove(host.paths.roster / name)
 
 
@@ -216,8 +197,8 @@ def save_trust(host: Host, trust: TrustStore) -> None:
 
 
 def keep_copies(host: Host) -> None:
-    """Of what no other member could send, for the day on which it cannot be read; a sync sees to
-    what was cut off. Hold the lock of a node that was just loaded or written."""
+    """Back up the files that no other member could replace. Hold the lock, and have loaded or
+    written them under it, so that no damage is copied."""
     for path in (host.paths.genesis, host.paths.trust):
         raw, copy = host.files.read(path), host.paths.copies / path.name
         if raw is not None and raw != host.files.read(copy):
@@ -226,8 +207,7 @@ def keep_copies(host: Host) -> None:
 
 
 def merge_into(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Merged]:
-    """Merge records into what the disk holds and write what is new; hold the lock. A node that
-    was read before the lock was taken may be behind the disk: what came meanwhile stays."""
+    """Merge and store records. Hold the lock; `node` may have been loaded before it was taken."""
     on_disk = load(host)
     if on_disk is not None and on_disk.roster is not node.roster:
         node = with_roster(node, on_disk.roster)
@@ -235,7 +215,7 @@ def merge_into(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Mer
 
 
 def merge_held(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Merged]:
-    """The same with a node that was read under the lock, which is held still."""
+    """Like `merge_into`, for a node that was loaded under the lock."""
     merged = roster.merge(node.roster, raws)
     if merged.roster is node.roster:
         return node, merged
@@ -246,8 +226,8 @@ def merge_held(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Mer
 def sign(
     host: Host, node: Node, make: Callable[..., Envelope], subject: SigningKey
 ) -> tuple[Node, tuple[bytes, ...]]:
-    """The node with its own removal of a member, or vote on it, in the roster, and what to tell;
-    nobody is removed twice. Hold the lock."""
+    """Sign and store a removal or a vote. Return the node and the records to send, which are the
+    existing ones if the subject is removed already. Hold the lock."""
     if subject in node.view.removed:
         return node, tuple(node.roster.raws[record] for record in node.view.removed[subject])
     nonce = Nonce(host.random.bytes(16).hex())
@@ -257,8 +237,7 @@ def sign(
 
 
 def keep_hint(host: Host, path: Path, raw: bytes) -> None:
-    """Write what is of use to this boot alone, below /run. Where there is no room it is told and
-    costs no more than the hint."""
+    """Write a file that keel can do without. A full disk is only logged."""
     try:
         host.files.make_dir(host.paths.run)
         host.files.write(path, raw)
@@ -267,7 +246,7 @@ def keep_hint(host: Host, path: Path, raw: bytes) -> None:
 
 
 def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
-    """What `keep_hint` wrote in this boot; one that does not parse is as good as none."""
+    """A damaged hint counts as missing."""
     raw = host.files.read(path)
     try:
         return None if raw is None else codec.again(cls, raw, max_bytes=len(raw))
@@ -276,8 +255,7 @@ def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
 
 
 def save_anyway(host: Host, path: Path, raw: bytes) -> None:
-    """Write what has to be told most of all while the disk takes nothing: it is kept for this boot
-    then."""
+    """Write a file that is needed to report a full disk, to /run if the disk refuses it."""
     spare = host.paths.run / path.name
     try:
         host.files.make_dir(path.parent)
@@ -293,18 +271,16 @@ def read_anyway(host: Host, path: Path) -> bytes | None:
 
 
 def change_is_pending(host: Host) -> bool:
-    """Whether a change to the network waits here, or what follows from one is not done yet."""
     return host.files.exists(host.paths.window)
 
 
 def load_pending_change(host: Host) -> PendingChange | None:
-    """The change that waits for its confirmation; None when there is none."""
     path = host.paths.window
     return codec.read_state(PendingChange, path, host.files.read(path))
 
 
-def save_pending_change(host: Host, found: PendingChange) -> None:
-    host.files.write(host.paths.window, codec.dumps(found))
+def save_pending_change(host: Host, pending: PendingChange) -> None:
+    host.files.write(host.paths.window, codec.dumps(pending))
 
 
 def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
@@ -324,72 +300,34 @@ def _load_key(host: Host, path: Path) -> Secret:
         raise StateCorrupt(path, "not a key") from error
 
 
-def _key_text(secret: Secret) -> bytes:
-    return base64.b64encode(secret.reveal()) + b"\n"
-
-
-def _load_roster(host: Host, genesis: bytes) -> tuple[Roster, View]:
-    """What these bytes come to; a flow reads them again and again, and they seldom change."""
-    try:
-        return _made_of(genesis, read_all(host, host.paths.roster))
-    except StateCorrupt as error:
-        raise StateCorrupt(host.paths.root / error.path, error.problem) from error
-
-
-Raws = tuple[tuple[str, bytes], ...]
-
-
-def read_all(host: Host, place: Path) -> Raws:
-    """What a directory holds, by name. Who reads holds no lock: a file that goes between its
-    listing and its reading was replaced, and the new one may not be in that listing yet (S4)."""
-    found: dict[str, bytes | None] = {}
-    for _ in range(LOOKS):
-        found = {name: host.files.read(place / name) for name in host.files.names(place)}
-        if None not in found.values():
+def read_all(host: Host, directory: Path) -> NamedFiles:
+    """Read a directory without the lock. If a listed file is gone, its replacement may be missing
+    from the listing (S3), so start over. One that stays unreadable is returned as empty."""
+    for _ in range(10):
+        files = {name: host.files.read(directory / name) for name in host.files.names(directory)}
+        if None not in files.values():
             break
-    return tuple((name, raw or b"") for name, raw in found.items())
+    return tuple((name, raw or b"") for name, raw in files.items())
 
 
-@functools.lru_cache(maxsize=REMEMBERED)
-def _made_of(genesis: bytes, raws: Raws) -> tuple[Roster, View]:
-    """The same wherever they lie; StateCorrupt names the file below the root."""
+@functools.lru_cache(maxsize=4)  # the channel loads the node for every request
+def _parse_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
     try:
-        held = roster.founded(genesis)
+        empty = roster.founded(genesis)
     except (BadValue, BadSignature) as error:
-        raise StateCorrupt(BELOW.genesis, error.summary()) from error
-    merged = roster.merge(held, [raw for _, raw in raws])
-    taken = {raw: record for record, raw in merged.roster.raws.items()}
-    for name, raw in raws:
+        raise StateCorrupt(_RELATIVE.genesis, error.summary()) from error
+    merged = roster.merge(empty, [raw for _, raw in files])
+    names = {raw: record for record, raw in merged.roster.raws.items()}
+    for name, raw in files:
         if raw in merged.refused:
-            raise StateCorrupt(BELOW.roster / name, merged.refused[raw].summary())
-        if taken.get(raw) != name:  # nothing is decoded twice to tell the name that it has
-            _check_name(BELOW.roster / name, raw)
+            raise StateCorrupt(_RELATIVE.roster / name, merged.refused[raw].summary())
+        # A release that did not know the record's kind has stored it under its other name.
+        if name != names.get(raw) and name not in validation.record_names(raw):
+            raise StateCorrupt(_RELATIVE.roster / name, "not the record that its name says")
     return merged.roster, members.view(merged.roster)
 
 
-def _check_name(path: Path, raw: bytes) -> None:
-    """A record's file is named by its hash, so that damage shows before anything is believed; by
-    that of all its bytes where a release wrote it that did not know its kind."""
-    try:
-        names = validation.record_names(raw)
-    except BadValue as error:
-        raise StateCorrupt(path, error.summary()) from error
-    if path.name not in names:
-        raise StateCorrupt(path, "not the record that its name says")
-
-
-def _load_trust(host: Host) -> TrustStore:
-    path = host.paths.trust
-    found = codec.read_state(TrustStore, path, host.files.read(path))
-    if found is None:
-        raise StateCorrupt(path, "missing, though this node is in a mesh")
-    return found
-
-
 def others(node: Node) -> tuple[Member, ...]:
-    """Every live member but this node and those that it blocks by itself."""
-    return tuple(
-        member
-        for member in node.view.members
-        if member.key != node.key and member.key not in node.blocked
-    )
+    """The live members, without this node and those that it blocks."""
+    excluded = node.blocked | {node.key}
+    return tuple(member for member in node.view.members if member.key not in excluded)

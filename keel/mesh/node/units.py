@@ -20,7 +20,6 @@ from keel.unitnames import (
     LASTING,
     MESH_UNIT,
     PASSES,
-    PASSES_UNIT,
     PULLED_IN,
     TEND_UNIT,
     TIMERS,
@@ -28,13 +27,13 @@ from keel.unitnames import (
 
 
 def lay_channel(host: Host, address: IPv6Address) -> None:
-    """The channel's socket listens on this node's overlay address and nowhere else."""
+    """Bind the channel's socket to the overlay address alone."""
     text = drop_in(address)
     if host.files.read(host.paths.channel_drop_in) == text:
         return
     host.files.make_dir(host.paths.channel_drop_in.parent, mode=0o755)
     host.files.write(host.paths.channel_drop_in, text, mode=0o644)
-    _load_channel(host)
+    _reload_if_stale(host)
 
 
 def drop_in(address: IPv6Address) -> bytes:
@@ -44,16 +43,14 @@ def drop_in(address: IPv6Address) -> bytes:
     ).encode()
 
 
-def _load_channel(host: Host) -> None:
-    """systemd as the drop-in says. It reads a unit that it has not loaded yet by itself, and to
-    load all of them anew takes half a second."""
+def _reload_if_stale(host: Host) -> None:
+    """A daemon-reload takes half a second, and a unit that is not loaded yet needs none."""
     if host.units.state(CHANNEL_SOCKET).stale:
         host.units.reload_configuration()
 
 
 class OwnUnits(Struct, frozen=True, kw_only=True):
-    """How keel's own units are. `wrong`: those that do not do their work, and why; a channel that
-    does not listen is told by itself. `etcd`: etcd's own unit, for whoever shows the cluster."""
+    """Whether the channel listens, the faults of keel's other units, and the state of etcd's."""
 
     listens: bool
     wrong: Mapping[str, str]
@@ -61,20 +58,19 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
 
 
 def look(host: Host) -> OwnUnits:
-    """Every unit that a member runs, in one question."""
-    asked = (*LASTING, *PASSES)
-    etcd, *own = host.units.states(ETCD_UNIT, *asked)
-    found = dict(zip(asked, own, strict=True))
-    said = {unit: _fault(unit, state) for unit, state in found.items()}
+    names = (*LASTING, *PASSES)
+    etcd, *own = host.units.states(ETCD_UNIT, *names)
+    states = dict(zip(names, own, strict=True))
+    faults = {unit: _fault(unit, state) for unit, state in states.items()}
     return OwnUnits(
-        listens=found[CHANNEL_SOCKET].active == "active",
-        wrong={unit: why for unit, why in said.items() if why},
+        listens=states[CHANNEL_SOCKET].active == "active",
+        wrong={unit: why for unit, why in faults.items() if why},
         etcd=etcd,
     )
 
 
 def _fault(unit: str, state: UnitState) -> str:
-    """Of the mesh's own unit it is enough that boots start it: each sync does what it does."""
+    """keel-mesh.service need not be active: every sync does its work."""
     if state.active == "failed" and unit != CHANNEL_SOCKET:
         return "failed"
     if unit in LASTING and state.enabled != "enabled":
@@ -83,19 +79,16 @@ def _fault(unit: str, state: UnitState) -> str:
 
 
 def listens(host: Host) -> bool:
-    """Whether members can ask this node anything: systemd holds the channel's socket."""
     return host.units.state(CHANNEL_SOCKET).active == "active"
 
 
 def listen(host: Host) -> None:
-    """Start the channel's socket unless it is there. One that failed, because its port was taken or
-    too many knocked at once, systemd does not try again by itself."""
+    """systemd does not retry a socket that failed, for instance because its port was in use."""
     if not listens(host):
         _start_channel(host)
 
 
 def _start_channel(host: Host) -> None:
-    """Where it cannot be, that is told and keeps the node from nothing else: a pass tries again."""
     try:
         host.units.start(CHANNEL_SOCKET)
     except ProcFailed as error:
@@ -106,41 +99,31 @@ def _start_channel(host: Host) -> None:
 
 
 def start_units(host: Host) -> None:
-    """Enable and start what a member runs; at boot systemd does it."""
-    # A kill between the drop-in's write and its loading is made good here; and before the enabling,
-    # after which systemd calls every unit stale.
-    _load_channel(host)
+    # An interrupted run may have written the drop-in. Check first: enabling makes all units stale.
+    _reload_if_stale(host)
     host.units.enable(*LASTING)
     lastpass.note(host)
     _start_channel(host)
     host.units.start(*TIMERS, MESH_UNIT, block=False)
 
 
-def warm_passes(host: Host) -> None:
-    """Let what runs the passes be loaded: one is likely to be kicked soon."""
-    host.units.start(PASSES_UNIT, block=False)
-
-
 def kick_tend(host: Host) -> None:
-    """Let the tend run now. A pass that is running already may have looked before: systemd starts
-    no second one, so the fast timer sees to it that one follows."""
+    """Run a tend now. If one is running, systemd starts no second: then the fast timer does."""
     host.units.start(TEND_UNIT, FAST_TIMER, block=False)
 
 
 def wake_tend(host: Host, node: Node, merged: Merged) -> None:
-    """What just came and closes doors is not to wait for the timer: a CRL, the evidence on which a
-    member goes from etcd's list, or the word that the cluster began anew."""
-    closing = (CRL, REMOVAL, RESET, SIGNING, VOTE)
-    if any(node.roster.entries[one].kind in closing for one in merged.added):
+    """Records that take away access, or reset the cluster, must not wait for the timer."""
+    urgent = (CRL, REMOVAL, RESET, SIGNING, VOTE)
+    if any(node.roster.entries[record].kind in urgent for record in merged.added):
         kick_tend(host)
 
 
 def stop_units(host: Host) -> None:
-    """The reverse of start_units."""
-    host.units.stop(FAST_TIMER)  # no pass comes any more that would
+    host.units.stop(FAST_TIMER)  # usually a pass stops it
     for unit in (*TIMERS, CHANNEL_SOCKET, *PULLED_IN, MESH_UNIT):
         if unit not in PULLED_IN:
             host.units.disable(unit)
         host.units.stop(unit)
-    for unit in PASSES:  # one that has begun would find no mesh, and be a unit that failed
+    for unit in PASSES:  # a running pass would find no mesh, and fail
         host.units.stop(unit)
