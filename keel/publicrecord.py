@@ -1,7 +1,7 @@
-"""Records that other programs import as well: to them these are dataclasses.
+"""The records that other programs import, which the functions of `dataclasses` accept.
 
-They are msgspec.Structs all the same. Making a frozen dataclass takes half a millisecond, and each
-pass would make forty of them.
+They are msgspec.Structs: defining a frozen dataclass takes half a millisecond, and each pass would
+define forty.
 """
 
 from __future__ import annotations
@@ -10,40 +10,43 @@ from collections.abc import Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from msgspec import Struct, field, structs
+from msgspec import NODEFAULT, Struct, field, structs
 
 if TYPE_CHECKING:
     from dataclasses import Field
 
 
-class _Fields:
-    """What dataclasses.fields, replace and asdict go by, made when they ask."""
+class _FromDataclass:
+    """A class attribute that is taken from an equivalent dataclass, made at the first access."""
 
-    def __get__(self, record: object, cls: Any) -> dict[str, Field[Any]]:
-        return _fields(cls)
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, record: object, cls: Any) -> Any:
+        return getattr(_as_dataclass(cls), self._name)
 
 
 @cache
-def _fields(cls: Any) -> dict[str, Field[Any]]:
-    import dataclasses  # it takes as long to load as twenty records
+def _as_dataclass(cls: Any) -> type:
+    import dataclasses  # no pass needs it
 
-    fields = [(one.name, one.type) for one in structs.fields(cls)]
-    made: Any = dataclasses.make_dataclass(cls.__name__, fields)
-    found: dict[str, Field[Any]] = made.__dataclass_fields__
-    return found
+    fields = []
+    for info in sorted(structs.fields(cls), key=lambda info: info.name == "extra"):
+        defaults = {"default": info.default, "default_factory": info.default_factory}
+        given = {key: value for key, value in defaults.items() if value is not NODEFAULT}
+        fields.append((info.name, info.type, dataclasses.field(**given)))
+    return dataclasses.make_dataclass(cls.__name__, fields, frozen=True, kw_only=True)
 
 
 class PublicRecord(Struct, frozen=True, kw_only=True):
-    """The base of these records."""
-
     if TYPE_CHECKING:
         __dataclass_fields__: ClassVar[dict[str, Field[Any]]]
     else:
-        __dataclass_fields__ = _Fields()
+        __dataclass_fields__ = _FromDataclass()
+        __dataclass_params__ = _FromDataclass()
 
 
 class StateRecord(PublicRecord, frozen=True, kw_only=True):
-    """The base of what a state file holds. `extra`: fields that a newer release wrote, which stay
-    in the file (keel.codec, C2)."""
+    """A state file's record. `extra` keeps fields that a newer release wrote (keel.codec, C2)."""
 
     extra: Mapping[str, object] = field(default_factory=dict)

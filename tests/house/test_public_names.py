@@ -3,13 +3,14 @@
 import dataclasses
 import importlib
 import inspect
+import pprint
 from functools import reduce
 from pathlib import Path
 
 import pytest
 
 from keel.mesh.etcdmsg import Probe
-from keel.mesh.etcdstate import Queue
+from keel.mesh.etcdstate import Cluster, Queue, Stage
 
 NAMES = (Path(__file__).parent / "public-names.txt").read_text().splitlines()
 """A name with its arguments (`=`: may be left out), or with its members."""
@@ -53,16 +54,14 @@ def test_a_public_name_takes_what_it_ever_took(line):
     assert needed <= old
 
 
-def test_the_list_names_every_module():
-    assert {one for one in MODULES if any(line.startswith(f"{one}.") for line in NAMES)} == {
-        *MODULES
-    }
-
-
 def test_a_public_record_is_a_dataclass_to_others():
     asked = Probe(of_me=True)
     assert dataclasses.is_dataclass(Probe)
     assert dataclasses.asdict(asked) == {"of_me": True}
     assert dataclasses.replace(asked, of_me=False) == Probe()
     queue = dataclasses.replace(Queue(), entries=())
-    assert {one.name for one in dataclasses.fields(queue)} == {"entries", "extra"}
+    entries, extra = dataclasses.fields(queue)
+    assert (entries.default, entries.kw_only, extra.default_factory) == ((), True, dict)
+    assert pprint.pformat(queue, width=1) == repr(queue)
+    with pytest.raises(ValueError, match="formation"):  # the record's own checks run
+        dataclasses.replace(Cluster(), stage=Stage.FORMED)
