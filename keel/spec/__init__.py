@@ -1,1 +1,1 @@
-"""What the operator wants, and what differs from it."""
+"""The wanted configuration, /etc/keel/spec.yaml."""

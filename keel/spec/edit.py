@@ -1,7 +1,8 @@
-"""The one change that keel makes to the operator's spec: the bytes of one value. Comments, order
-and white space stay."""
+"""Sets overlays.etcd in the operator's spec, keeping comments, order and white space."""
 
 from __future__ import annotations
+
+from contextlib import suppress
 
 from ruamel.yaml import YAML
 from ruamel.yaml.nodes import MappingNode, Node
@@ -16,27 +17,21 @@ def set_etcd_overlay(raw: bytes, state: Overlay) -> bytes:
     if parse_spec(raw).overlays.etcd is state:
         return raw
     text = raw.decode()
-    changed = _spliced(text, YAML(pure=True).compose(text), state.value).encode()
-    try:
+    changed = _splice(text, YAML(pure=True).compose(text), state.value).encode()
+    with suppress(SpecError):
         if parse_spec(changed).overlays.etcd is state:
             return changed
-    except SpecError as error:
-        raise _by_hand(state) from error
-    raise _by_hand(state)
+    raise SpecError("overlays.etcd", f"set it to {state.value} by hand; this file's form is odd")
 
 
-def _by_hand(state: Overlay) -> SpecError:
-    return SpecError("overlays.etcd", f"set it to {state.value} by hand; this file's form is odd")
-
-
-def _spliced(text: str, root: Node | None, value: str) -> str:
+def _splice(text: str, root: Node | None, value: str) -> str:
     """The text with one value replaced, or with one line or pair more."""
     overlays_key, overlays = _pair(root, "overlays")
     etcd_key, etcd = _pair(overlays, "etcd")
     if etcd_key and etcd:
-        return _replaced(text, etcd_key, etcd, value)
-    if overlays_key and overlays:  # with nothing in it, or nothing behind it
-        return _replaced(text, overlays_key, overlays, f"{{etcd: {value}}}")
+        return _replace_value(text, etcd_key, etcd, value)
+    if overlays_key and overlays:  # `overlays: {}` or `overlays:`
+        return _replace_value(text, overlays_key, overlays, f"{{etcd: {value}}}")
     if isinstance(root, MappingNode) and root.flow_style:
         at = root.start_mark.index + 1
         return f"{text[:at]}overlays: {{etcd: {value}}}{', ' if root.value else ''}{text[at:]}"
@@ -44,7 +39,7 @@ def _spliced(text: str, root: Node | None, value: str) -> str:
     return f"{text}{newline}overlays: {{etcd: {value}}}\n"
 
 
-def _replaced(text: str, key: Node, value: Node, new: str) -> str:
+def _replace_value(text: str, key: Node, value: Node, new: str) -> str:
     start, end = value.start_mark.index, value.end_mark.index
     if start == end:  # an empty value; its mark may stand behind a comment
         start = end = text.index(":", key.end_mark.index) + 1

@@ -1,9 +1,7 @@
-"""What else etcd would be started with: settings that somebody added to keel's, in a drop-in of
-etcd.service or in a file that is read after etcd.env; or another program, user or guard.
+"""Finds harmful changes that somebody made to etcd.service: settings, program, user or guard.
 
-Pure: the environment that systemd made, and what it would run, come in. Most additions are
-harmless, and the operator's own affair (a log level); these are not, and neither is another value
-for most of keel's.
+Most additions, such as a log level, are the operator's own affair. Those in HARM are not, and
+neither is another value for most of keel's settings.
 """
 
 from __future__ import annotations
@@ -26,38 +24,36 @@ HARM: Mapping[str, str] = {
     "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME": "shuts keel out",
     "ETCD_PEER_CLIENT_CERT_FILE": "cuts this member off once that certificate ends",
     "ETCD_PROXY": "makes a proxy of this member, which keeps no data",
-    # these two are etcd's own as long as nobody takes back keel's UnsetEnvironment=
+    # these two reach etcd only if somebody overrides keel's UnsetEnvironment=
     "HTTPS_PROXY": "sends what members say to each other through that proxy",
     "https_proxy": "sends what members say to each other through that proxy",
 }
 OFF = frozenset({"", "0", "false", "off"})
 ARGUMENTS = "DAEMON_ARGS"
-"""What Debian's unit puts behind the program's name."""
+"""The variable that Debian's unit passes as etcd's arguments."""
 FREE = frozenset(
     {
         "ETCD_INITIAL_CLUSTER_STATE",  # the guard itself may write another one
         "ETCD_QUOTA_BACKEND_BYTES",  # in an etcd.env of the last release
-        # a certificate that etcd reads elsewhere harms nobody, and is told: `renewal-not-served`
+        # a certificate that etcd reads elsewhere is harmless, and reported as `renewal-not-served`
         *(f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")),
     }
 )
-"""Of keel's own settings those that may have another value; none may be missing."""
+"""keel's settings that may be given another value, though not unset."""
 DEBIAN = frozenset({"ETCD_NAME", "ETCD_DATA_DIR=/var/lib/etcd/default"})
-"""What Debian's unit itself sets, to no effect: a name with any value, or with this one."""
+"""Debian's own Environment= entries, as NAME or NAME=VALUE; not worth a warning."""
 ENV_FILE = "etcd.env"
 PROGRAM = "/usr/bin/etcd"
 GUARD = "/usr/libexec/keel/etcd-guard"
 LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
-"""Where no package brought it."""
+"""The guard of an installation without the package."""
 USER = "etcd"
 
 _RUN = re.compile(r"path=(?P<path>\S+) ; argv\[\]=(?P<argv>.*?) ;")
-_UNHEEDED = "ignore_errors=yes"
-"""Of a command with `-` before it: whatever it says, etcd starts."""
 
 
 def harmful(environment: Mapping[str, str]) -> str | None:
-    """The first setting that would do harm, and which."""
+    """The first harmful setting, with the harm that it does."""
     given = {**_variables(environment.get(ARGUMENTS, "").split()), **environment}
     for name, harm in HARM.items():
         if given.get(name, "") not in OFF:
@@ -66,12 +62,12 @@ def harmful(environment: Mapping[str, str]) -> str | None:
 
 
 def foreign(environment: Mapping[str, str], etcd_env: bytes) -> str | None:
-    """The same, or the first of keel's own that is missing, or has another value than etcd.env
-    gives it and is not FREE to have one. Without any of them it is no environment of etcd's."""
-    found = harmful(environment)
+    """The first harmful setting, or the first of etcd.env that is missing or overridden. An
+    environment without any of etcd.env's is not etcd's, and is not compared."""
+    harm = harmful(environment)
     own = _settings(etcd_env)
-    if found is not None or not own.keys() & environment.keys():
-        return found
+    if harm is not None or not own.keys() & environment.keys():
+        return harm
     for name, value in own.items():
         given = environment.get(name, "")
         if not given:
@@ -82,7 +78,7 @@ def foreign(environment: Mapping[str, str], etcd_env: bytes) -> str | None:
 
 
 def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
-    """What an Environment= of the unit would set and does not: systemd reads etcd.env after it."""
+    """The unit's Environment= entries that etcd.env overrides, as systemd reads it later."""
     own = _settings(etcd_env)
     try:
         words = shlex.split(runs.environment)
@@ -97,20 +93,20 @@ def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
 
 
 def foreign_runs(runs: UnitRuns) -> str | None:
-    """What etcd.service would run otherwise than keel has it; None too where there is no unit."""
+    """How etcd.service's program, flags, user or guard differ from keel's, if they do."""
     if not runs.start:
         return None
-    found = _RUN.search(runs.start)
-    if found is None or found["path"] != PROGRAM:
-        return f"another program, {found['path'] if found else runs.start}"
-    harm = harmful({ARGUMENTS: found["argv"]})
+    start = _RUN.search(runs.start)
+    if start is None or start["path"] != PROGRAM:
+        return f"another program, {start['path'] if start else runs.start}"
+    harm = harmful({ARGUMENTS: start["argv"]})
     if harm is not None:
         return harm
     if runs.user != USER:
         return f"the user {runs.user or 'root'}, whose files etcd itself cannot read later"
     guarded = any(
-        guard in one and _UNHEEDED not in one
-        for one in runs.before.splitlines()
+        guard in line and "ignore_errors=yes" not in line  # a `-` before the command
+        for line in runs.before.splitlines()
         for guard in (GUARD, LOCAL_GUARD)
     )
     return None if guarded else "no guard of keel's before it"
@@ -119,7 +115,7 @@ def foreign_runs(runs: UnitRuns) -> str | None:
 def _settings(etcd_env: bytes) -> Mapping[str, str]:
     lines = etcd_env.decode(errors="replace").splitlines()
     pairs = (line.partition("=") for line in lines if not line.startswith("#"))
-    return {name: value for name, found, value in pairs if found}
+    return {name: value for name, equals, value in pairs if equals}
 
 
 def _variables(words: Iterable[str]) -> Mapping[str, str]:

@@ -1,14 +1,10 @@
-"""What the operator wants of this node, as typed values with defaults; nothing of its file.
-
-Owns the shape of /etc/keel/spec.yaml. docs/reference.md says what each key is, and keel.spec.parse
-reads them.
-"""
+"""/etc/keel/spec.yaml as typed values with defaults. docs/reference.md explains each key."""
 
 from __future__ import annotations
 
 from enum import StrEnum
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from keel.types import Capability, Endpoint, Mode, NodeName
 
@@ -21,7 +17,7 @@ MAX_MTU = 1420
 DEFAULT_KEEPALIVE = 10
 MAX_ENDPOINTS = 8
 MIN_QUOTA_MB, MAX_QUOTA_MB = 64, 8192
-"""The most that etcd's makers advise; less would be full at once."""
+"""Less would be full at once; more is beyond what etcd's makers advise."""
 
 
 class TcpBound(StrEnum):
@@ -40,7 +36,7 @@ class Overlay(StrEnum):
 class Installation(Struct, frozen=True, kw_only=True):
     mode: Mode = Mode.CLOUD
     stated: bool = False
-    """Whether the spec has a mode at all; the same mode is the same installation."""
+    """Whether the file names a mode. Ignored in comparisons."""
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Installation) and self.mode is other.mode
@@ -64,7 +60,7 @@ class WireGuardSpec(Struct, frozen=True, kw_only=True):
 
 
 class Network(Struct, frozen=True, kw_only=True):
-    wireguard: WireGuardSpec = field(default_factory=WireGuardSpec)
+    wireguard: WireGuardSpec = WireGuardSpec()
     tcp_bound: TcpBound = TcpBound.AUTO
 
 
@@ -72,14 +68,14 @@ class Overlays(Struct, frozen=True, kw_only=True):
     etcd: Overlay = Overlay.DISABLED
 
 
-class _Unshown(Struct, frozen=True, kw_only=True):
-    """With a secret in it, as most have."""
+class _Redacted(Struct, frozen=True, kw_only=True):
+    """A setting that may hold a secret."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(...)"
 
 
-class WebhookChannel(_Unshown, frozen=True, kw_only=True):
+class WebhookChannel(_Redacted, frozen=True, kw_only=True):
     type: str = "webhook"
     url: str
 
@@ -89,7 +85,7 @@ class MailChannel(Struct, frozen=True, kw_only=True):
     to: str
 
 
-class CommandChannel(_Unshown, frozen=True, kw_only=True):
+class CommandChannel(_Redacted, frozen=True, kw_only=True):
     type: str = "command"
     argv: tuple[str, ...]
 
@@ -106,7 +102,7 @@ class DirectoryCopy(Struct, frozen=True, kw_only=True):
     path: str
 
 
-class CommandCopy(_Unshown, frozen=True, kw_only=True):
+class CommandCopy(_Redacted, frozen=True, kw_only=True):
     type: str = "command"
     argv: tuple[str, ...]
 
@@ -131,15 +127,15 @@ class Etcd(Struct, frozen=True, kw_only=True):
 class Spec(Struct, frozen=True, kw_only=True):
     """The whole spec; `Spec()` is what an empty file means."""
 
-    installation: Installation = field(default_factory=Installation)
-    node: Node = field(default_factory=Node)
-    network: Network = field(default_factory=Network)
-    overlays: Overlays = field(default_factory=Overlays)
-    monitor: Monitor = field(default_factory=Monitor)
-    backup: Backup = field(default_factory=Backup)
-    etcd: Etcd = field(default_factory=Etcd)
+    installation: Installation = Installation()
+    node: Node = Node()
+    network: Network = Network()
+    overlays: Overlays = Overlays()
+    monitor: Monitor = Monitor()
+    backup: Backup = Backup()
+    etcd: Etcd = Etcd()
     unread: str = ""
-    """What is wrong with the file, when this is what the node knows of itself instead."""
+    """The file's error, if this spec was rebuilt from the node's state because of it."""
 
     @property
     def etcd_enabled(self) -> bool:

@@ -15,13 +15,11 @@ from keel.errors import SpecError
 from keel.spec import faults
 
 MAX_SPEC_BYTES = 64 * 1024
-"""Far above any spec that a person writes; checked before the text is parsed."""
 MAX_DEPTH = 8
 """The spec itself has five levels."""
 
 
 def load(raw: bytes) -> object:
-    """What it says; SpecError for what is no such text."""
     if len(raw) > MAX_SPEC_BYTES:
         raise SpecError("", f"{len(raw)} bytes are more than the {MAX_SPEC_BYTES} allowed")
     try:
@@ -30,10 +28,10 @@ def load(raw: bytes) -> object:
         yaml.Parser = _PlainParser
         return yaml.load(text)
     except UnicodeDecodeError as error:
-        raise SpecError("", faults.of_encoding(raw, error)) from error
+        raise SpecError("", faults.explain_encoding(raw, error)) from error
     except YAMLError as error:
-        raise SpecError("", f"not YAML: {faults.of_yaml(text, error)}") from error
-    except ValueError as error:  # ruamel, of what looks like a date, a number or a character
+        raise SpecError("", f"not YAML: {faults.explain_yaml(text, error)}") from error
+    except ValueError as error:  # from ruamel, for a malformed date, number or escape
         raise SpecError("", f"not YAML: {ascii(str(error))[1:-1]}") from error
 
 
