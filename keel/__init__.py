@@ -3,4 +3,4 @@
 # A constant: importlib.metadata costs 20 ms at every start.
 VERSION = "0.2.0"
 BUILT = "2026-12-24T06:00:00+00:00"
-"""When this version was packaged: no right clock says less."""
+"""When this version was packaged. A clock that shows an earlier time is wrong."""

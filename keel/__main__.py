@@ -1,9 +1,9 @@
-"""Where `keel` and its services start. Python leaves with 1 on an uncaught exception, which
+"""Where `keel` and its services start. Python exits with 1 on an uncaught exception, which
 `keel diff` uses for "differs" and `status --check` for "degraded": every bug becomes 70 here."""
 
 from __future__ import annotations
 
-import _signal  # type: ignore[import-not-found]  # signal itself loads enum: as much as all of this
+import _signal  # type: ignore[import-not-found]  # `signal` would load enum, for --version too
 import gc
 import importlib
 import os
@@ -11,115 +11,101 @@ import sys
 
 from keel import VERSION
 
-TYPE_CHECKING = False  # typing itself costs as much as all the rest of this module
+TYPE_CHECKING = False  # likewise for `typing`
 if TYPE_CHECKING:
-    from typing import Any, NoReturn
+    from typing import Any, NoReturn, TextIO
 
 INTERNAL = 70
 INCOMPLETE = 4
-INTERRUPTED = 128 + 2
 
 
 def entry() -> NoReturn:
-    """The console script. The version alone needs no parser: building it takes five times as long
-    as Python's own start. Nor is garbage sought: a command ends before there is any, and the
-    search would cost a twentieth of what the imports cost."""
+    """The console script."""
     _swap_interrupt(_signal.default_int_handler, _signal.SIG_DFL)
-    gc.disable()
-    _whole_streams()
-    if sys.argv[1:] == ["--version"]:
-        _leave(_written(f"keel {VERSION}\n"))
+    gc.disable()  # a command is too short to need it, and it slows imports by a twentieth
+    _prepare_streams()
+    if sys.argv[1:] == ["--version"]:  # loading the parser takes five times Python's own start
+        _exit(0, f"keel {VERSION}\n")
     guarded("keel.entrypoints.command")
 
 
 def guarded(module: str) -> NoReturn:
-    """Leave with what the module's `run()` returns. A bug, also one at its import, is reported
-    without its traceback, unless -v asks for it."""
+    """Import the module, and exit with the status that its `run()` returns."""
     try:
         run = importlib.import_module(module).run
         _swap_interrupt(_signal.SIG_DFL, _signal.default_int_handler)
         status = run()
-    except KeyboardInterrupt:  # keel.entrypoints.command says more, where it can
-        _remark("keel: error: interrupted\nkeel: hint: run it again\n")
-        status = INTERRUPTED
-    except Exception as error:  # noqa: BLE001  # one of the three places: the outermost guard
+    except KeyboardInterrupt:
+        _print_error("interrupted", "run it again")
+        status = 128 + _signal.SIGINT
+    except Exception as error:  # noqa: BLE001  # the outermost guard
         status = _report(error)
-    _leave(_written("") or status)
+    _exit(status)
 
 
 def _swap_interrupt(before: object, after: object) -> None:
-    """While keel is loaded an interrupt ends it as it would any program: Python would print where
-    it stood, or lose it in a callback of an import. Whoever is not to be interrupted stays so."""
+    """During the first imports Ctrl-C just kills: Python would print a traceback, or lose the
+    signal in one of importlib's callbacks. An ignored SIGINT stays ignored."""
     if _signal.getsignal(_signal.SIGINT) == before:
         _signal.signal(_signal.SIGINT, after)
 
 
-def _written(text: str) -> int:
-    """What is left to be written is; the status when nothing takes it."""
-    try:
-        sys.stdout.write(text)
-        sys.stdout.flush()
-    except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        if isinstance(error, BrokenPipeError):
-            return 128 + 13
-        return _lost(os.strerror(error.errno or 0).lower())
-    return 0
-
-
-def _lost(why: str) -> int:
-    _remark(
-        f"keel: error: standard output takes nothing: {why}\n"
-        "keel: hint: run the same command again with an output that works\n"
-    )
-    return INCOMPLETE
-
-
-def _whole_streams() -> None:
-    """What whoever started this had closed leads nowhere, or the first file that is opened would
-    take its place; but a command whose answer nobody takes does not begin. What is not text, or not
-    of the terminal's alphabet, is no bug of keel's."""
-    takes = sys.stdout is not None
-    for name in ("stdin", "stdout", "stderr"):  # each gets the lowest number, which is its own
-        if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, "r" if name == "stdin" else "w"))  # noqa: SIM115
-    if not takes:
-        _leave(_lost("it is closed"))
+def _prepare_streams() -> None:
+    """Open /dev/null for closed standard streams, or the first file opened would take their place.
+    Without a stdout the command does not start."""
+    closed = [name for name in ("stdin", "stdout", "stderr") if getattr(sys, name) is None]
+    for name in closed:  # each gets the lowest free descriptor, which is its own
+        setattr(sys, name, open(os.devnull, "r" if name == "stdin" else "w"))  # noqa: SIM115
+    if "stdout" in closed:
+        _exit(_output_lost("it is closed"))
     for stream, errors in ((sys.stdin, "replace"), (sys.stdout, "backslashreplace")):
         if hasattr(stream, "reconfigure"):
             stream.reconfigure(errors=errors)
 
 
-def _remark(text: str) -> None:
-    """One that nobody takes changes nothing."""
+def _write(stream: TextIO, text: str) -> OSError | None:
     try:
-        sys.stderr.write(text)
-        sys.stderr.flush()
-    except OSError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
+        stream.write(text)
+        stream.flush()
+    except OSError as error:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())  # or Python exits with 120
+        return error
+    return None
 
 
-def _leave(status: int) -> NoReturn:
-    _remark("")  # what an earlier one left would be tried again at the end, and be 120
-    gc.freeze()  # as it ends, Python looks for garbage all the same: a tenth of what a pass takes
+def _print_error(problem: str, hint: str) -> None:
+    _write(sys.stderr, f"keel: error: {problem}\nkeel: hint: {hint}\n")
+
+
+def _output_lost(why: str) -> int:
+    hint = "run the same command again with an output that works"
+    _print_error(f"standard output takes nothing: {why}", hint)
+    return INCOMPLETE
+
+
+def _exit(status: int, output: str = "") -> NoReturn:
+    error = _write(sys.stdout, output)
+    if isinstance(error, BrokenPipeError):
+        status = 128 + _signal.SIGPIPE
+    elif error is not None:
+        status = _output_lost(os.strerror(error.errno or 0).lower())
+    _write(sys.stderr, "")
+    gc.freeze()  # the collection at exit would cost a tenth of a pass
     sys.exit(status)
 
 
 def _report(error: Any) -> int:
-    """What keeps a service from starting has a remedy. Of a bug without -v only type and place: a
-    message might quote a secret."""
+    """Without -v a bug shows only its type and place: its message might quote a secret."""
     import traceback
 
-    if hasattr(error, "remedy"):  # keel.errors may be what cannot be loaded
-        _remark(f"keel: error: {error.summary()}\nkeel: hint: {error.remedy()}\n")
+    if hasattr(error, "remedy"):  # a KeelError; keel.errors may be what failed to load
+        _print_error(error.summary(), error.remedy())
         return int(error.exit)
     if {"-v", "--verbose"} & set(sys.argv):
         traceback.print_exception(error)
     last = traceback.extract_tb(error.__traceback__)[-1]
-    _remark(
-        f"keel: error: a bug in keel: {type(error).__name__} at {last.filename}:{last.lineno}\n"
-        "keel: hint: report it with the output of the same command and -v\n"
-    )
+    problem = f"a bug in keel: {type(error).__name__} at {last.filename}:{last.lineno}"
+    _print_error(problem, "report it with the output of the same command and -v")
     return INTERNAL
 
 

@@ -1,10 +1,7 @@
-"""The tree of errors: each has a stable code, an exit code, and a remedy that a person can type.
+"""keel's errors. Each has a stable code, an exit status, a summary and a remedy.
 
-An error is raised when a flow cannot go on; what is merely not there yet is an outcome (see
-keel.outcome). `summary()` says what is wrong in one lower-case sentence without a final period;
-`remedy()` says what to do, naming the command. The command line prints both and exits with
-`exit`. A test walks the tree: codes are unique, remedies are not empty, and docs/reference.md lists
-every code.
+The summary is one lower-case sentence without a final period; the remedy names a command. What is
+merely not ready yet is no error but an outcome (keel.outcome).
 """
 
 from __future__ import annotations
@@ -19,8 +16,6 @@ from typing import ClassVar
 
 
 class Exit(IntEnum):
-    """What a command's exit status means."""
-
     DONE = 0
     DIFFERS = 1
     USAGE = 2
@@ -33,15 +28,15 @@ class Exit(IntEnum):
 
 
 class KeelError(Exception):
-    """The root of the tree; never raised itself."""
+    """The base class; never raised itself."""
 
     code: ClassVar[str] = "keel"
     exit: ClassVar[Exit] = Exit.INTERNAL
     for_others: ClassVar[str | None] = "it failed, for a reason that is its own"
-    """What another node is told of it: paths and other programs' words are this node's own
-    business. None where the summary says nothing of these."""
+    """What other nodes get instead of the summary, which may name local paths and quote programs.
+    None where the summary is fit to be sent."""
     for_others_remedy: ClassVar[str | None] = None
-    """What another node may do about it, where it is more than to look into this one's journal."""
+    """The remedy for other nodes, if there is a better one than reading this node's journal."""
 
     def __init__(self, summary: str, remedy: str) -> None:
         self._summary = summary
@@ -58,7 +53,7 @@ class KeelError(Exception):
 
 
 class UsageError(KeelError):
-    """The command line does not make sense; `meant` is a command that would."""
+    """A bad command line. `command` is the one whose help explains; `meant` is a guess."""
 
     code = "usage"
     exit = Exit.USAGE
@@ -67,11 +62,10 @@ class UsageError(KeelError):
         guess = f"did you mean `{meant}`? otherwise " if meant else ""
         super().__init__(problem, f"{guess}see `{command} --help`")
         self.command = command
-        self.meant = meant
 
 
 class OutputLost(KeelError):
-    """What the command had to say could not be written: a full disk, a closed file."""
+    """Writing to stdout failed: a full disk, a closed file."""
 
     code = "output-lost"
     exit = Exit.INCOMPLETE
@@ -84,8 +78,6 @@ class OutputLost(KeelError):
 
 
 class NotRoot(KeelError):
-    """A command that touches the machine was started without being root."""
-
     code = "not-root"
     exit = Exit.NOT_ROOT
 
@@ -128,7 +120,7 @@ class BadValue(KeelError):
     for_others = None
 
     def __init__(self, path: str, problem: str, *, remedy: str = "") -> None:
-        self.path = ascii(path)[1:-1]  # a stranger's keys stand in it
+        self.path = ascii(path)[1:-1]  # its keys come from outside
         self.problem = problem
         super().__init__(
             f"{self.path or 'value'}: {problem}",
@@ -150,7 +142,7 @@ class BadSignature(KeelError):
 
 
 class PkiRejected(KeelError):
-    """A certificate, request or CRL breaks the profile: the check, what it got, what it wanted."""
+    """A certificate, request or CRL does not fit the profile."""
 
     code = "pki-rejected"
     exit = Exit.REFUSED
@@ -165,8 +157,11 @@ class PkiRejected(KeelError):
 
 
 class PeerError(KeelError):
-    """A member answered wrongly, refused, or did not answer. `said_at`: its own clock, when it
-    signed the refusal: it lives. `shut`: no TCP connection came about, nor was it refused."""
+    """A member answered wrongly, refused, or did not answer.
+
+    `said_at` is the time in a signed refusal, which proves the member alive. `shut` means that the
+    TCP connection timed out, as it does behind a firewall.
+    """
 
     code = "peer"
     exit = Exit.INCOMPLETE
@@ -194,7 +189,7 @@ class PeerError(KeelError):
 
 
 class EtcdError(KeelError):
-    """etcd's gateway answered with an error, or not at all (grpc status code, etcd's own words)."""
+    """etcd's gateway answered with an error, or not at all."""
 
     code = "etcd"
     exit = Exit.INCOMPLETE
@@ -210,8 +205,6 @@ class EtcdError(KeelError):
 
 
 class AlertFailed(KeelError):
-    """A channel of the monitor did not take a message."""
-
     code = "alert-failed"
     exit = Exit.INCOMPLETE
 
@@ -224,16 +217,14 @@ class AlertFailed(KeelError):
 
 
 class ProcFailed(KeelError):
-    """Another program failed; its last words are kept."""
-
     code = "program-failed"
     for_others = "a program on it failed"
 
     def __init__(self, argv: Sequence[str], returncode: int, stderr_tail: str) -> None:
-        said = stderr_tail.strip().splitlines()
+        lines = stderr_tail.strip().splitlines()
         how = f"signal {-returncode}" if returncode < 0 else f"status {returncode}"
         super().__init__(
-            f"{argv[0]} ended with {how}" + (f": {said[-1]}" if said else ""),
+            f"{argv[0]} ended with {how}" + (f": {lines[-1]}" if lines else ""),
             f"try it by hand: `{' '.join(argv)}`",
         )
         self.returncode = returncode
@@ -241,8 +232,6 @@ class ProcFailed(KeelError):
 
 
 class PortTaken(KeelError):
-    """Another program has WireGuard's UDP port. What was begun is on disk, and is gone on with."""
-
     code = "port-taken"
     exit = Exit.INCOMPLETE
 
@@ -255,18 +244,18 @@ class PortTaken(KeelError):
 
 
 class StateCorrupt(KeelError):
-    """A file of keel's own state cannot be read; keel never takes it for an empty one. All but keys
-    can be had again (keel.mesh.reconcile.replacements)."""
+    """A state file cannot be read. All but keys can be replaced
+    (keel.mesh.reconcile.replacements)."""
 
     code = "state-corrupt"
     exit = Exit.REFUSED
     for_others = "a file of its state cannot be read"
 
     def __init__(self, path: Path, problem: str) -> None:
-        anew = "`keel mesh sync` gets another, `keel mesh etcd tend` of etcd's; where they cannot, "
+        sync = "`keel mesh sync` gets another, `keel mesh etcd tend` of etcd's; where they cannot, "
         super().__init__(
             f"{path}: {problem}",
-            f"{'' if path.suffix == '.key' else anew}put {path} back from a backup, that"
+            f"{'' if path.suffix == '.key' else sync}put {path} back from a backup, that"
             " one file alone; docs/trouble.md says what to do without one",
         )
         self.path = path
@@ -296,12 +285,9 @@ class DiskTrouble(KeelError):
 
 
 class LockHeld(KeelError):
-    """Another keel is changing this node."""
-
     code = "locked"
     exit = Exit.LOCKED
     for_others = "another command is at work on it"
-    """A process's number means nothing elsewhere."""
     for_others_remedy = "try again in a moment"
 
     def __init__(self, pid: int | None, what: str) -> None:
@@ -310,8 +296,6 @@ class LockHeld(KeelError):
 
 
 class DeadlinePassed(KeelError):
-    """The time that was given to an operation is over."""
-
     code = "deadline"
     exit = Exit.INCOMPLETE
     for_others = None
@@ -324,8 +308,6 @@ class DeadlinePassed(KeelError):
 
 
 class Internal(KeelError):
-    """A promise inside keel was broken: a bug."""
-
     code = "internal"
     for_others = "a bug in keel"
 

@@ -1,9 +1,4 @@
-"""What a flow can come to, and the Plan that a dry run, a real run and the tend all show.
-
-A Plan is an ordered list of named idempotent steps made by a pure `decide`. Steps are data: the
-orchestrator that executes them looks their `action` up; nothing here has an effect. A rule that
-says no is `keel.errors.Refused`: raised, with exit status 3 and nothing changed.
-"""
+"""The results of flows and of a tend's steps, and the Plan that a dry run shows."""
 
 from __future__ import annotations
 
@@ -11,7 +6,7 @@ from datetime import datetime
 from enum import StrEnum
 from typing import Generic, TypeVar
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from keel.errors import Exit
 
@@ -19,25 +14,24 @@ T = TypeVar("T")
 
 
 class Done(Struct, Generic[T], frozen=True, kw_only=True):
-    """It is so now; `changed` says whether this run made it so."""
+    """The wanted state holds; `changed` lists what this run did for it."""
 
     value: T
     changed: tuple[str, ...] = ()
 
 
 class Waiting(Struct, frozen=True, kw_only=True):
-    """Nothing is wrong, something has to happen first; running again or the timer goes on."""
+    """Nothing is wrong, but something has to happen first; a later run or pass continues."""
 
     what: str
     waiting_for: str
     why: str
     since: datetime | None = None
     remedy: str = ""
-    """What the operator types, where nobody else ends it and `why` does not say it."""
+    """The command to type, if only the operator can end the wait and `why` does not name it."""
 
     @property
     def text(self) -> str:
-        """The whole of it as a sentence."""
         return f"{self.what} waits for {self.waiting_for}: {self.why}"
 
 
@@ -50,12 +44,8 @@ class Incomplete(Struct, Generic[T], frozen=True, kw_only=True):
 
 
 def exit_of(outcome: Done[T] | Waiting | Incomplete[T]) -> Exit:
-    """The exit status of an outcome: waiting healthily is success for whoever asked."""
-    match outcome:
-        case Done() | Waiting():
-            return Exit.DONE
-        case Incomplete():
-            return Exit.INCOMPLETE
+    """Waiting counts as success."""
+    return Exit.INCOMPLETE if isinstance(outcome, Incomplete) else Exit.DONE
 
 
 class Step(Struct, frozen=True, kw_only=True):
@@ -67,28 +57,28 @@ class Step(Struct, frozen=True, kw_only=True):
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """Ordered steps, or none when all is as it should be, and what it waits for meanwhile."""
+    """The steps to take, in order, and what has to be waited for. False without steps."""
 
     steps: tuple[Step, ...] = ()
-    waiting: tuple[Waiting, ...] = field(default=())
+    waiting: tuple[Waiting, ...] = ()
 
     @classmethod
     def of(cls, *steps: tuple[bool, str, str, str]) -> Plan:
-        """Of (whether it is to be done, action, subject, why) the steps that are."""
+        """A plan from rows of (needed, action, subject, why), with those that are needed."""
         return cls(
             steps=tuple(
                 Step(action=action, subject=subject, why=why)
-                for do, action, subject, why in steps
-                if do
+                for needed, action, subject, why in steps
+                if needed
             )
         )
 
     def then(self, *others: Plan) -> Plan:
-        """This one, and the others after it."""
-        every = (self, *others)
+        """This plan followed by the others."""
+        plans = (self, *others)
         return Plan(
-            steps=tuple(step for one in every for step in one.steps),
-            waiting=tuple(item for one in every for item in one.waiting),
+            steps=tuple(step for plan in plans for step in plan.steps),
+            waiting=tuple(item for plan in plans for item in plan.waiting),
         )
 
     def __bool__(self) -> bool:
@@ -111,8 +101,8 @@ class Result(StrEnum):
 
 
 class StepResult(Struct, frozen=True, kw_only=True):
-    """What became of one duty. `open`: a transition is under way, and the next pass should come
-    in seconds instead of minutes."""
+    """The result of one step of a tend. `open`: a transition is under way, so the next pass should
+    come in seconds instead of minutes."""
 
     name: str
     result: Result
@@ -122,17 +112,14 @@ class StepResult(Struct, frozen=True, kw_only=True):
 
 
 def nothing(name: str, text: str) -> StepResult:
-    """There was nothing to do, and why."""
     return StepResult(name=name, result=Result.NOTHING, text=text)
 
 
 def done(name: str, text: str, *, is_open: bool = False) -> StepResult:
-    """Something is different now."""
     return StepResult(name=name, result=Result.DONE, text=text, open=is_open)
 
 
 def waits(name: str, *waiting: Waiting, is_open: bool = False) -> StepResult:
-    """Something has to happen first; the sentence is that of the first."""
     return StepResult(
         name=name, result=Result.WAITING, text=waiting[0].text, waiting=waiting, open=is_open
     )

@@ -1,4 +1,4 @@
-"""The same asked of several at once, in threads."""
+"""A parallel map in threads. Not concurrent.futures, which would load `logging` in every pass."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ K = TypeVar("K")
 T = TypeVar("T")
 
 MOST = 256
-"""Threads: for a whole mesh of 200, so that asking it takes as long as asking three."""
+"""The limit of threads: enough to ask a mesh of 200 in one round."""
 
 
 def in_parallel(
-    ask: Callable[[K], T],
-    whom: Collection[K],
+    function: Callable[[K], T],
+    items: Collection[K],
     *,
     meanwhile: Callable[[], object] | None = None,
 ) -> dict[K, T]:
-    """What each came to, in their order. `meanwhile` runs here, while they are asked. What any of
-    them raises is raised once all have ended."""
-    found: dict[K, T] = {}
-    failed: list[BaseException] = []
-    left = iter(whom)
+    """The result for each item, in their order. `meanwhile` runs in the calling thread. The first
+    exception is raised once all threads have ended."""
+    results: dict[K, T] = {}
+    errors: list[BaseException] = []
+    pending = iter(items)
 
     def work() -> None:
         try:
-            for one in left:
-                found[one] = ask(one)
-        except BaseException as error:  # noqa: BLE001  # a thread's would be lost
-            failed.append(error)
+            for item in pending:
+                results[item] = function(item)
+        except BaseException as error:  # noqa: BLE001  # raised again below
+            errors.append(error)
 
-    threads = [threading.Thread(target=work) for _ in range(min(MOST, len(whom)))]
+    threads = [threading.Thread(target=work) for _ in range(min(MOST, len(items)))]
     for thread in threads:
         thread.start()
     try:
@@ -41,6 +41,6 @@ def in_parallel(
     finally:
         for thread in threads:
             thread.join()
-    if failed:
-        raise failed[0]
-    return {one: found[one] for one in whom}
+    if errors:
+        raise errors[0]
+    return {item: results[item] for item in items}

@@ -1,8 +1,6 @@
-"""What is reckoned from a secret, remembered while the work goes on that needs it.
+"""A cache for values derived from secrets.
 
-Owns that it is forgotten. A command ends and takes it along. The processes of the channel and of
-the passes stay: there whoever ends an answer or a pass forgets it all, also for a thread that goes
-on.
+The channel and the worker are long-lived, so they clear it after each answer and each pass.
 """
 
 from __future__ import annotations
@@ -14,25 +12,23 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 MOST = 32
-"""Of each function: a pass needs a handful of keys, each of them a dozen times."""
+"""Entries per function: a pass needs a handful of keys, each a dozen times."""
 
 
 _caches: list[functools._lru_cache_wrapper[Any]] = []
 
 
-def remembered(reckon: Callable[[bytes], T]) -> Callable[[bytes], T]:
-    """The same function of a secret's bytes; what it gave is remembered until `forget`."""
-    cached = functools.lru_cache(maxsize=MOST)(reckon)
+def remembered(derive: Callable[[bytes], T]) -> Callable[[bytes], T]:
+    """A decorator that caches a function of a secret's bytes until `forget`."""
+    cached = functools.lru_cache(maxsize=MOST)(derive)
     _caches.append(cached)
     return cached
 
 
 def forget() -> None:
-    """Forget all of it, the secrets too."""
     for cache in _caches:
         cache.cache_clear()
 
 
 def count() -> int:
-    """How many secrets are remembered now."""
     return sum(cache.cache_info().currsize for cache in _caches)

@@ -1,14 +1,9 @@
-"""Names for the values that could be mistaken for one another.
-
-Owns the newtypes and the few value classes that every other module speaks. Parses them from text;
-knows nothing of files, JSON or the network.
-"""
+"""Types for values that could be mistaken for one another, and their parsers."""
 
 from __future__ import annotations
 
-import base64
-import binascii
 import functools
+import hmac
 import re
 from collections.abc import Callable, Mapping
 from enum import StrEnum
@@ -47,7 +42,6 @@ EtcdClusterId = NewType("EtcdClusterId", int)
 
 NAME_PATTERN = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 LOCALHOST = IPv6Address("::1")
-_HEX = re.compile(r"[0-9a-f]+").fullmatch
 
 
 class Mode(StrEnum):
@@ -81,8 +75,6 @@ class Secret:
         return "Secret(<hidden>)"
 
     def __eq__(self, other: object) -> bool:
-        import hmac
-
         return isinstance(other, Secret) and hmac.compare_digest(self._value, other._value)
 
     def __hash__(self) -> int:
@@ -100,8 +92,8 @@ class Endpoint(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
-        """From `203.0.113.7:51820` or `[2001:db8::7]:51820`; ValueError says what is wrong. An IPv4
-        address in IPv6's clothes (`::ffff:203.0.113.7`) is the IPv4 address."""
+        """From `203.0.113.7:51820` or `[2001:db8::7]:51820`; ValueError says what is wrong. An
+        IPv4-mapped address becomes plain IPv4."""
         host, colon, port_text = text.rpartition(":")
         if not colon or not port_text.isascii() or not port_text.isdigit():
             raise ValueError(
@@ -125,7 +117,7 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         return cls(host=mapped or address, port=port)
 
     def is_special(self) -> bool:
-        """Whether it names no other machine of the underlay, so that no packet should go there."""
+        """Whether the address cannot be another machine's on the underlay."""
         host = self.host
         return host.is_unspecified or host.is_loopback or host.is_multicast or host.is_link_local
 
@@ -136,18 +128,15 @@ class Endpoint(Struct, frozen=True, kw_only=True):
 
 def parse_hex(text: str, *, size: int) -> str:
     """Lower-case hex of exactly `size` bytes; ValueError otherwise."""
-    if len(text) != 2 * size or not _HEX(text):
+    if len(text) != 2 * size or not re.fullmatch("[0-9a-f]+", text):
         raise ValueError(f"expected {2 * size} lower-case hex digits")
     return text
 
 
 def parse_wg_key(text: str) -> WgKey:
     """A WireGuard key in its one canonical base64 form; ValueError otherwise."""
-    try:
-        raw = base64.b64decode(text, validate=True)
-    except binascii.Error as error:
-        raise ValueError("a WireGuard key is 44 characters of base64") from error
-    if len(raw) != 32 or base64.b64encode(raw).decode() != text:
+    # 32 bytes leave two bits of the 43rd character unused; they must be zero
+    if not re.fullmatch("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", text):
         raise ValueError("a WireGuard key is 44 characters of base64")
     return WgKey(text)
 
@@ -168,4 +157,4 @@ FORMATS: Mapping[object, Callable[[str], str]] = {
     WgKey: parse_wg_key,
     NodeName: parse_name,
 }
-"""How each of them is written; whatever is read from outside is held to it (keel.codec)."""
+"""The parser that keel.codec checks each of these types with."""

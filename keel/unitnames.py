@@ -1,4 +1,4 @@
-"""The names of systemd's units that keel speaks of."""
+"""The names of the systemd units that keel uses."""
 
 from __future__ import annotations
 
@@ -20,9 +20,8 @@ ETCD_UNIT = "etcd.service"
 
 TIMERS = (SYNC_TIMER, TEND_TIMER)
 LASTING = (MESH_UNIT, CHANNEL_SOCKET, *TIMERS)
-"""What runs on every member, from its boot on; the etcd cluster's timer has nothing to do on a node
-that is not capable."""
+"""Enabled on every member; the tend's timer idles on a node that is not capable."""
 PASSES = (SYNC_UNIT, TEND_UNIT, FAST_UNIT)
 """What timers start."""
 PULLED_IN = (CHANNEL_UNIT, PASSES_SOCKET, PASSES_UNIT)
-"""By the channel's socket, one after the other; never enabled."""
+"""Started through the channel's socket; never enabled."""

@@ -1,8 +1,6 @@
-"""The members' channel as systemd runs it: /usr/libexec/keel/channel, on the sockets it is given.
+"""keel-channel.service: answers other members, on the sockets that systemd passes.
 
-With keel.entrypoints.compositionroot one of the places that join adapters and flows. It answers
-strangers, so it may do little: what a message sets off is done by keel-passes.service, which is
-told a word.
+It parses untrusted input, so it has few rights. What needs more is left to the worker.
 """
 
 from __future__ import annotations
@@ -35,19 +33,19 @@ from keel.system.workerserver import KickedUnits, WorkerClient
 log = logging.getLogger(__name__)
 
 WATCH_SECONDS = 2.0
-"""Between two looks at the kernel's table, which cost next to nothing."""
+"""Reading the kernel's TCP table costs next to nothing."""
 
 
 def run() -> int:
-    """Serve until SIGTERM; the exit status."""
+    """Serve until SIGTERM."""
     logging.basicConfig(level=logging.INFO, format="%(message)s", stream=sys.stderr)
     host = compose(verbose=False, stderr=sys.stderr)
     node = store.require(host)
     host = narrowed(host, WorkerClient(host.paths.passes_socket))
-    doors = etcd.doors()
+    handlers = etcd.doors()
 
     def handle(path: str, source: IPv6Address, body: bytes) -> tuple[int, bytes]:
-        return dispatch.receive(host, specfile.load(host), doors, path, source, body)
+        return dispatch.receive(host, specfile.load(host), handlers, path, source, body)
 
     server = ChannelServer(
         inherited_sockets(os.environ), handle, clock=host.clock, temporary=invite_range(node.prefix)
@@ -66,29 +64,28 @@ def watch(
     *,
     every: float = WATCH_SECONDS,
 ) -> None:
-    """Until it serves no more: etcd's dead connections are ended, so that it dials again before
-    the path is back and not after. What keeps it from looking is said once, until it can again."""
-    told = False
+    """While the server runs, end etcd's dead connections (keel.system.deadtcp). A series of
+    failures is logged once."""
+    warned = False
     while serving.is_alive():
         serving.join(every)
         try:
             ended = tuple(end_dead())
         except KeelError as error:
-            if not told:
+            if not warned:
                 log.warning("etcd's dead connections are not looked for: %s", error.summary())
-            told = True
+            warned = True
             continue
-        told = False
-        for one in ended:
-            log.info("etcd's connection with %s was dead: ended, it dials again", one.remote)
+        warned = False
+        for connection in ended:
+            log.info("etcd's connection with %s was dead: ended, it dials again", connection.remote)
 
 
-def narrowed(host: Host, say: Passes) -> Host:
-    """The same host as the channel's process has it: it asks another one for what needs systemd,
-    or a look into etcd's directories. `say` gives the raw answer of a word that has one."""
+def narrowed(host: Host, send: Passes) -> Host:
+    """The channel's host: whatever needs systemd or etcd's directories is sent to the worker."""
 
-    def ask(word: str) -> bytes:
-        raw = say(word)
-        return workerapi.open_answer(raw) if word in workerapi.ANSWERED else raw
+    def ask(request: str) -> bytes:
+        raw = send(request)
+        return workerapi.open_answer(raw) if request in workerapi.ANSWERED else raw
 
     return replace(host, units=KickedUnits(ask, worker.KICKS), worker=ask)

@@ -1,9 +1,10 @@
-"""The composition root: the one place, with the services' entry points, that knows the adapters."""
+"""Builds the Host of real adapters."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+from pathlib import Path
 from typing import TextIO
 
 from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
@@ -35,27 +36,28 @@ def compose(
     clock = SystemClock()
     files = DurableFiles()
 
-    def tell(text: str) -> None:
-        with contextlib.suppress(OSError, ValueError):  # who reads it may be gone
+    def trace(text: str) -> None:
+        with contextlib.suppress(OSError, ValueError):  # a broken stderr stops nothing
             print(text, file=stderr, flush=True)
 
-    proc = Programs(tell) if verbose else Programs()
+    proc = Programs(trace) if verbose else Programs()
     units = Systemd(proc)
     live = not verbose and os.environ.get("TERM") != "dumb"
     console = StderrConsole(clock, stderr, colour=colour, live=live)
 
+    # These two load most of keel, which status and sync do without.
     def permit() -> None:
         from keel.entrypoints import etcdstartcheck
 
         etcdstartcheck.permit(host, etcdstartcheck.Peers(host))
 
-    def here(word: str) -> bytes:
+    def run_here(request: str) -> bytes:
         from keel.mesh.handlers import worker
 
-        return worker.answer(host, word)
+        return worker.answer(host, request)
 
-    def held() -> ClientFiles:
-        """The newest pair of leaves that is whole."""
+    def client_files() -> ClientFiles:
+        """The newest complete pair of leaves."""
         number = whole_leaves(host)
         return ClientFiles(
             client=paths.client_credential(number),
@@ -63,17 +65,11 @@ def compose(
             trust=paths.etcd_trust,
         )
 
-    def over_snapshot(port: int) -> GatewayClient:
-        return GatewayClient(LOCALHOST, held(), clock, ports=Ports(client=port))
+    def private_client(port: int) -> tuple[GatewayClient, Path]:
+        pems = client_files()
+        return GatewayClient(LOCALHOST, pems, clock, ports=Ports(client=port)), pems.member
 
-    reads = SnapshotEtcd(
-        paths,
-        files=files,
-        proc=proc,
-        clock=clock,
-        credential=lambda: held().member,
-        reader=over_snapshot,
-    )
+    private_etcd = SnapshotEtcd(paths, files, proc, clock, private_client)
     host = Host(
         paths=paths,
         clock=clock,
@@ -87,12 +83,12 @@ def compose(
         machine=LinuxMachine(proc, clock),
         console=console,
         channel=HttpChannel(clock),
-        etcd_at=lambda address: GatewayClient(address, held(), clock),
+        etcd_at=lambda address: GatewayClient(address, client_files(), clock),
         alerts=Messengers(proc),
         snapshots=SnapshotDisk(),
-        open_snapshot=reads,
-        open_member=reads.alone,
+        open_snapshot=private_etcd.open_snapshot,
+        open_member=private_etcd.open_member,
         overlay=EtcdUnit(paths, files=files, units=units, proc=proc, before_birth=permit),
-        worker=here,
+        worker=run_here,
     )
     return host

@@ -1,8 +1,4 @@
-"""Whether etcd may start here, asked of the real members: for the guard, and for whoever starts
-etcd for a bootstrap.
-
-Loads all that a judgement needs; keel.entrypoints.etcdguard does without it when there is a permit.
-"""
+"""The full check of whether etcd may start. keel.entrypoints.etcdguard skips it with a permit."""
 
 from __future__ import annotations
 
@@ -18,6 +14,7 @@ from msgspec import Struct
 from keel.entrypoints import etcdguard
 from keel.errors import KeelError
 from keel.mesh.etcdclient import those_with_leader
+from keel.mesh.etcdcluster.stalemember import highest_lived
 from keel.mesh.etcdconf.prestart import PeerChecks, guard, loading
 from keel.mesh.reconcile.damage import mended
 from keel.ports import Host
@@ -35,28 +32,21 @@ class Peers(Struct, frozen=True):
         return those_with_leader(self.host.etcd_at, members, timeout_seconds=LEADER_SECONDS)
 
     def highest_lived(self, *, patient: bool) -> int | None:
-        from keel.mesh.etcdcluster.stalemember import highest_lived
-
         return highest_lived(self.host, patient=patient)
 
 
-def judge(host: Host) -> None:
-    """Refused is told in the journal with its remedy."""
+def check(host: Host) -> None:
     invocation = os.environ.get("INVOCATION_ID", "")
     start = partial(guard, host, Peers(host), invocation=invocation)
     allowed = mended(host, partial(start, environment=os.environ))
     sys.stderr.write(f"etcd may start: {allowed.why}\n")
 
 
-def permit(host: Host, questions: PeerChecks) -> None:
-    """Judge the start of a bootstrap now, and leave the guard a permit for it. A refusal leaves
-    none: the guard comes to the same one and tells it."""
-    boot = _boot(host)
+def permit(host: Host, peers: PeerChecks) -> None:
+    """Check a bootstrap's start now and leave the guard a permit. After a refusal there is none, so
+    the guard repeats the check and logs the refusal."""
+    boot = etcdguard.this_boot(host.files, host.paths)
     with contextlib.suppress(KeelError):
-        guard(host, questions, invocation="", address_seconds=0.0)
+        guard(host, peers, invocation="", address_seconds=0.0)
         loads = loading(host, "")
         etcdguard.issue(host.files, host.paths, boot=boot, now=host.clock.monotonic(), loads=loads)
-
-
-def _boot(host: Host) -> str:
-    return etcdguard.this_boot(host.files, host.paths)

@@ -1,12 +1,7 @@
-"""The passes that messages kick, as systemd runs them: /usr/libexec/keel/passes, on a socket that
-only root can reach and that keel-channel.service alone speaks to (keel.mesh.channel.workerapi).
+"""keel-passes.service: does what the channel asks for on a socket that only root can open.
 
-With keel.entrypoints.compositionroot one of the places that join adapters and flows. Started by the
-first word, loads all, and ends once nobody asked for a while; what comes then starts it again. A
-process of its own for each pass would cost Python's start and every import, which on a small
-machine is most of what a bootstrap takes. Owns when a pass runs, never what it does: one that is
-cut off, or fails, is the timer's to do again. What it reckoned from secrets is forgotten when it
-ends.
+It keeps the passes imported, because a process for each would be most of a bootstrap's time on a
+small machine. It exits when idle. A pass that fails or is cut off is repeated by the timer.
 """
 
 from __future__ import annotations
@@ -38,18 +33,18 @@ from keel.unitnames import SYNC_UNIT, TEND_UNIT
 
 
 def run() -> int:
-    """Serve until nothing is to be done, or SIGTERM; the exit status."""
+    """Serve until idle or SIGTERM."""
     host = compose(verbose=False, stderr=sys.stderr)
     store.require(host)
-    host, units = warmed(host)
-    counter = WorkerServer(
+    host, units = with_jobs(host)
+    server = WorkerServer(
         inherited_sockets(os.environ),
-        lambda ask: worker.answer(host, ask),
+        partial(worker.answer, host),
         clock=host.clock,
         needed=lambda: is_needed(host, units),
     )
-    signal.signal(signal.SIGTERM, lambda *_: counter.stop())
-    counter.run()
+    signal.signal(signal.SIGTERM, lambda *_: server.stop())
+    server.run()
     return 0
 
 
@@ -58,41 +53,38 @@ def is_needed(host: Host, units: InProcessUnits) -> bool:
     if units.busy():
         return True
     try:
-        able = selfrecord.own_capability(host, specfile.load(host)) is Capability.ETCD
-        return able and files.load_cluster(host).stage is not Stage.FORMED
+        capable = selfrecord.own_capability(host, specfile.load(host)) is Capability.ETCD
+        return capable and files.load_cluster(host).stage is not Stage.FORMED
     except KeelError:
-        return False  # told by the pass that meets it
-
-
-Pass = Callable[[], object]
+        return False  # the next pass reports it
 
 
 class Job:
-    """One kind of pass: never two at once; asked for while one runs, one more follows it."""
+    """Runs one kind of pass in the background, never two at once. Requests that come during a run
+    cause one more run."""
 
-    def __init__(self, name: str, run: Pass) -> None:
+    def __init__(self, name: str, run: Callable[[], object]) -> None:
         self._name = name
         self._run = run
-        self._turn = threading.Lock()
+        self._running = threading.Lock()
         self._lock = threading.Lock()
-        self._waiting = False
+        self._queued = False
 
     def busy(self) -> bool:
         with self._lock:
-            return self._waiting or self._turn.locked()
+            return self._queued or self._running.locked()
 
-    def ask(self) -> None:
-        """Have it run soon; returns at once."""
+    def request(self) -> None:
         with self._lock:
-            if self._waiting:
+            if self._queued:
                 return
-            self._waiting = True
+            self._queued = True
         threading.Thread(target=self._work, name=self._name, daemon=True).start()
 
     def _work(self) -> None:
-        with self._turn:
+        with self._running:
             with self._lock:
-                self._waiting = False
+                self._queued = False
             try:
                 self._run()
             except KeelError as error:
@@ -102,42 +94,41 @@ class Job:
 
 
 class InProcessUnits:
-    """As Systemd, but a unit that has an errand is not started by it: that runs here."""
+    """Systemd, except that a non-blocking start of a unit with a job runs the job here."""
 
-    def __init__(self, units: Units, errands: Mapping[str, Job]) -> None:
+    def __init__(self, units: Units, jobs: Mapping[str, Job]) -> None:
         self._units = units
-        self._errands = errands
+        self._jobs = jobs
 
     def start(self, *units: str, block: bool = True) -> None:
-        here = () if block else tuple(unit for unit in units if unit in self._errands)
+        here = () if block else tuple(unit for unit in units if unit in self._jobs)
         for unit in here:
-            self._errands[unit].ask()
+            self._jobs[unit].request()
         if others := tuple(unit for unit in units if unit not in here):
             self._units.start(*others, block=block)
 
     def busy(self) -> bool:
-        return any(errand.busy() for errand in self._errands.values())
+        return any(job.busy() for job in self._jobs.values())
 
     def __getattr__(self, name: str) -> Any:
-        """All else is systemd's."""
         return getattr(self._units, name)
 
 
-def warmed(host: Host) -> tuple[Host, InProcessUnits]:
-    """The same host, where the passes that are kicked run in this process; and its units."""
-    found: dict[str, Job] = {}
-    units = InProcessUnits(host.units, found)
+def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
+    """A host whose sync and tend run in this process, and its units."""
+    jobs: dict[str, Job] = {}
+    units = InProcessUnits(host.units, jobs)
     host = replace(host, units=units)
 
-    def look_after() -> None:
-        # one that the timer started may have looked too early
-        for duty in tend.tend(host, wait_seconds=store.PASS_SECONDS):
-            sys.stderr.write(f"{duty.name}: {duty.result}: {duty.text}\n")
+    def run_tend() -> None:
+        # wait for a timer's pass: it may have read the state before the message came
+        for step in tend.tend(host, wait_seconds=store.PASS_SECONDS):
+            sys.stderr.write(f"{step.name}: {step.result}: {step.text}\n")
 
-    def exchange() -> None:
+    def run_sync() -> None:
         reached = ", ".join(sync.sync(host, specfile.held(host)).value.reached)
         sys.stderr.write(f"exchanged rosters with {reached or 'nobody'}\n")
 
-    found[TEND_UNIT] = Job("tend", partial(mended, host, look_after))
-    found[SYNC_UNIT] = Job("sync", partial(mended, host, exchange))
+    jobs[TEND_UNIT] = Job("tend", partial(mended, host, run_tend))
+    jobs[SYNC_UNIT] = Job("sync", partial(mended, host, run_sync))
     return host, units

@@ -1,8 +1,7 @@
-"""What flows may ask of the machine, the network and etcd: one Host, which has all of it.
+"""Host: every effect that a flow may have on the machine, the network and etcd.
 
-A flow takes it as its first argument, and knows the classes behind it by their types alone: they
-live in keel.system and keel.mesh.etcdclient, and tests have fakes of them. Every effect is
-idempotent and bounded by a deadline.
+Flows know the adapters (keel.system, keel.mesh.etcdclient) only as types; tests pass fakes. Every
+effect is idempotent and has a deadline.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from enum import StrEnum
 from ipaddress import IPv6Address
 from typing import TYPE_CHECKING, TypeAlias
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from keel.outcome import Plan, Planned
 from keel.paths import Paths
@@ -53,7 +52,6 @@ class Deadline(Struct, frozen=True):
         return cls(clock.monotonic() + seconds)
 
     def remaining(self, clock: Clock) -> float:
-        """Seconds left, never negative."""
         return max(0.0, self.at - clock.monotonic())
 
     def passed(self, clock: Clock) -> bool:
@@ -61,8 +59,6 @@ class Deadline(Struct, frozen=True):
 
 
 class Access(Struct, frozen=True, kw_only=True):
-    """Who may use a file: its mode bits, and its owner's name."""
-
     mode: int
     owner: str
 
@@ -111,14 +107,14 @@ class WgDevice(Struct, frozen=True, kw_only=True):
 
 
 class UnitRuns(Struct, frozen=True, kw_only=True):
-    """What a start of it runs, and as whom, in systemd's own words, one command a line; all empty
-    where no such unit is loaded."""
+    """A unit's ExecStart, ExecStartPre, User and Environment as `systemctl show` prints them, one
+    command a line. All empty if the unit is not loaded."""
 
     start: str = ""
     before: str = ""
     user: str = ""
     environment: str = ""
-    """By its Environment= alone, and not by the files that it reads."""
+    """Without the content of EnvironmentFile=."""
 
 
 class UnitState(Struct, frozen=True, kw_only=True):
@@ -128,18 +124,15 @@ class UnitState(Struct, frozen=True, kw_only=True):
     invocation_id: str
     enabled: str
     stale: bool = False
-    """Its files are newer than what systemd loaded."""
-    runs: UnitRuns = field(default_factory=UnitRuns)
+    """The unit needs a daemon-reload."""
+    runs: UnitRuns = UnitRuns()
     comes_up: bool = False
-    """Its start is under way or due, and is no other try of one that came to nothing."""
+    """A start is queued or under way, and is not a retry after a failure."""
 
 
 Meanwhile = Callable[[], object]
-
-
 Passes = Callable[[str], bytes]
-"""Does for the channel's process what that may not, for a word (keel.mesh.channel.workerapi); the
-answer."""
+"""Sends a request to the worker and returns its answer (keel.mesh.channel.workerapi)."""
 
 
 class Host(Struct, frozen=True, kw_only=True):
@@ -167,8 +160,8 @@ class Host(Struct, frozen=True, kw_only=True):
     dry_run: bool = False
 
     def begin(self, plan: Plan) -> None:
-        """What a command is about to do: said before its first change and after all that may refuse
-        it. A dry run ends here."""
+        """A command calls this after its checks and before its first change. A dry run ends
+        here."""
         if self.dry_run:
             raise Planned(plan)
 

@@ -1,4 +1,4 @@
-"""What etcd's gateway says, and what stands on this machine of an etcd."""
+"""The records of etcd's gateway, and the states of etcd's data on this machine."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from keel.publicrecord import PublicRecord
 if TYPE_CHECKING:
     from keel.mesh.etcdclient import GatewayClient
 
-_SPELT = {
+_JSON_NAMES = {
     "id": "ID",
     "peer_urls": "peerURLs",
     "client_urls": "clientURLs",
@@ -25,7 +25,7 @@ _SPELT = {
 }
 
 
-class EtcdMember(PublicRecord, frozen=True, kw_only=True, rename=_SPELT):
+class EtcdMember(PublicRecord, frozen=True, kw_only=True, rename=_JSON_NAMES):
     """A member as etcd lists it; one that never started has no name and no client URLs."""
 
     id: int
@@ -36,13 +36,12 @@ class EtcdMember(PublicRecord, frozen=True, kw_only=True, rename=_SPELT):
 
     @property
     def address(self) -> IPv6Address | None:
-        """Where it is, by its peer URL."""
         return address_of_url(self.peer_urls[0]) if self.peer_urls else None
 
 
 class EtcdStatus(PublicRecord, frozen=True, kw_only=True):
-    """What one etcd says of itself, without a quorum. `members`: of a look (both on one connection)
-    its linearizable list; None when it sees no leader, has no vote, or did not get it in time."""
+    """One etcd's own status, which needs no quorum. `members` is the linearizable list that
+    GatewayClient.look adds: None without a leader, on a learner, or after a timeout."""
 
     member_id: int
     cluster_id: int
@@ -56,18 +55,16 @@ class EtcdStatus(PublicRecord, frozen=True, kw_only=True):
     errors: tuple[str, ...]
     members: tuple[EtcdMember, ...] | None = None
     db_used_bytes: int = 0
-    """What a defragmentation would leave of it."""
+    """The size that a defragmentation would leave."""
 
 
 class KeyCount(Struct, frozen=True, kw_only=True):
-    """How many keys live at a revision."""
-
     revision: int
     count: int
 
 
 class DataHash(Struct, frozen=True, kw_only=True):
-    """What one member's data comes to: equal at members that have the same."""
+    """The hash of one member's key-value data."""
 
     revision: int
     compacted: int
@@ -75,7 +72,7 @@ class DataHash(Struct, frozen=True, kw_only=True):
 
 
 class KeyValue(Struct, frozen=True, kw_only=True):
-    """`lease`: its ID; 0 when it has none."""
+    """`lease` is 0 for a key without one."""
 
     key: bytes
     value: bytes = b""
@@ -87,31 +84,30 @@ EtcdAt: TypeAlias = "Callable[[IPv6Address], GatewayClient]"
 """The gateway of the member with that overlay address; ::1 is this node's own."""
 
 OpenSnapshot: TypeAlias = "Callable[[Path], AbstractContextManager[GatewayClient]]"
-"""An etcd of its own over what a snapshot file holds; nobody else reaches it, and nothing of it is
-left. Refused when the file is no good."""
+"""Runs a private, temporary etcd over a snapshot file; Refused if the file is bad."""
 
 OpenMember: TypeAlias = "Callable[[Path], AbstractContextManager[GatewayClient]]"
-"""The same over a copy of a voter's data, as if all other members were gone: it answers once all
-that its log has committed is in its database, which stays."""
+"""Runs a private etcd as the only member over a copy of a voter's data. It answers once the
+committed log is applied to the database, which is kept."""
 
 
 class StrayMember(StrEnum):
-    """What stands in the data directory of Debian's own unit."""
+    """What is in the data directory of Debian's own unit."""
 
     NONE = "none"
     MARKED = "marked"
     """keel-overlay-etcd found it empty, stopped it and marked it as etcd-server's own."""
     FOREIGN = "foreign"
-    """Somebody's: never touched."""
+    """Somebody else's data: never touched."""
 
 
 class DataState(StrEnum):
-    """What stands where keel's etcd keeps its data."""
+    """What is in the data directory of keel's etcd."""
 
     ABSENT = "absent"
     EMPTY = "empty"
     NO_LOG = "no-log"
-    """Without a WAL: over it etcd would begin anew."""
+    """Files but no WAL: etcd would start as a new member."""
     PRESENT = "present"
 
 

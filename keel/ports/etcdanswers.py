@@ -3,7 +3,6 @@ out, and has two shapes for an error."""
 
 from __future__ import annotations
 
-import base64
 import json
 from typing import Annotated, TypeVar
 
@@ -28,7 +27,7 @@ class Header(Struct, frozen=True, kw_only=True):
 
 
 class Answer(Struct, frozen=True, kw_only=True):
-    """Of every call but for a status: what another one's has is zero here."""
+    """The answer to any call but status; the fields of other calls keep their defaults."""
 
     header: Header = Header()
     member: EtcdMember | None = None
@@ -54,22 +53,21 @@ class StatusAnswer(Struct, frozen=True, kw_only=True, rename="camel"):
     version: str = ""
     errors: tuple[str, ...] = ()
 
-    def read(self) -> EtcdStatus:
-        said = asdict(self)
-        header: Header = said.pop("header")
-        return EtcdStatus(member_id=header.member_id, cluster_id=header.cluster_id, **said)
+    def to_status(self) -> EtcdStatus:
+        fields = asdict(self)
+        header: Header = fields.pop("header")
+        return EtcdStatus(member_id=header.member_id, cluster_id=header.cluster_id, **fields)
 
 
-def parsed(raw: bytes, kind: type[T]) -> T:
+def parse_answer(raw: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(raw, type=kind, strict=False)
     except (msgspec.DecodeError, RecursionError) as error:
         raise EtcdError(GrpcCode.INTERNAL, f"an answer that is not etcd's: {error}") from error
 
 
-def refusal(status: int, raw: bytes) -> EtcdError:
-    """One error of either gateway's body: `code` and `message` at the top or under `error`; the
-    rest (RBAC's and /health's) is plain text."""
+def parse_error(status: int, raw: bytes) -> EtcdError:
+    """`code` and `message` are at the top or under `error`; RBAC's errors are plain text."""
     try:
         body = json.loads(raw)
     except ValueError:
@@ -83,7 +81,3 @@ def refusal(status: int, raw: bytes) -> EtcdError:
             return EtcdError(code, message[:MAX_ERROR_WORDS])
     text = raw.decode("utf-8", "replace").strip()[:MAX_ERROR_WORDS]
     return EtcdError(GrpcCode.UNKNOWN, f"HTTP status {status}: {text}")
-
-
-def encoded(raw: bytes) -> str:
-    return base64.b64encode(raw).decode()

@@ -1,8 +1,7 @@
-"""What etcd's error answers mean: gRPC codes, and causes told apart by etcd's own words; and the
-alarms among a status's errors.
+"""The meaning of etcd's errors and alarms.
 
-A table, because several causes share a code and the words are etcd's public constants
-(api/v3rpc/rpctypes/error.go); what is not in it is OTHER and keeps its text in EtcdError.
+Several causes share a gRPC code, so they are told apart by their messages, which are public
+constants of etcd (api/v3rpc/rpctypes/error.go).
 """
 
 from __future__ import annotations
@@ -15,8 +14,6 @@ from keel.errors import EtcdError
 
 
 class GrpcCode(IntEnum):
-    """Those of gRPC's codes that are met here."""
-
     UNKNOWN = 2
     INVALID = 3
     DEADLINE = 4
@@ -30,7 +27,7 @@ class GrpcCode(IntEnum):
 
 
 class Cause(StrEnum):
-    """Why etcd did not do it, as far as a flow has to know."""
+    """Why a call failed, as far as a flow has to know."""
 
     NO_ANSWER = "no-answer"
     """Nobody listens, TLS was refused, or time ran out: it may or may not have been done."""
@@ -46,44 +43,41 @@ class Cause(StrEnum):
     FULL = "full"
     COMPACTED = "compacted"
     LEARNER_CANNOT = "learner-cannot"
-    """Asked of a learner, which serves no such thing."""
+    """A learner does not serve this call."""
     BARRED = "barred"
-    """Somebody enabled etcd's users: it answers a certificate that names no user in this way."""
+    """Somebody enabled etcd's user authentication, and keel's certificate names no user."""
     OTHER = "other"
 
 
 class Alarm(StrEnum):
-    """What a member has raised for all to see; each member's status lists the alarms of all."""
+    """Each member's status lists the alarms of all members."""
 
     FULL = "NOSPACE"
-    """Its database reached the quota: nobody takes a write that adds anything."""
+    """A database reached the quota: writes that add data are refused."""
     CORRUPT = "CORRUPT"
-    """Its data is not the others'. Nobody writes while it stands, also once the member is gone."""
+    """A member's data differs. All writes are refused, even after that member is removed."""
 
 
 NAMELESS = 0
-"""Whose alarm it is where etcd names nobody, as 3.5 does when its members' data differs."""
+"""The member ID of an alarm that names nobody, as etcd 3.5's does when data differs."""
 
 
 def alarm_in(error: str) -> tuple[int, Alarm] | None:
-    """The member's ID and its alarm, when this one of a status's errors is one."""
-    found = _ALARM.fullmatch(error.strip())
-    return (int(found[1] or NAMELESS), Alarm(found[2])) if found else None
+    """The member ID and the alarm, if this error of a status is an alarm."""
+    match = re.fullmatch(r"(?:memberID:(\d+) )?alarm:(NOSPACE|CORRUPT)", error.strip())
+    return (int(match[1] or NAMELESS), Alarm(match[2])) if match else None
 
 
 def corrupt_members(errors: Iterable[str]) -> frozenset[int]:
     """Whose data etcd calls corrupt, by the errors of a status."""
-    alarms = [found for one in errors if (found := alarm_in(one)) is not None]
+    alarms = filter(None, map(alarm_in, errors))
     return frozenset(member for member, alarm in alarms if alarm is Alarm.CORRUPT)
-
-
-_ALARM = re.compile(r"(?:memberID:(\d+) )?alarm:(NOSPACE|CORRUPT)")
 
 
 def cause_of(error: EtcdError) -> Cause:
     """The cause; a change whose cause is NO_ANSWER may still commit: list before trying again."""
-    for code, words, cause in _TABLE:
-        if error.grpc_code == code and words in error.message:
+    for code, text, cause in _TABLE:
+        if error.grpc_code == code and text in error.message:
             return cause
     return Cause.OTHER
 

@@ -1,6 +1,6 @@
-"""What a TLS 1.3 server asks its client for: the names of the CAs that the running process accepts.
+"""Reads from a TLS 1.3 handshake which CAs the server accepts.
 
-Pure. The one proof of what an etcd has loaded: its files say only what it will load next.
+That is the only proof of the roots that an etcd has loaded: its files say what it will load next.
 """
 
 from __future__ import annotations
@@ -8,32 +8,24 @@ from __future__ import annotations
 CERTIFICATE_REQUEST = 13
 AUTHORITIES = 47
 HEADER_BYTES = 4
-"""Of every handshake message: its type, and its length."""
 
 
 def authorities(message: bytes) -> frozenset[bytes]:
-    """The names (DER) in a CertificateRequest (RFC 8446, 4.3.2 and 4.2.4); none where it has none,
-    or is cut short."""
-    context, rest = _vector(message[HEADER_BYTES:], 1)
-    del context
+    """The CA names (DER) in a CertificateRequest (RFC 8446, 4.3.2 and 4.2.4)."""
+    _context, rest = _vector(message[HEADER_BYTES:], 1)
     extensions, _ = _vector(rest, 2)
+    names = set()
     while extensions:
         kind = int.from_bytes(extensions[:2], "big")
         body, extensions = _vector(extensions[2:], 2)
-        if kind == AUTHORITIES:
-            return frozenset(_names(_vector(body, 2)[0]))
-    return frozenset()
-
-
-def _names(listed: bytes) -> list[bytes]:
-    found = []
-    while listed:
-        name, listed = _vector(listed, 2)
-        found.append(name)
-    return found
+        listed = _vector(body, 2)[0] if kind == AUTHORITIES else b""
+        while listed:
+            name, listed = _vector(listed, 2)
+            names.add(name)
+    return frozenset(names)
 
 
 def _vector(data: bytes, size: int) -> tuple[bytes, bytes]:
-    """What stands behind its own length, and what comes after it."""
+    """Split off a value that has a length prefix of `size` bytes."""
     end = size + int.from_bytes(data[:size], "big")
     return data[size:end], data[end:]

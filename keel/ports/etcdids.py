@@ -20,7 +20,7 @@ METRICS_PORT = 2381
 
 
 def peer_url(address: IPv6Address) -> str:
-    """The one spelling of a member's peer URL; the ID hangs on its text."""
+    """The member ID is a hash of this exact spelling."""
     return f"https://[{address.compressed}]:{PEER_PORT}"
 
 
@@ -37,8 +37,7 @@ def address_of_url(url: str) -> IPv6Address | None:
 
 
 def member_name(address: IPv6Address) -> str:
-    """What etcd calls the member, and its certificates: `keel-` and the 32 hex digits of its
-    address, without a dot or a colon."""
+    """The member's name in etcd and in its certificates."""
     return f"keel-{address.packed.hex()}"
 
 
@@ -52,9 +51,9 @@ def member_id(address: IPv6Address, token: str) -> EtcdMemberId:
 
 
 def bootstrap_cluster_id(addresses: Iterable[IPv6Address], token: str) -> EtcdClusterId:
-    """The ID of the cluster that these bootstrap, in any order."""
+    """The order of the addresses does not matter."""
     members = sorted(member_id(address, token) for address in addresses)
-    return EtcdClusterId(_first_eight(b"".join(one.to_bytes(8, "big") for one in members)))
+    return EtcdClusterId(_first_eight(b"".join(id_.to_bytes(8, "big") for id_ in members)))
 
 
 def id_text(number: int) -> str:
@@ -63,6 +62,6 @@ def id_text(number: int) -> str:
 
 
 def _first_eight(data: bytes) -> int:
-    # SHA-1 is etcd's choice: a name, nothing that security hangs on.
+    # SHA-1 is etcd's choice: no security depends on it.
     digest = hashlib.sha1(data, usedforsecurity=False).digest()
     return int.from_bytes(digest[:8], "big")

@@ -1,6 +1,7 @@
-"""One HTTP answer off a connection: a member's or etcd's. Its size and its time are bounded as a
-whole, however slowly it comes; the standard library's client bounds single reads, and loads a
-parser of mail."""
+"""Reads one HTTP answer, a member's or etcd's, within a total size and a total time.
+
+http.client bounds only single reads, and is slow to import.
+"""
 
 from __future__ import annotations
 
@@ -19,37 +20,37 @@ class TooLarge(Exception):
 
 
 def read_answer(
-    way: socket.socket, clock: Clock, deadline: Deadline, *, max_bytes: int
+    sock: socket.socket, clock: Clock, deadline: Deadline, *, max_bytes: int
 ) -> tuple[int, bytes]:
-    """Status and body, which without a length goes on until the end of the connection. OSError for
-    what is not whole, in time, or HTTP at all."""
+    """Status and body; without Content-Length the body ends with the connection. OSError if the
+    answer is late, cut short or not HTTP."""
 
-    def piece() -> bytes:
+    def receive() -> bytes:
         left = deadline.remaining(clock)
         if not left:
             raise TimeoutError
-        way.settimeout(left)
-        return way.recv(1 << 16)
+        sock.settimeout(left)
+        return sock.recv(1 << 16)
 
-    found = bytearray()
-    while (start := found.find(b"\r\n\r\n") + 4) < 4:
-        more = piece()
-        if not more or len(found) > MAX_HEAD_BYTES:
+    data = bytearray()
+    while (start := data.find(b"\r\n\r\n") + 4) < 4:
+        more = receive()
+        if not more or len(data) > MAX_HEAD_BYTES:
             raise ConnectionAbortedError("no head of an HTTP answer")
-        found += more
-    status, length = STATUS.match(found), LENGTH.search(found, 0, start)
+        data += more
+    status, length = STATUS.match(data), LENGTH.search(data, 0, start)
     if status is None:
         raise ConnectionAbortedError("not HTTP")
     size = int(length[1]) if length else None
     if size is not None and size > max_bytes:
         raise TooLarge
-    while size is None or len(found) < start + size:
-        if len(found) - start > max_bytes:
+    while size is None or len(data) < start + size:
+        if len(data) - start > max_bytes:
             raise TooLarge
-        more = piece()
+        more = receive()
         if not more and size is not None:
             raise ConnectionAbortedError("it ended before its answer did")
         if not more:
             break
-        found += more
-    return int(status[1]), bytes(found[start:])
+        data += more
+    return int(status[1]), bytes(data[start:])

@@ -1,1 +1,1 @@
-"""The only doors to the machine; flows get them as one keel.ports.Host."""
+"""The only code that touches the machine; flows get it as one keel.ports.Host."""

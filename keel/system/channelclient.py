@@ -1,8 +1,4 @@
-"""The members' channel, out: ports.ChannelOut.
-
-Owns connections and bounds: a total deadline, which also holds against a peer that dribbles; a
-largest answer. What is sent and whether an answer proves anything is the flows'.
-"""
+"""The channel's HTTP client, with a total deadline and a size limit for each answer."""
 
 from __future__ import annotations
 
@@ -20,22 +16,21 @@ from keel.ports.httpanswer import TooLarge, read_answer
 MAX_ANSWER_BYTES = 1 << 20
 CONNECT_SECONDS = 10.0
 KEEP_SECONDS = 15.0
-"""An idle connection is not used after this: the server closes it at 30 s, and a link that was cut
-meanwhile may have left it dead without a word."""
+"""A connection idle for longer is not reused: the server closes it at 30 s, and a cut link may have
+killed it silently."""
 SILENCE_MILLISECONDS = 10_000
 """TCP_USER_TIMEOUT: unacknowledged data kills the connection, not the kernel's 15 minutes."""
 
 
 class HttpChannel:
-    """Bytes in, bytes out; flows make and check the envelopes. One kept-alive connection per peer,
-    one request at a time on it. Safe between threads."""
+    """One kept-alive connection per peer, one request at a time on it. Thread-safe."""
 
     def __init__(
         self, clock: Clock, *, port: int = CHANNEL_PORT, max_answer_bytes: int = MAX_ANSWER_BYTES
     ) -> None:
         self._clock = clock
         self._port = port
-        self._max_answer_bytes = max_answer_bytes
+        self._max_bytes = max_answer_bytes
         self._peers: dict[IPv6Address, _Peer] = {}
         self._lock = threading.Lock()
 
@@ -54,8 +49,8 @@ class HttpChannel:
         timeout_seconds: float,
         meanwhile: Meanwhile | None = None,
     ) -> Mapping[IPv6Address, bytes | Exception]:
-        """The same to many in parallel, with one deadline for all; every failure stands beside its
-        member. `meanwhile` is run once, here, while the answers are on their way."""
+        """Post to many in parallel, under one deadline; a failure is returned in place of the
+        answer. `meanwhile` runs in the calling thread."""
         deadline = Deadline.after(self._clock, timeout_seconds)
 
         def ask(address: IPv6Address) -> bytes | Exception:
@@ -76,33 +71,33 @@ class HttpChannel:
     def _post(self, address: IPv6Address, path: str, body: bytes, deadline: Deadline) -> bytes:
         with self._lock:
             peer = self._peers.setdefault(address, _Peer())
-        if not peer.turn.acquire(timeout=deadline.remaining(self._clock)):
-            raise _silent(address, late=True)
+        if not peer.lock.acquire(timeout=deadline.remaining(self._clock)):
+            raise _no_answer(address, late=True)
         try:
             if peer.is_dead() or self._clock.monotonic() - peer.used > KEEP_SECONDS:
                 peer.close()
-            kept = peer.sock is not None
+            reused = peer.sock is not None
             try:
                 return self._exchange(address, peer, path, body, deadline)
             except ConnectionError:
-                if not kept:
+                if not reused:
                     raise
-            # The peer may have hung up on an idle connection, and the word of it was on its way.
+            # The peer may have closed the idle connection just as it was used again.
             peer.close()
             return self._exchange(address, peer, path, body, deadline)
         except OSError as error:
             shut = peer.sock is None and isinstance(error, TimeoutError)
             peer.close()
-            raise _silent(address, late=deadline.passed(self._clock), shut=shut) from error
+            raise _no_answer(address, late=deadline.passed(self._clock), shut=shut) from error
         finally:
             peer.used = self._clock.monotonic()
-            peer.turn.release()
+            peer.lock.release()
 
     def _exchange(
         self, address: IPv6Address, peer: _Peer, path: str, body: bytes, deadline: Deadline
     ) -> bytes:
         if deadline.passed(self._clock):
-            raise _silent(address, late=True)
+            raise _no_answer(address, late=True)
         if peer.sock is None:
             within = min(CONNECT_SECONDS, deadline.remaining(self._clock))
             peer.sock = socket.create_connection((address.compressed, self._port), within)
@@ -112,25 +107,22 @@ class HttpChannel:
         head = f"POST {path} HTTP/1.1\r\nHost: keel\r\nContent-Length: {len(body)}\r\n\r\n"
         peer.sock.sendall(head.encode() + body)
         try:
-            return read_answer(peer.sock, self._clock, deadline, max_bytes=self._max_answer_bytes)[
-                1
-            ]
+            _, answer = read_answer(peer.sock, self._clock, deadline, max_bytes=self._max_bytes)
         except TooLarge as error:
             peer.close()
-            text = f"its answer is larger than {self._max_answer_bytes} bytes"
+            text = f"its answer is larger than {self._max_bytes} bytes"
             raise PeerError(str(address), "too-large", text) from error
+        return answer
 
 
 class _Peer:
-    """The connection to one peer, and whose turn it is to use it."""
-
     def __init__(self) -> None:
-        self.turn = threading.Lock()
+        self.lock = threading.Lock()
         self.sock: socket.socket | None = None
         self.used = 0.0
 
     def is_dead(self) -> bool:
-        """Whether the peer closed it since: nothing else comes unasked."""
+        """An idle connection becomes readable only when the peer has closed it."""
         return self.sock is not None and bool(select.select([self.sock], [], [], 0)[0])
 
     def close(self) -> None:
@@ -139,7 +131,7 @@ class _Peer:
         self.sock = None
 
 
-def _silent(address: IPv6Address, *, late: bool, shut: bool = False) -> PeerError:
+def _no_answer(address: IPv6Address, *, late: bool, shut: bool = False) -> PeerError:
     if late:
         return PeerError(str(address), "timeout", "it did not answer in time", shut=shut)
     return PeerError(str(address), "unreachable", "it cannot be reached", shut=shut)

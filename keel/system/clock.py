@@ -7,15 +7,11 @@ from datetime import UTC, datetime
 
 
 class SystemClock:
-    """The wall clock, the monotonic one, and a wait."""
-
     def now(self) -> datetime:
-        """The wall clock, aware, UTC."""
         return datetime.now(UTC)
 
     def monotonic(self) -> float:
-        """Seconds that never go back, for deadlines and ages; those of a suspend count, as they do
-        not for Python's own."""
+        """Seconds for deadlines and ages. Unlike time.monotonic, it counts a suspend."""
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
     def sleep(self, seconds: float) -> None:

@@ -1,9 +1,7 @@
-"""The primitives a disk is changed with: the layer below keel.system.files.
+"""The disk operations below keel.system.files; a power cut can fall between any two.
 
-Each call is one step that a power cut can fall between. Nothing here is durable by itself: bytes
-are after `sync_file`, names are after `sync_dir`. keel.system.files orders these so that a write is
-whole or not at all; tests record the order, cut it short anywhere, and replay it as a disk that
-dropped what was not synced.
+Bytes are durable after `sync_file`, names after `sync_dir`. Tests record the operations and replay
+any prefix of them on a disk that drops what was not synced.
 """
 
 from __future__ import annotations
@@ -12,9 +10,9 @@ import errno
 import os
 import pwd
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-
-NO_FOLLOW = os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class Disk:
@@ -22,17 +20,14 @@ class Disk:
 
     def create(self, path: Path, data: bytes, *, mode: int, owner: str | None) -> None:
         """A new file with these bytes, mode and owner; FileExistsError when the name is taken."""
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | NO_FOLLOW, 0o600)
-        try:
-            if owner is not None:
-                os.fchown(descriptor, *_ids(owner))
-            os.fchmod(descriptor, mode)
-            _write_all(descriptor, data)
-        finally:
-            os.close(descriptor)
+        with open_descriptor(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
+            _set_access(descriptor, mode, owner)
+            while data:
+                data = data[os.write(descriptor, data) :]
 
     def sync_file(self, path: Path) -> None:
-        _sync(path, os.O_RDONLY)
+        with open_descriptor(path, os.O_RDONLY) as descriptor:
+            os.fsync(descriptor)
 
     def link(self, source: Path, target: Path) -> None:
         """A second name for a file; FileExistsError when the name is taken."""
@@ -52,45 +47,38 @@ class Disk:
 
     def set_access(self, path: Path, *, mode: int, owner: str | None) -> None:
         """Mode and owner of a directory; an owner of None is left as it is."""
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | NO_FOLLOW)
-        try:
-            if owner is not None:
-                os.fchown(descriptor, *_ids(owner))
-            os.fchmod(descriptor, mode)
-        finally:
-            os.close(descriptor)
+        with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+            _set_access(descriptor, mode, owner)
 
     def access(self, path: Path) -> tuple[int, str]:
-        """Mode bits and the owner's name: of a directory also behind a symbolic link, else a link's
-        own."""
-        found = path.stat() if path.is_dir() else path.lstat()
+        """Mode bits and owner's name. A symbolic link is followed only to a directory."""
+        info = path.stat() if path.is_dir() else path.lstat()
         try:
-            owner = pwd.getpwuid(found.st_uid).pw_name
+            owner = pwd.getpwuid(info.st_uid).pw_name
         except KeyError:
-            owner = str(found.st_uid)
-        return stat.S_IMODE(found.st_mode), owner
+            owner = str(info.st_uid)
+        return stat.S_IMODE(info.st_mode), owner
 
     def sync_dir(self, path: Path) -> None:
-        _sync(path, os.O_RDONLY | os.O_DIRECTORY)
+        with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+            os.fsync(descriptor)
 
 
-def _ids(owner: str) -> tuple[int, int]:
+@contextmanager
+def open_descriptor(path: Path, flags: int) -> Iterator[int]:
+    """Follows no symbolic link in the last component; a new file gets mode 0600."""
+    descriptor = os.open(path, flags | os.O_NOFOLLOW, 0o600)
     try:
-        entry = pwd.getpwnam(owner)
-    except KeyError as error:
-        raise FileNotFoundError(errno.ENOENT, f"no user {owner}") from error
-    return entry.pw_uid, entry.pw_gid
-
-
-def _write_all(descriptor: int, data: bytes) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[os.write(descriptor, view) :]
-
-
-def _sync(path: Path, flags: int) -> None:
-    descriptor = os.open(path, flags | NO_FOLLOW)
-    try:
-        os.fsync(descriptor)
+        yield descriptor
     finally:
         os.close(descriptor)
+
+
+def _set_access(descriptor: int, mode: int, owner: str | None) -> None:
+    if owner is not None:
+        try:
+            user = pwd.getpwnam(owner)
+        except KeyError as error:
+            raise FileNotFoundError(errno.ENOENT, f"no user {owner}") from error
+        os.fchown(descriptor, user.pw_uid, user.pw_gid)
+    os.fchmod(descriptor, mode)

@@ -1,8 +1,5 @@
-"""etcd as a unit and files of this machine.
+"""This machine's etcd: its unit, its installed files and its data. keel.mesh.etcdconf decides.
 
-Owns what is laid under /etc/etcd/keel, keel's drop-in, the start and the stop, and what is done
-with Debian's own member. Decides nothing: keel.mesh.etcdconf.localetcdplan and
-keel.mesh.etcdconf.startpolicy do.
 (U1) A start never blocks: etcd is ready only with a quorum. One without data may be a bootstrap:
      `before_birth` is called before it.
 (U2) etcd's data is moved aside and never deleted; the marker follows its data, never before it.
@@ -30,8 +27,6 @@ MAX_LAID_BYTES = 1 << 20
 
 
 class EtcdUnit:
-    """On systemd and the file system; nothing of etcd's gateway."""
-
     def __init__(
         self,
         paths: Paths,
@@ -45,36 +40,36 @@ class EtcdUnit:
         self._files = files
         self._units = units
         self._proc = proc
-        self._before_birth = before_birth
+        self._before_bootstrap = before_birth
 
     def installed(self) -> bool:
-        """Whether the package keel-overlay-etcd is there now; without keel's packages, etcd."""
+        """Whether keel-overlay-etcd is installed; where keel came by pip, whether etcd is."""
         if self._files.exists(self._paths.capability_marker):
             return True
         packaged = self._files.exists(self._paths.packaged)
         return not packaged and self._files.exists(self._paths.etcd_program)
 
     def lay(self, files: Mapping[str, Secret]) -> tuple[str, ...]:
-        """Exactly these names under /etc/etcd/keel (directory 0700, files 0600, owner etcd), each
-        whole or not at all; the names that changed."""
-        laid = self._paths.laid
-        self._files.make_dir(laid, mode=0o700, owner=OWNER)
-        changed = [name for name in self._files.names(laid) if name not in files]
+        """Install exactly these files in /etc/etcd/keel, each atomically; the names that
+        changed."""
+        directory = self._paths.laid
+        self._files.make_dir(directory, mode=0o700, owner=OWNER)
+        changed = [name for name in self._files.names(directory) if name not in files]
         for name in changed:
-            self._files.remove(laid / name)
+            self._files.remove(directory / name)
         for name, data in files.items():
             if self.laid(name) != data:
-                self._files.write(laid / name, data.reveal(), mode=0o600, owner=OWNER)
+                self._files.write(directory / name, data.reveal(), mode=0o600, owner=OWNER)
                 changed.append(name)
         return tuple(sorted(changed))
 
     def laid(self, name: str) -> Secret | None:
-        """What is laid under that name."""
+        """The content of an installed file."""
         data = self._files.read(self._paths.laid / name, max_bytes=MAX_LAID_BYTES)
         return None if data is None else Secret(data)
 
     def write_drop_in(self, text: bytes) -> bool:
-        """50-keel.conf and a daemon-reload; False when it was so already."""
+        """Write 50-keel.conf and reload systemd; False if it was up to date."""
         path = self._paths.etcd_drop_in
         if self._files.read(path) == text:
             return False
@@ -84,27 +79,27 @@ class EtcdUnit:
         return True
 
     def start(self) -> None:
-        """Unmask, enable, start without waiting: ready comes with quorum only."""
-        found = self._units.state(ETCD_UNIT)
-        if found.enabled in ("masked", "masked-runtime"):
-            runtime = ["--runtime"] if found.enabled == "masked-runtime" else []
+        """Unmask, enable and start (U1)."""
+        state = self._units.state(ETCD_UNIT)
+        if state.enabled in ("masked", "masked-runtime"):
+            runtime = ["--runtime"] if state.enabled == "masked-runtime" else []
             argv = ["systemctl", "unmask", "--quiet", "--no-reload", *runtime, "--", ETCD_UNIT]
             self._proc.run(argv, timeout_seconds=MASK_SECONDS)
-        if found.enabled != "enabled":
+        if state.enabled != "enabled":
             self._units.enable(ETCD_UNIT)
         # `stale`: a kill after the drop-in's write and before its reload is made good here
-        if found.enabled != "enabled" or found.stale:
+        if state.enabled != "enabled" or state.stale:
             self._units.reload_configuration()
             changed = foreign_runs(self._units.state(ETCD_UNIT).runs)
-            if changed is not None:  # nobody's plan could know before
+            if changed is not None:  # visible only after the reload
                 raise Refused(
                     "etcd-unit-changed",
                     f"etcd.service would start etcd with {changed}",
                     "`systemctl cat etcd` shows where it stands; take it out, then"
                     " `systemctl daemon-reload`",
                 )
-        if self._before_birth is not None and self.data_state() is not DataState.PRESENT:
-            self._before_birth()
+        if self._before_bootstrap is not None and self.data_state() is not DataState.PRESENT:
+            self._before_bootstrap()
         self._units.start(ETCD_UNIT, block=False)
 
     def stop(self) -> None:
@@ -118,19 +113,19 @@ class EtcdUnit:
     def end_connections(self) -> None:
         """End every connection of etcd's in the kernel, so that each end has to dial again."""
         ports = "( sport = :2379 or dport = :2379 or sport = :2380 or dport = :2380 )"
-        # it fails for some that have no other end any more, and ends the others all the same
+        # `ss` fails on half-closed connections, but still ends the others
         self._proc.run(["ss", "-K", "-H", "-n", "-t", ports], check=False)
 
     def data_state(self) -> DataState:
         if not self._files.exists(self._paths.etcd_data):
             return DataState.ABSENT
-        # by this and nothing else etcd itself tells a member that goes on from one that begins
+        # etcd's own test for an existing member
         if any(name.endswith(".wal") for name in self._files.names(self._paths.etcd_log)):
             return DataState.PRESENT
         return DataState.NO_LOG if self._files.names(self._paths.etcd_data) else DataState.EMPTY
 
     def set_data_aside(self, label: str) -> Path | None:
-        """Move data and marker beside themselves, never deleting; where to, None when absent."""
+        """Rename data and marker to NAME.label (U2); the new path, or None if there were none."""
         moved = None
         for path in (self._paths.etcd_data, self._paths.etcd_marker):
             if self._files.exists(path):
@@ -155,7 +150,7 @@ class EtcdUnit:
         return StrayMember.MARKED if marked else StrayMember.FOREIGN
 
     def remove_stray(self) -> None:
-        """Only a marked one; Refused otherwise."""
+        """Remove the member that Debian's package started, if it is marked (U3)."""
         if self.stray() is StrayMember.FOREIGN:
             raise Refused(
                 "etcd-stray-foreign",

@@ -15,23 +15,25 @@ import itertools
 import os
 import re
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from keel.errors import DiskTrouble, StateCorrupt
-from keel.system.disk import NO_FOLLOW, Disk
+from keel.system.disk import Disk, open_descriptor
 
 if TYPE_CHECKING:
     from keel.ports import Access
 
 _TEMPORARY = re.compile(r"\..+\.(\d+)-\d+\.keel-tmp")
 _DAMAGED = frozenset({errno.EIO, errno.EBADMSG, errno.EUCLEAN})
-"""How a disk or its file system says that these bytes are lost."""
+"""The errors by which a disk or a file system reports lost data."""
 _serial = itertools.count(1)
 
 
 class DurableFiles:
-    """State on disk. OSError never leaves it, DiskTrouble and StateCorrupt do."""
+    """Raises DiskTrouble or StateCorrupt, never OSError."""
 
     def __init__(self, disk: Disk | None = None) -> None:
         self._disk = disk if disk is not None else Disk()
@@ -39,39 +41,23 @@ class DurableFiles:
         """Counts writes, removals and renames: a pass reads its state again once it has grown."""
 
     def read(self, path: Path, *, max_bytes: int = 1 << 20) -> bytes | None:
-        """The bytes, or None when there is no such file; StateCorrupt when larger. Follows no
-        symbolic link in the last component."""
-        with Trouble(path):
+        """The bytes, or None when there is no such file (F4)."""
+        with disk_errors(path):
             try:
-                descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | NO_FOLLOW)
+                return _read(path, max_bytes)
             except FileNotFoundError:
                 return None
             except OSError as error:
                 if error.errno == errno.ELOOP:
                     raise StateCorrupt(path, "is a symbolic link") from error
                 raise
-            try:
-                found = os.fstat(descriptor)
-                if not stat.S_ISREG(found.st_mode):
-                    raise StateCorrupt(path, "is not a regular file")
-                data = _read_all(descriptor, max_bytes + 1, likely=found.st_size)
-            except OSError as error:
-                if error.errno not in _DAMAGED:
-                    raise
-                problem = os.strerror(error.errno).lower()
-                raise StateCorrupt(path, f"cannot be read: {problem}") from error
-            finally:
-                os.close(descriptor)
-        if len(data) > max_bytes:
-            raise StateCorrupt(path, f"is larger than the {max_bytes} bytes allowed here")
-        return data
 
     def write(
         self, path: Path, data: bytes, *, mode: int = 0o600, owner: str | None = None
     ) -> None:
         """Replace atomically and durably; the directory must exist."""
-        with Trouble(path):
-            temporary = self._temporary(path, data, mode=mode, owner=owner)
+        with disk_errors(path):
+            temporary = self._write_temporary(path, data, mode=mode, owner=owner)
             try:
                 self._disk.rename(temporary, path)
             except OSError:
@@ -81,10 +67,10 @@ class DurableFiles:
 
     def create(self, path: Path, data: bytes, *, mode: int = 0o600) -> bool:
         """As write, but only when there is no such file yet; False (nothing done) when there is."""
-        with Trouble(path):
+        with disk_errors(path):
             if os.path.lexists(path):
                 return False
-            temporary = self._temporary(path, data, mode=mode, owner=None)
+            temporary = self._write_temporary(path, data, mode=mode, owner=None)
             try:
                 self._disk.link(temporary, path)
             except FileExistsError:
@@ -96,7 +82,7 @@ class DurableFiles:
 
     def make_dir(self, path: Path, *, mode: int = 0o700, owner: str | None = None) -> None:
         """With parents of the same mode; a directory that is there gets this mode and owner."""
-        with Trouble(path):
+        with disk_errors(path):
             for missing in _missing(path):
                 self._disk.mkdir(missing, mode=mode)
                 self._disk.sync_dir(missing.parent)
@@ -107,33 +93,31 @@ class DurableFiles:
 
     def names(self, path: Path) -> tuple[str, ...]:
         """Sorted names in a directory, without keel's own temporary files; () when absent."""
-        with Trouble(path):
+        with disk_errors(path):
             try:
-                found = os.listdir(path)
+                names = os.listdir(path)
             except FileNotFoundError:
                 return ()
-        return tuple(sorted(name for name in found if not _TEMPORARY.fullmatch(name)))
+        return tuple(sorted(name for name in names if not _TEMPORARY.fullmatch(name)))
 
     def exists(self, path: Path) -> bool:
-        with Trouble(path):
-            return os.path.lexists(path)
+        return os.path.lexists(path)
 
     def access(self, path: Path) -> Access | None:
-        """Of a directory also behind a link, as on a data disk; else no link is followed. None when
-        there is no such name."""
-        with Trouble(path):
+        """None when absent. A symbolic link is followed only to a directory, as on a data disk."""
+        with disk_errors(path):
             try:
                 mode, owner = self._disk.access(path)
             except FileNotFoundError:
                 return None
-        from keel.ports import Access  # here: a bootstrap waits for its guard, which asks no mode
+        from keel.ports import Access  # etcd's start guard must not load keel.ports
 
         return Access(mode=mode, owner=owner)
 
     def remove(self, path: Path) -> None:
         """One file, or one directory tree; absent is fine. A tree goes in one step: it is renamed
         to a temporary name first."""
-        with Trouble(path):
+        with disk_errors(path):
             if not os.path.lexists(path):
                 return
             self.changes += 1
@@ -148,7 +132,7 @@ class DurableFiles:
 
     def rename(self, source: Path, target: Path) -> None:
         """Move a file or directory to a new name (target must not exist); both parents fsynced."""
-        with Trouble(target):
+        with disk_errors(target):
             if os.path.lexists(target):
                 raise FileExistsError(errno.EEXIST, "exists")
             self.changes += 1
@@ -158,7 +142,7 @@ class DurableFiles:
             if source.parent != target.parent:
                 self._disk.sync_dir(source.parent)
 
-    def _temporary(self, path: Path, data: bytes, *, mode: int, owner: str | None) -> Path:
+    def _write_temporary(self, path: Path, data: bytes, *, mode: int, owner: str | None) -> Path:
         self.changes += 1
         temporary = _temporary_name(path)
         try:
@@ -172,38 +156,26 @@ class DurableFiles:
 
     def _sweep(self, path: Path) -> None:
         for name in sorted(os.listdir(path)):
-            found = _TEMPORARY.fullmatch(name)
-            if found is None or _is_alive(int(found[1])):
-                continue
-            left = path / name
-            if left.is_dir() and not left.is_symlink():
-                self._remove_tree(left)
-            else:
-                self._disk.unlink(left)
+            temporary = _TEMPORARY.fullmatch(name)
+            if temporary and not _is_alive(int(temporary[1])):
+                self._remove_tree(path / name)
 
     def _remove_tree(self, path: Path) -> None:
-        for entry in sorted(os.scandir(path), key=lambda item: item.name):
-            child = Path(entry.path)
-            if entry.is_dir(follow_symlinks=False):
-                self._remove_tree(child)
-            else:
-                self._disk.unlink(child)
+        if path.is_symlink() or not path.is_dir():
+            self._disk.unlink(path)
+            return
+        for child in sorted(path.iterdir()):
+            self._remove_tree(child)
         self._disk.rmdir(path)
 
 
-class Trouble:
-    """An OSError becomes a DiskTrouble. Not a generator, which costs more than a small read."""
-
-    __slots__ = ("_path",)
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-
-    def __enter__(self) -> None: ...
-
-    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if isinstance(error, OSError):
-            raise DiskTrouble(self._path, error.errno or errno.EIO) from error
+@contextmanager
+def disk_errors(path: Path) -> Iterator[None]:
+    """Turn an OSError into DiskTrouble."""
+    try:
+        yield
+    except OSError as error:
+        raise DiskTrouble(path, error.errno or errno.EIO) from error
 
 
 def _temporary_name(path: Path) -> Path:
@@ -227,13 +199,21 @@ def _missing(path: Path) -> list[Path]:
     return missing[::-1]
 
 
-def _read_all(descriptor: int, limit: int, *, likely: int) -> bytes:
-    """Up to `limit` bytes. Asking for one more than there are likely to be tells the end at once,
-    and costs no buffer of the size of the limit; in /proc the likely size is 0 and says nothing."""
-    asked = min(limit, likely + 1) if likely else limit
-    data = part = os.read(descriptor, asked)
-    while part and len(data) < limit and not (likely and len(part) < asked):
-        asked = limit - len(data)
-        part = os.read(descriptor, asked)
-        data += part
+def _read(path: Path, max_bytes: int) -> bytes:
+    data = b""
+    with open_descriptor(path, os.O_RDONLY | os.O_NONBLOCK) as descriptor:
+        try:
+            info = os.fstat(descriptor)
+            if not stat.S_ISREG(info.st_mode):
+                raise StateCorrupt(path, "is not a regular file")
+            size = min(info.st_size, max_bytes) + 4096  # files in /proc claim to be empty
+            while len(data) <= max_bytes and (part := os.read(descriptor, size)):
+                data += part
+        except OSError as error:
+            if error.errno not in _DAMAGED:
+                raise
+            problem = os.strerror(error.errno).lower()
+            raise StateCorrupt(path, f"cannot be read: {problem}") from error
+    if len(data) > max_bytes:
+        raise StateCorrupt(path, f"is larger than the {max_bytes} bytes allowed here")
     return data

@@ -1,7 +1,6 @@
-"""keel's units, and what else a package brings, on a host where no package brought them.
+"""Installs keel's units and launchers below /usr/local, where keel came by pip.
 
-Owns what keel lays below /usr/local when it was installed with pip: the packages' own files, that
-start the interpreter which runs now. On a host with keel's package nothing is laid.
+They are the Debian packages' own files, changed to start the running interpreter.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ UNITS = Path("lib/systemd/system")
 LIBEXEC = Path("libexec/keel")
 PREPARE_ETCD = LIBEXEC / "prepare-etcd"
 PREPARE_SECONDS = 60.0
-"""It asks an etcd twice, for ten seconds at most."""
+"""The script asks etcd twice, for up to ten seconds each."""
 FOR_ETCD = UNITS / "etcd.service.d/10-keel.conf"
 NO_UNITS = (
     FOR_ETCD,
@@ -29,28 +28,26 @@ NO_UNITS = (
     Path("lib/systemd/network/10-keel.network"),
     Path("lib/tmpfiles.d/keel.conf"),
 )
-"""The places, below /usr/local, of the sources that are no units."""
+"""Where the source files that are not units go."""
 MANUAL = b"\nDocumentation=man:keel-mesh"
-"""In every unit of keel's."""
+"""Marks a unit as keel's."""
 PROGRAMS = {
     "keel": "entry()",
     "channel": 'guarded("keel.entrypoints.channel")',
     "passes": 'guarded("keel.entrypoints.worker")',
     "etcd-guard": 'guarded("keel.entrypoints.etcdguard")',
 }
-OURS = {
+LOCAL_PATHS = {
     "/usr/bin/keel": f"/{LOCAL / LIBEXEC}/keel",
     "/usr/libexec/keel": f"/{LOCAL / LIBEXEC}",
     "/usr/share/keel/overlays/etcd": "/usr/bin/etcd",
 }
-"""What the packages' units name, and what stands for it here."""
+"""Paths in the packaged units, and their replacements."""
 HOMES = tuple(map(Path, ("/home", "/root", "/run/user")))
 """What ProtectHome=yes hides."""
 
 
 class LocalInstallation:
-    """What keel's packages bring beside the program: units, a guard for etcd, directories."""
-
     def __init__(
         self, paths: Paths, *, files: Files, units: Units, proc: Processes, console: Console
     ) -> None:
@@ -63,11 +60,11 @@ class LocalInstallation:
         self._console = console
 
     def complete(self, *, etcd: bool) -> None:
-        """Lay them where no package did; `etcd`: what an etcd of keel's needs, too."""
+        """Install the files unless the package did; with `etcd`, also those that etcd needs."""
         if self._files.exists(self._packaged):
-            self._settle({})
+            self._reconcile({})
             return
-        self._settle({place: text for place, text in _wanted() if etcd or place != FOR_ETCD})
+        self._reconcile({place: text for place, text in _wanted() if etcd or place != FOR_ETCD})
         if etcd:
             argv = [f"/{LOCAL / PREPARE_ETCD}"]
             done = self._proc.run(argv, timeout_seconds=PREPARE_SECONDS)
@@ -75,36 +72,38 @@ class LocalInstallation:
                 self._console.say(line.removeprefix("keel: "))
 
     def clear(self) -> None:
-        """Take away what `complete` laid; nothing is fine."""
+        """Remove whatever `complete` installed."""
         if not self._files.exists(self._packaged):  # else a purge sees to them
             for drop_in in self._drop_ins:
                 self._files.remove(drop_in)
-        self._settle({})
+        self._reconcile({})
         self._files.remove(self._local / LIBEXEC)
 
-    def _settle(self, wanted: Mapping[Path, bytes]) -> None:
-        """Exactly these, and systemd knows it."""
-        gone = [place for place in self._laid() if place not in wanted]
-        for place in gone:
+    def _reconcile(self, wanted: Mapping[Path, bytes]) -> None:
+        """Install exactly these files, and reload systemd after a change."""
+        obsolete = [place for place in self._installed() if place not in wanted]
+        for place in obsolete:
             self._files.remove(self._local / place)
-        new = [one for one, text in wanted.items() if self._files.read(self._local / one) != text]
+        new = [
+            name for name, text in wanted.items() if self._files.read(self._local / name) != text
+        ]
         for place in new:
             path = self._local / place
             if not self._files.exists(path.parent):
                 self._files.make_dir(path.parent, mode=0o755)
             mode = 0o755 if place.is_relative_to(LIBEXEC) else 0o644
             self._files.write(path, wanted[place], mode=mode)
-        if gone or new:
+        if obsolete or new:
             self._units.reload_configuration()
 
-    def _laid(self) -> Iterator[Path]:
-        """What is there, of this version or of another."""
+    def _installed(self) -> Iterator[Path]:
+        """The files that this or another version of keel installed."""
         units, programs = (self._files.names(self._local / place) for place in (UNITS, LIBEXEC))
-        yield from (UNITS / name for name in units if self._is_laid(name))
+        yield from (UNITS / name for name in units if self._is_own_unit(name))
         yield from (LIBEXEC / name for name in programs if LIBEXEC / name not in NO_UNITS)
         yield from (place for place in NO_UNITS if self._files.exists(self._local / place))
 
-    def _is_laid(self, unit: str) -> bool:
+    def _is_own_unit(self, unit: str) -> bool:
         """An operator's own unit may be called keel-something, too."""
         if not unit.startswith("keel-"):
             return False
@@ -115,31 +114,30 @@ class LocalInstallation:
 
 
 def _wanted() -> Iterator[tuple[Path, bytes]]:
-    """Everything that may be laid, and where below /usr/local."""
+    """Each file's path below /usr/local, and its content."""
     others = {place.name: place for place in NO_UNITS}
-    seen = (Path(sys.prefix), Path(sys.base_prefix), Path(keel.__file__).parent.parent)
+    needed = (Path(sys.prefix), Path(sys.base_prefix), Path(keel.__file__).parent.parent)
     for source in (Path(keel.__file__).parent / "units").iterdir():
-        text = local_unit(source.read_text(), seen)
+        text = local_unit(source.read_text(), needed)
         yield others.get(source.name, UNITS / source.name), text.encode()
     for name, call in PROGRAMS.items():
         yield LIBEXEC / name, program(sys.executable, call).encode()
 
 
-def local_unit(text: str, seen: Iterable[Path]) -> str:
-    """A packages' unit that starts the programs laid here; what it has to see of `seen` is shown to
-    it where it lies in somebody's home."""
-    for packaged, ours in OURS.items():
-        text = text.replace(packaged, ours)
-    shown = sorted({f'"{one}"' for one in seen if any(map(one.is_relative_to, HOMES))})
-    if not shown:
+def local_unit(text: str, needed: Iterable[Path]) -> str:
+    """A packaged unit with local paths. `needed` paths that ProtectHome would hide are bound in."""
+    for packaged, local in LOCAL_PATHS.items():
+        text = text.replace(packaged, local)
+    bound = sorted({f'"{path}"' for path in needed if any(map(path.is_relative_to, HOMES))})
+    if not bound:
         return text
     return text.replace(
-        "ProtectHome=yes", f"ProtectHome=tmpfs\nBindReadOnlyPaths={' '.join(shown)}"
+        "ProtectHome=yes", f"ProtectHome=tmpfs\nBindReadOnlyPaths={' '.join(bound)}"
     )
 
 
 def program(python: str, call: str) -> str:
-    """One that a unit starts, as this interpreter runs it."""
+    """A launcher script for a unit."""
     code = f"from keel.__main__ import entry, guarded; {call}"
     return (
         "#!/bin/sh\n# Laid by keel, as `keel mesh create` and `join` do without its package.\n"

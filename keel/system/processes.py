@@ -1,4 +1,4 @@
-"""The one door to other programs.
+"""Runs other programs.
 
 Argument lists only; a clean environment; stdin is /dev/null unless given; output and time are
 bounded; when a program ends, or its time is over, all that it started in its process group is
@@ -8,19 +8,18 @@ killed with it. Secrets go by stdin: an argv is logged, and anyone can read it w
 from __future__ import annotations
 
 import os
-import selectors
+import select
 import shlex
 import signal
 import subprocess
 import time
 from collections.abc import Callable, Sequence
-from io import IOBase
 
 from keel.errors import DeadlinePassed, Internal, ProcFailed
 from keel.ports import Completed
 
 MAX_OUTPUT_BYTES = 4 << 20
-"""More than `ip -j` says of a thousand links; what comes after it is thrown away."""
+"""More than `ip -j` prints for a thousand links; the excess is dropped."""
 TAIL_BYTES = 2000
 NOT_EXECUTABLE = 126
 NOT_FOUND = 127
@@ -29,17 +28,16 @@ ENVIRONMENT = {
     "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
     "LANG": "C.UTF-8",
     "LC_ALL": "C.UTF-8",
-    # Debian's etcd has an init script, too; its tool would load systemd's units anew four times.
+    # Debian's etcd has an init script, too; its tool would reload systemd four times.
     "SYSTEMCTL_SKIP_SYSV": "1",
 }
 
 
 class Programs:
-    """A program that ran out of time is DeadlinePassed, whatever `check` says. `tell`: of every
-    program that is started, in a line that can be pasted."""
+    """`trace` gets each command line, quoted for a shell."""
 
-    def __init__(self, tell: Callable[[str], object] = lambda _: None) -> None:
-        self._tell = tell
+    def __init__(self, trace: Callable[[str], object] = lambda _: None) -> None:
+        self._trace = trace
 
     def run(
         self,
@@ -49,10 +47,10 @@ class Programs:
         timeout_seconds: float = 30.0,
         check: bool = True,
     ) -> Completed:
-        """ProcFailed when `check` and the status is not 0 (127 when it does not exist)."""
+        """ProcFailed for a status other than 0, if `check`; DeadlinePassed in any case."""
         if isinstance(argv, str) or not argv:
             raise Internal("a program is started from a list of arguments")
-        self._tell(f"+ {shlex.join(argv)}{' < (hidden)' if stdin else ''}")
+        self._trace(f"+ {shlex.join(argv)}{' < (hidden)' if stdin else ''}")
         done = _run(argv, stdin, timeout_seconds)
         if check and done.returncode != 0:
             tail = done.stderr[-TAIL_BYTES:].decode("utf-8", "replace").strip()
@@ -76,76 +74,51 @@ def _run(argv: Sequence[str], stdin: bytes, timeout_seconds: float) -> Completed
     except OSError as error:
         return Completed(returncode=NOT_EXECUTABLE, stdout=b"", stderr=str(error.strerror).encode())
     with process:
-        talk = _Talk(process, stdin)
+        exited = os.pidfd_open(process.pid)
         try:
-            ended = talk.until(time.monotonic() + timeout_seconds)
+            output = _communicate(process, exited, stdin, time.monotonic() + timeout_seconds)
         finally:
-            # Not waited for yet, so the number still names this group and no other.
-            os.killpg(process.pid, signal.SIGKILL)
-            talk.close()
+            os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the ID is still its own
+            os.close(exited)
             process.wait()
-    if not ended:
+    if output is None:
         raise DeadlinePassed(shlex.join(argv), "its end")
-    return Completed(
-        returncode=process.returncode, stdout=bytes(talk.stdout), stderr=bytes(talk.stderr)
-    )
+    return Completed(returncode=process.returncode, stdout=output[0], stderr=output[1])
 
 
-class _Talk:
-    """Feeds stdin and reads both outputs until the program itself ends, however long something it
-    left behind keeps the pipes open."""
+def _communicate(
+    process: subprocess.Popen[bytes], exited: int, stdin: bytes, deadline: float
+) -> list[bytes] | None:
+    """Stdout and stderr, or None at the deadline. Unlike Popen.communicate, this bounds the output,
+    and returns when the program exits even if its children keep the pipes open."""
+    outputs = {pipe.fileno(): bytearray() for pipe in (process.stdout, process.stderr) if pipe}
+    poll, unsent, running = select.poll(), memoryview(stdin), True
+    for descriptor in (exited, *outputs):
+        poll.register(descriptor, select.POLLIN)
+    if process.stdin is not None:
+        poll.register(process.stdin, select.POLLOUT)
+    while (left := deadline - time.monotonic()) > 0:
+        ready = dict(poll.poll(left * 1000))
+        if not running and not ready.keys() & outputs.keys():
+            return [bytes(output) for output in outputs.values()]
+        running = exited not in ready  # after the exit, poll on until the pipes are empty
+        for descriptor in ready:
+            if descriptor in outputs:
+                data = os.read(descriptor, 1 << 16)
+                outputs[descriptor] += data[: MAX_OUTPUT_BYTES - len(outputs[descriptor])]
+                if not data:
+                    poll.unregister(descriptor)
+            elif descriptor != exited and process.stdin is not None:
+                unsent = _feed(descriptor, unsent)
+                if not unsent:
+                    poll.unregister(descriptor)
+                    process.stdin.close()
+    return None
 
-    def __init__(self, process: subprocess.Popen[bytes], stdin: bytes) -> None:
-        self.stdout = bytearray()
-        self.stderr = bytearray()
-        self._left = memoryview(stdin)
-        self._ended = os.pidfd_open(process.pid)
-        self._selector = selectors.DefaultSelector()
-        self._selector.register(self._ended, selectors.EVENT_READ)
-        self._outputs: dict[int, bytearray] = {}
-        for output, kept in ((process.stdout, self.stdout), (process.stderr, self.stderr)):
-            if output is not None:
-                os.set_blocking(output.fileno(), False)
-                self._selector.register(output.fileno(), selectors.EVENT_READ)
-                self._outputs[output.fileno()] = kept
-        if process.stdin is not None:
-            os.set_blocking(process.stdin.fileno(), False)
-            self._selector.register(process.stdin, selectors.EVENT_WRITE)
 
-    def until(self, deadline: float) -> bool:
-        """Whether the program ended by itself before that moment."""
-        while (left := deadline - time.monotonic()) > 0:
-            for key, _ in self._selector.select(left):
-                if key.fd == self._ended:
-                    for descriptor in self._outputs:
-                        while self._read(descriptor):
-                            pass
-                    return True
-                if isinstance(key.fileobj, IOBase):
-                    self._feed(key.fileobj)
-                elif not self._read(key.fd):
-                    self._selector.unregister(key.fd)
-        return False
-
-    def close(self) -> None:
-        self._selector.close()
-        os.close(self._ended)
-
-    def _read(self, descriptor: int) -> bool:
-        """Take what is there; False at the end or when there is nothing now."""
-        try:
-            data = os.read(descriptor, 65536)
-        except BlockingIOError:
-            return False
-        kept = self._outputs[descriptor]
-        kept += data[: MAX_OUTPUT_BYTES - len(kept)]
-        return bool(data)
-
-    def _feed(self, stdin: IOBase) -> None:
-        try:
-            self._left = self._left[os.write(stdin.fileno(), self._left[:4096]) :]
-        except BrokenPipeError:
-            self._left = self._left[:0]
-        if not self._left:
-            self._selector.unregister(stdin)
-            stdin.close()
+def _feed(pipe: int, data: memoryview) -> memoryview:
+    """Write what a writable pipe takes without blocking, and return the rest."""
+    try:
+        return data[os.write(pipe, data[: select.PIPE_BUF]) :]
+    except BrokenPipeError:
+        return data[:0]

@@ -8,20 +8,17 @@ from keel.types import Secret
 
 
 class SystemRandom:
-    """The kernel's."""
-
     def bytes(self, size: int) -> bytes:
-        """Unpredictable bytes, good enough for keys."""
         return os.urandom(size)
 
     def rsa_key(self, bits: int) -> Secret:
         """A new RSA key as PKCS #8 PEM; takes seconds."""
-        from cryptography.hazmat.primitives import serialization
+        from cryptography.hazmat.primitives import serialization  # sync does without it
         from cryptography.hazmat.primitives.asymmetric import rsa
 
-        made = rsa.generate_private_key(public_exponent=65537, key_size=bits)
+        key = rsa.generate_private_key(public_exponent=65537, key_size=bits)
         return Secret(
-            made.private_bytes(
+            key.private_bytes(
                 serialization.Encoding.PEM,
                 serialization.PrivateFormat.PKCS8,
                 serialization.NoEncryption(),

@@ -1,8 +1,7 @@
-"""Files encrypted to a public key, and back: libsodium's sealed box around a key of the file's own,
-and its secretstream for the bytes. In pieces, whatever the size.
+"""Encrypts files of any size to a public key, with libsodium.
 
-The form: MAGIC, the sealed key, the stream's header, and pieces of which the last one says that it
-is the last. Whoever cuts, swaps or changes a piece is found out.
+The format: MAGIC, a sealed box with the file's own key, a secretstream header, and the stream's
+pieces, the last one tagged as final. Truncation, reordering and changes are detected.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ MAGIC = b"keel sealed 1\n"
 PIECE = 1 << 20
 KEY_BYTES = bindings.crypto_secretstream_xchacha20poly1305_KEYBYTES
 HEADER_BYTES = bindings.crypto_secretstream_xchacha20poly1305_HEADERBYTES
-MORE_BYTES = bindings.crypto_secretstream_xchacha20poly1305_ABYTES
+OVERHEAD_BYTES = bindings.crypto_secretstream_xchacha20poly1305_ABYTES
 MESSAGE = bindings.crypto_secretstream_xchacha20poly1305_TAG_MESSAGE
 FINAL = bindings.crypto_secretstream_xchacha20poly1305_TAG_FINAL
 SEALED_BYTES = KEY_BYTES + bindings.crypto_box_SEALBYTES
@@ -39,16 +38,15 @@ def encrypt(source: BinaryIO, target: BinaryIO, recipient: WgKey) -> None:
 
 
 def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> None:
-    """BadSignature when it is not for this key, or not whole; what was written is no good then."""
+    """BadSignature for another key or a damaged file; the caller must then discard the target."""
     head = source.read(len(MAGIC) + SEALED_BYTES + HEADER_BYTES)
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
-    tag = None
     try:
         box = public.SealedBox(public.PrivateKey(private.reveal()))
         key = box.decrypt(head[len(MAGIC) : len(MAGIC) + SEALED_BYTES])
         header = head[len(MAGIC) + SEALED_BYTES :]
         bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
-        for piece, last in _pieces(source, PIECE + MORE_BYTES):
+        for piece, last in _pieces(source, PIECE + OVERHEAD_BYTES):
             data, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(state, piece, None)
             if (tag == FINAL) is not last:
                 raise BadSignature("the end of the file")
@@ -58,7 +56,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> None:
 
 
 def _pieces(source: BinaryIO, size: int) -> Iterator[tuple[bytes, bool]]:
-    """Each with whether it is the last; an empty file has one."""
+    """Each piece, and whether it is the last; an empty file has one."""
     piece = source.read(size)
     while True:
         following = source.read(size)

@@ -1,8 +1,6 @@
-"""An etcd of its own over a snapshot's or a member's data: keel.ports.etcd.OpenSnapshot and
-OpenMember.
+"""A private etcd over a snapshot or a member's data (keel.ports.etcd.OpenSnapshot, OpenMember).
 
-In a unit of its own, which may reach this machine only. It shows the member's certificate on a
-loopback port and lets in whoever has one of the same root, as the member itself does.
+It runs in a transient unit confined to loopback, with the member's certificate and trusted roots.
 """
 
 from __future__ import annotations
@@ -10,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from msgspec import Struct
 
 from keel.errors import DeadlinePassed, EtcdError, ProcFailed, Refused
 from keel.paths import Paths
@@ -26,52 +26,40 @@ STOP_SECONDS = 60.0
 PAUSE_SECONDS = 0.2
 
 
-class SnapshotEtcd:
-    """Its data stands beside the snapshots, and goes with it."""
-
-    def __init__(
-        self,
-        paths: Paths,
-        *,
-        files: Files,
-        proc: Processes,
-        clock: Clock,
-        credential: Callable[[], Path],
-        reader: Callable[[int], EtcdApi],
-    ) -> None:
-        self._paths = paths
-        self._files = files
-        self._proc = proc
-        self._clock = clock
-        self._credential = credential
-        self._reader = reader
+class SnapshotEtcd(Struct, frozen=True):
+    paths: Paths
+    files: Files
+    proc: Processes
+    clock: Clock
+    client_at: Callable[[int], tuple[EtcdApi, Path]]
+    """A client for a loopback port, and the member's credential for the server."""
 
     @contextmanager
-    def __call__(self, file: Path) -> Iterator[EtcdApi]:
-        self._files.make_dir(self._paths.snapshots)
-        self._end()  # what a command that was cut off left
+    def open_snapshot(self, file: Path) -> Iterator[EtcdApi]:
+        data = self.paths.opened_snapshot
+        self.files.make_dir(self.paths.snapshots)
+        self._stop()  # an interrupted command may have left it running
+        self.files.remove(data)
         try:
-            self._lay(file)
-            self._start(self._paths.opened_snapshot)
-            yield self._served()
+            self._restore(file)
+            yield self._start(data)
         finally:
-            self._end()
+            self._stop()
+            self.files.remove(data)
 
     @contextmanager
-    def alone(self, data: Path) -> Iterator[EtcdApi]:
-        """keel.ports.etcd.OpenMember."""
+    def open_member(self, data: Path) -> Iterator[EtcdApi]:
         self._stop()
         try:
-            self._start(data, "--force-new-cluster")
-            yield self._served()
+            yield self._start(data, "--force-new-cluster")
         finally:
             self._stop()
 
-    def _lay(self, file: Path) -> None:
-        data = f"--data-dir={self._paths.opened_snapshot}"
+    def _restore(self, file: Path) -> None:
+        data = f"--data-dir={self.paths.opened_snapshot}"
         try:
             argv = ["etcdutl", "snapshot", "restore", str(file), data]
-            self._proc.run(argv, timeout_seconds=RESTORE_SECONDS)
+            self.proc.run(argv, timeout_seconds=RESTORE_SECONDS)
         except ProcFailed as error:
             raise Refused(
                 "snapshot-unreadable",
@@ -80,14 +68,15 @@ class SnapshotEtcd:
                 " `keel mesh etcd backup open`",
             ) from error
 
-    def _start(self, data: Path, *options: str) -> None:
-        credential, url = self._credential(), f"https://[{LOCALHOST}]:{PORT}"
+    def _start(self, data: Path, *options: str) -> EtcdApi:
+        client, credential = self.client_at(PORT)
+        url = f"https://[{LOCALHOST}]:{PORT}"
         tls = (
             f"cert-file={credential}",
             f"key-file={credential}",
-            f"trusted-ca-file={self._paths.etcd_trust}",
+            f"trusted-ca-file={self.paths.etcd_trust}",
         )
-        self._proc.run(
+        self.proc.run(
             (
                 *("systemd-run", "--quiet", "--collect", f"--unit={UNIT}"),
                 "--description=keel: etcd over a snapshot",
@@ -103,25 +92,19 @@ class SnapshotEtcd:
                 *(f"--peer-{option}" for option in tls),
             )
         )
-
-    def _served(self) -> EtcdApi:
-        reader, deadline = self._reader(PORT), Deadline.after(self._clock, START_SECONDS)
+        deadline = Deadline.after(self.clock, START_SECONDS)
         while True:
             try:
-                reader.count_keys()
+                client.count_keys()
             except EtcdError as error:
                 if cause_of(error) is Cause.BARRED:
-                    return reader  # etcd's users are enabled: it says nothing, and it serves
-                if deadline.passed(self._clock):
+                    return client  # it is up, though user authentication keeps keel out
+                if deadline.passed(self.clock):
                     raise DeadlinePassed("an etcd over the snapshot", "its first answer") from error
-                self._clock.sleep(PAUSE_SECONDS)
+                self.clock.sleep(PAUSE_SECONDS)
             else:
-                return reader
-
-    def _end(self) -> None:
-        self._stop()
-        self._files.remove(self._paths.opened_snapshot)
+                return client
 
     def _stop(self) -> None:
-        # one that is over is not loaded, and systemctl says so with status 5
-        self._proc.run(["systemctl", "stop", "--", UNIT], timeout_seconds=STOP_SECONDS, check=False)
+        # systemctl fails with status 5 if the transient unit is gone
+        self.proc.run(["systemctl", "stop", "--", UNIT], timeout_seconds=STOP_SECONDS, check=False)

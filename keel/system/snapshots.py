@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 from keel.errors import DiskTrouble
-from keel.system.disk import NO_FOLLOW
-from keel.system.files import Trouble
+from keel.system import sealing
+from keel.system.disk import open_descriptor
+from keel.system.files import disk_errors
 from keel.types import Secret, WgKey
 
 PIECE = 1 << 20
@@ -20,48 +21,42 @@ BLOCK_BYTES = 512
 
 
 class SnapshotDisk:
-    """OSError never leaves it, DiskTrouble does."""
+    """Raises DiskTrouble, never OSError."""
 
     def seal(self, path: Path) -> bool:
-        """Whether the file ends with the SHA-256 of all before, as etcd writes it; its bytes are
-        durable then."""
-        with Trouble(path):
-            descriptor = os.open(path, os.O_RDONLY | NO_FOLLOW)
-            try:
-                os.fsync(descriptor)
-                return _ends_with_digest(descriptor)
-            finally:
-                os.close(descriptor)
+        """Sync the file; whether it ends with its own SHA-256, as etcd's snapshots do."""
+        with disk_errors(path), open_descriptor(path, os.O_RDONLY) as descriptor:
+            os.fsync(descriptor)
+            return _ends_with_digest(descriptor)
 
     def finish(self, path: Path) -> None:
-        """Give a database that etcd closed the end that makes a snapshot of it."""
-        with Trouble(path), path.open("r+b") as file:
-            found = hashlib.file_digest(file, hashlib.sha256)
-            file.write(found.digest())
+        """Append its SHA-256 to a closed database, which makes it a snapshot."""
+        with disk_errors(path), path.open("r+b") as file:
+            digest = hashlib.file_digest(file, hashlib.sha256)
+            file.write(digest.digest())
             file.flush()
             os.fsync(file.fileno())
 
     def encrypt(self, source: Path, target: Path, recipient: WgKey) -> None:
-        """A new file that only the holder of that public key's private half reads."""
-        from keel.system import sealing
-
-        self._turn(source, target, lambda plain, made: sealing.encrypt(plain, made, recipient))
+        self._convert(source, target, lambda plain, out: sealing.encrypt(plain, out, recipient))
 
     def decrypt(self, source: Path, target: Path, private: Secret) -> None:
-        """The reverse; BadSignature, and no new file, when it is for another key or not whole."""
-        from keel.system import sealing
+        """BadSignature for another key or a damaged file."""
+        self._convert(source, target, lambda sealed, out: sealing.decrypt(sealed, out, private))
 
-        self._turn(source, target, lambda sealed, made: sealing.decrypt(sealed, made, private))
-
-    def _turn(self, source: Path, target: Path, turn: Callable[[BinaryIO, BinaryIO], None]) -> None:
-        """One file made of another, whole and durable or not there."""
-        with Trouble(target):
-            descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | NO_FOLLOW, 0o600)
+    def _convert(
+        self, source: Path, target: Path, convert: Callable[[BinaryIO, BinaryIO], None]
+    ) -> None:
+        """Create `target` from `source` and sync it; remove it after any failure."""
+        with disk_errors(target):
+            descriptor = os.open(
+                target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600
+            )
         try:
-            with os.fdopen(descriptor, "wb") as made, source.open("rb") as given:
-                turn(given, made)
-                made.flush()
-                os.fsync(made.fileno())
+            with os.fdopen(descriptor, "wb") as out, source.open("rb") as original:
+                convert(original, out)
+                out.flush()
+                os.fsync(out.fileno())
         except BaseException as error:
             target.unlink()
             if isinstance(error, OSError):
@@ -69,7 +64,7 @@ class SnapshotDisk:
             raise
 
     def size(self, path: Path) -> int:
-        with Trouble(path):
+        with disk_errors(path):
             return path.lstat().st_size
 
 
@@ -78,8 +73,8 @@ def _ends_with_digest(descriptor: int) -> bool:
     left = size - DIGEST_BYTES
     if left <= 0 or size % BLOCK_BYTES != DIGEST_BYTES:
         return False
-    found = hashlib.sha256()
+    digest = hashlib.sha256()
     while left and (piece := os.read(descriptor, min(PIECE, left))):
-        found.update(piece)
+        digest.update(piece)
         left -= len(piece)
-    return os.read(descriptor, DIGEST_BYTES) == found.digest()
+    return os.read(descriptor, DIGEST_BYTES) == digest.digest()

@@ -17,7 +17,7 @@ _PROPERTIES = (
     ",Job,ExecStart,ExecStartPre,User,Environment"
 )
 _STARTS = frozenset({"condition", "start-pre", "start", "start-post"})
-"""What an activating unit is at before it runs; else it waits to be started once more."""
+"""The substates of an activating unit that is starting, not waiting for a restart."""
 
 
 class Systemd:
@@ -31,102 +31,90 @@ class Systemd:
         return self.states(unit)[0]
 
     def states(self, *units: str) -> tuple[UnitState, ...]:
-        """Of several at the price of one."""
-        argv = ["systemctl", "show", _PROPERTIES, "--", *units]
-        done = self._proc.run(argv, timeout_seconds=ASK_SECONDS)
-        return tuple(map(_parsed, done.stdout.decode("utf-8", "replace").split("\n\n")))
+        output = self._systemctl("show", _PROPERTIES, "--", *units)
+        return tuple(map(_parse_state, output.split("\n\n")))
 
     def woken_by(self) -> str:
         """The timer that started this process; "" when a person or anything else did."""
         return os.environ.get("TRIGGER_UNIT", "")
 
     def start(self, *units: str, block: bool = True) -> None:
-        self._change("start", *units, block=block)
+        wait = [] if block else ["--no-block"]
+        self._systemctl("start", *wait, "--", *units, seconds=BLOCK_SECONDS)
 
     def stop(self, unit: str) -> None:
-        self._change("stop", unit, block=True)
+        self._systemctl("stop", "--", unit, seconds=BLOCK_SECONDS)
 
     def restart(self, unit: str, *, block: bool = True) -> None:
-        self._change("restart", unit, block=block)
+        wait = [] if block else ["--no-block"]
+        self._systemctl("restart", *wait, "--", unit, seconds=BLOCK_SECONDS)
 
     def enable(self, *units: str) -> None:
-        """At every boot. What systemd has loaded stays as it is."""
-        # Loading all units anew takes a second on a small machine, and nothing answers meanwhile.
-        argv = ["systemctl", "enable", "--quiet", "--no-reload", "--", *units]
-        self._proc.run(argv, timeout_seconds=ASK_SECONDS)
+        # A reload takes a second on a small machine, and systemd answers nobody meanwhile.
+        self._systemctl("enable", "--quiet", "--no-reload", "--", *units)
 
     def disable(self, unit: str) -> None:
-        self._proc.run(["systemctl", "disable", "--quiet", "--", unit], timeout_seconds=ASK_SECONDS)
+        self._systemctl("disable", "--quiet", "--", unit)
 
     def reload_configuration(self) -> None:
-        """daemon-reload."""
-        self._proc.run(["systemctl", "daemon-reload"], timeout_seconds=BLOCK_SECONDS)
+        self._systemctl("daemon-reload", seconds=BLOCK_SECONDS)
 
     def schedule(self, unit: str, *, seconds: float) -> None:
-        """Start this service once after so many seconds, to the second; forgotten by a reboot.
-        ProcFailed when it is scheduled already."""
-        argv = ["systemd-run", "--quiet", f"--unit={unit}", self._at(seconds)]
-        # Without it a timer of seconds may come a minute late.
-        accurate = "--timer-property=AccuracySec=1s"
-        self._proc.run([*argv, accurate], timeout_seconds=ASK_SECONDS)
+        """Start a service once after `seconds`, unless the machine reboots first. ProcFailed if it
+        is scheduled already."""
+        when = f"--on-active={seconds:.0f}s"
+        # That restarts with every daemon-reload, so count from systemd's own start if it is known.
+        started = self._systemctl("show", "--value", "--property=UserspaceTimestampMonotonic")
+        if started.strip().isdecimal():
+            when = f"--on-startup={self._monotonic() - int(started) / 1e6 + seconds:.3f}s"
+        accuracy = "--timer-property=AccuracySec=1s"  # the default is a minute
+        argv = ["systemd-run", "--quiet", f"--unit={unit}", when, accuracy]
+        self._proc.run(argv, timeout_seconds=ASK_SECONDS)
 
     def unschedule(self, unit: str) -> None:
-        """The reverse; fine when it is not scheduled."""
-        # A timer that is over or never was is not loaded, and systemctl says so with status 5.
-        argv = ["systemctl", "stop", "--", _timer_of(unit)]
-        self._proc.run(argv, timeout_seconds=ASK_SECONDS, check=False)
+        self._systemctl("stop", "--", _timer_of(unit), check=False)  # status 5: no such timer
 
     def scheduled(self, unit: str) -> bool:
-        """Whether its time is still to come."""
         return self.state(_timer_of(unit)).active == "active"
 
-    def _at(self, seconds: float) -> str:
-        """From systemd's own start: what is counted from the timer's begins anew with each
-        daemon-reload, as packages and people make them."""
-        name = "UserspaceTimestampMonotonic"
-        done = self._proc.run(
-            ["systemctl", "show", "--value", f"--property={name}"], timeout_seconds=ASK_SECONDS
-        )
-        started = done.stdout.decode("ascii", "replace").strip()
-        if not started.isdecimal():
-            return f"--on-active={seconds:.0f}s"
-        return f"--on-startup={self._monotonic() - int(started) / 1e6 + seconds:.3f}s"
-
-    def _change(self, verb: str, *units: str, block: bool) -> None:
-        how = [] if block else ["--no-block"]
-        self._proc.run(["systemctl", verb, *how, "--", *units], timeout_seconds=BLOCK_SECONDS)
+    def _systemctl(self, *arguments: str, seconds: float = ASK_SECONDS, check: bool = True) -> str:
+        done = self._proc.run(["systemctl", *arguments], timeout_seconds=seconds, check=check)
+        return done.stdout.decode("utf-8", "replace")
 
 
-def _parsed(text: str) -> UnitState:
-    found: dict[str, str] = {}
+def _parse_state(text: str) -> UnitState:
+    properties: dict[str, str] = {}
     for line in text.splitlines():
-        name, is_one, value = line.partition("=")
-        if is_one:  # what may be several has a line for each
-            found[name] = f"{found[name]}\n{value}" if name in found else value
-    main_pid = found.get("MainPID", "")
+        name, equals, value = line.partition("=")
+        if equals:  # a list has one line for each item
+            properties[name] = f"{properties[name]}\n{value}" if name in properties else value
+    main_pid = properties.get("MainPID", "")
     return UnitState(
-        active=found.get("ActiveState", "inactive"),
-        sub=found.get("SubState", "dead"),
+        active=properties.get("ActiveState", "inactive"),
+        sub=properties.get("SubState", "dead"),
         main_pid=int(main_pid) if main_pid.isdigit() else 0,
-        invocation_id=found.get("InvocationID", ""),
-        enabled=found.get("UnitFileState", ""),
-        stale=found.get("NeedDaemonReload") == "yes",
+        invocation_id=properties.get("InvocationID", ""),
+        enabled=properties.get("UnitFileState", ""),
+        stale=properties.get("NeedDaemonReload") == "yes",
         runs=UnitRuns(
-            start=found.get("ExecStart", ""),
-            before=found.get("ExecStartPre", ""),
-            user=found.get("User", ""),
-            environment=found.get("Environment", ""),
+            start=properties.get("ExecStart", ""),
+            before=properties.get("ExecStartPre", ""),
+            user=properties.get("User", ""),
+            environment=properties.get("Environment", ""),
         ),
-        comes_up=_comes_up(found),
+        comes_up=_comes_up(properties),
     )
 
 
-def _comes_up(found: Mapping[str, str]) -> bool:
-    if found.get("NRestarts", "0") != "0":
+def _comes_up(properties: Mapping[str, str]) -> bool:
+    if properties.get("NRestarts", "0") != "0":
         return False
-    if found.get("ActiveState") == "activating":
-        return found.get("SubState") in _STARTS
-    return found.get("ActiveState") == "inactive" and found.get("Job", "") not in ("", "0")
+    if properties.get("ActiveState") == "activating":
+        return properties.get("SubState") in _STARTS
+    return properties.get("ActiveState") == "inactive" and properties.get("Job", "") not in (
+        "",
+        "0",
+    )
 
 
 def _timer_of(unit: str) -> str:

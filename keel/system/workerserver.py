@@ -1,12 +1,10 @@
-"""The way from the channel's process to the passes: words on /run/keel/passes.sock, and the place
-where keel-passes.service takes them (keel.mesh.channel.workerapi).
+"""Both ends of the socket from the channel to the worker (keel.mesh.channel.workerapi).
 
-(P1) A kick waits for nothing: whoever listens takes it when it can. One that nobody takes is lost,
-     and the timer's pass does it.
-(P2) The channel asks for nothing else of systemd.
-(C1) A connection says one word, at once, or is closed; what is no word is dropped.
-(C2) A word that is answered takes a thread; while ANSWERS of them are at work no more are taken.
-(C3) What nobody needs for IDLE_SECONDS ends; whoever knocks then is systemd's to wake it for.
+(P1) A request that has no answer is not waited for. If it is lost, the timer's pass does the work.
+(P2) The channel has no other way to systemd.
+(C1) A connection sends one valid request at once, or is closed.
+(C2) A request that has an answer gets a thread; beyond MAX_ANSWERING it is dropped.
+(C3) The worker exits after IDLE_SECONDS unless it is needed; systemd starts it again on demand.
 """
 
 from __future__ import annotations
@@ -27,21 +25,20 @@ from keel.ports import Clock
 from keel.unitnames import PASSES_SOCKET
 
 IDLE_SECONDS = 300.0
-LOOK_SECONDS = 1.0
-WORD_SECONDS = 1.0
-"""Between a connection and its word: on a busy machine who asks may be put aside amid the two."""
-ANSWERS = 4
+POLL_SECONDS = 1.0
+REQUEST_SECONDS = 1.0
+"""From connection to request: on a busy machine the client may be preempted in between."""
+MAX_ANSWERING = 4
 SEND_SECONDS = 1.0
 ANSWER_SECONDS = 300.0
-"""Loading all takes two seconds on a small machine, stopping an etcd longer, and reading all of its
-data minutes."""
+"""Reading all of etcd's data, the slowest request, can take minutes."""
 
 
 log = logging.getLogger(__name__)
 
 
 class WorkerServer:
-    """Takes the words that come by the sockets; `run` blocks until it is stopped or not needed."""
+    """`run` blocks until another thread calls `stop`, or the worker is idle (C3)."""
 
     def __init__(
         self,
@@ -50,7 +47,7 @@ class WorkerServer:
         *,
         clock: Clock,
         needed: Callable[[], bool],
-        look_seconds: float = LOOK_SECONDS,
+        poll_seconds: float = POLL_SECONDS,
     ) -> None:
         if not sockets:
             raise UsageError("no socket was passed; the passes are started by keel-passes.socket")
@@ -58,107 +55,98 @@ class WorkerServer:
         self._answer = answer
         self._clock = clock
         self._needed = needed
-        self._look_seconds = look_seconds
+        self._poll_seconds = poll_seconds
         self._stopped = threading.Event()
-        self._at_work = threading.BoundedSemaphore(ANSWERS)
+        self._slots = threading.BoundedSemaphore(MAX_ANSWERING)
 
     def run(self) -> None:
-        self._listening.settimeout(self._look_seconds)
+        self._listening.settimeout(self._poll_seconds)
         since = self._clock.monotonic()
         while not self._stopped.is_set():
             now = self._clock.monotonic()
-            with contextlib.suppress(OSError):  # nobody knocked, or who did is gone
-                way, _ = self._listening.accept()
+            with contextlib.suppress(OSError):  # a timeout, or the client is gone
+                sock, _ = self._listening.accept()
                 since = now
-                self._take(way)
+                self._handle(sock)
             if now - since >= IDLE_SECONDS:
                 if not self._needed():
                     return
                 since = now
 
     def stop(self) -> None:
-        """Soon, from any thread."""
         self._stopped.set()
 
-    def _take(self, way: socket.socket) -> None:
-        """One word: answered in a thread of its own, or obeyed here."""
-        way.settimeout(WORD_SECONDS)
+    def _handle(self, sock: socket.socket) -> None:
+        sock.settimeout(REQUEST_SECONDS)
         try:
-            ask = workerapi.parse_request(way.recv(workerapi.MAX_ASK_BYTES + 1))
+            request = workerapi.parse_request(sock.recv(workerapi.MAX_ASK_BYTES + 1))
         except OSError:
-            ask = None
-        if ask in ANSWERED and self._at_work.acquire(blocking=False):
-            threading.Thread(target=self._reply, args=(ask, way), daemon=True).start()
+            request = None
+        if request in ANSWERED and self._slots.acquire(blocking=False):
+            threading.Thread(target=self._reply, args=(request, sock), daemon=True).start()
             return
-        way.close()
-        if ask is None:
+        sock.close()
+        if request is None:
             log.warning("what is no word was dropped")
-        elif ask not in ANSWERED:
+        elif request not in ANSWERED:
             try:
-                self._answer(ask)
+                self._answer(request)
             except KeelError as error:
-                log.warning("%s: %s", ask, error.summary())
+                log.warning("%s: %s", request, error.summary())
 
-    def _reply(self, ask: WorkerRequest, way: socket.socket) -> None:
-        with way, contextlib.suppress(OSError):  # who asked may have given up
+    def _reply(self, request: WorkerRequest, sock: socket.socket) -> None:
+        with sock, contextlib.suppress(OSError):  # the client may have given up
             try:
-                raw = workerapi.done(self._answer(ask))
+                raw = workerapi.done(self._answer(request))
             except KeelError as error:
                 raw = workerapi.refused(refusal_of(error))
             finally:
-                self._at_work.release()
-            way.settimeout(WORD_SECONDS)
-            way.send(raw)
+                self._slots.release()
+            sock.settimeout(REQUEST_SECONDS)
+            sock.send(raw)
 
 
 class WorkerClient:
-    """Says a word; the answer of one that has one."""
-
     def __init__(self, path: Path, *, answer_seconds: float = ANSWER_SECONDS) -> None:
         self._path = path
         self._answer_seconds = answer_seconds
 
-    def __call__(self, word: str) -> bytes:
-        """The raw answer. A word without one is never an error (P1)."""
+    def __call__(self, request: str) -> bytes:
+        """The raw answer. A request that has none never fails (P1)."""
         try:
-            return self._say(word)
+            return self._send(request)
         except OSError as error:
             why = error.strerror or "nobody answers"
-            if word not in ANSWERED:
-                log.warning("%s: %s; the timer's pass comes", word, why)
+            if request not in ANSWERED:
+                log.warning("%s: %s; the timer's pass comes", request, why)
                 return b""
             if isinstance(error, TimeoutError):
-                raise DeadlinePassed(f"{word} at keel-passes.service", "its answer") from error
+                raise DeadlinePassed(f"{request} at keel-passes.service", "its answer") from error
             raise ProcFailed(["systemctl", "status", PASSES_SOCKET], 1, why) from error
 
-    def _say(self, word: str) -> bytes:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as way:
-            way.settimeout(SEND_SECONDS)
-            way.connect(str(self._path))
-            way.send(word.encode())
-            if word not in ANSWERED:
+    def _send(self, request: str) -> bytes:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:
+            sock.settimeout(SEND_SECONDS)
+            sock.connect(str(self._path))
+            sock.send(request.encode())
+            if request not in ANSWERED:
                 return b""
-            way.settimeout(self._answer_seconds)
-            return way.recv(MAX_ANSWER_BYTES)
+            sock.settimeout(self._answer_seconds)
+            return sock.recv(MAX_ANSWER_BYTES)
 
 
 class KickedUnits:
-    """Systemd as the channel's process has it: some units can be started, by their word, and
-    whatever else it asks for is a bug (P2)."""
+    """The channel's stand-in for systemd: it starts some units through the worker (P2)."""
 
-    def __init__(self, say: Callable[[str], object], words: Mapping[str, str]) -> None:
-        self._say = say
-        self._words = words
+    def __init__(self, send: Callable[[str], object], requests: Mapping[str, str]) -> None:
+        self._send = send
+        self._requests = requests
 
     def start(self, *units: str, block: bool = True) -> None:
-        if block or not set(units) <= self._words.keys():
-            raise _beyond(f"the start of {', '.join(units)}")
+        if block or not set(units) <= self._requests.keys():
+            raise Internal(f"the channel asks systemd for the start of {', '.join(units)}")
         for unit in units:
-            self._say(self._words[unit])
+            self._send(self._requests[unit])
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise _beyond(f"`{name}`")
-
-
-def _beyond(what: str) -> Internal:
-    return Internal(f"the channel asks systemd for {what}")
+        raise Internal(f"the channel asks systemd for `{name}`")

@@ -1,4 +1,4 @@
-"""The way from the channel's process to the passes, over a real socket: words, answers, garbage."""
+"""From the channel to the worker over a real socket: requests, answers, garbage."""
 
 import socket
 import tempfile
@@ -16,7 +16,13 @@ from keel.mesh.channel import workerapi
 from keel.mesh.channel.refusals import Refusal
 from keel.mesh.channel.workerapi import WorkerRequest
 from keel.mesh.handlers import worker
-from keel.system.workerserver import ANSWERS, IDLE_SECONDS, KickedUnits, WorkerClient, WorkerServer
+from keel.system.workerserver import (
+    IDLE_SECONDS,
+    MAX_ANSWERING,
+    KickedUnits,
+    WorkerClient,
+    WorkerServer,
+)
 from keel.unitnames import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_TIMER, TEND_UNIT
 from tests.channelkit import NOW
 
@@ -53,13 +59,13 @@ class Desk:
     needed: bool = False
     looked: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(0))
 
-    def counter(self):
+    def server(self):
         return WorkerServer(
             [self.listening],
             self._answer,
             clock=self.clock,
             needed=self._needed,
-            look_seconds=0.01,
+            poll_seconds=0.01,
         )
 
     def until_heard(self):
@@ -87,24 +93,24 @@ def desk():
 
 @contextmanager
 def running(desk):
-    counter = desk.counter()
-    thread = threading.Thread(target=counter.run)
+    server = desk.server()
+    thread = threading.Thread(target=server.run)
     thread.start()
     try:
         yield WorkerClient(desk.path, answer_seconds=PATIENCE)
     finally:
-        counter.stop()
+        server.stop()
         thread.join(PATIENCE)
         assert not thread.is_alive()
 
 
 def send(desk, raw):
     """What comes back on a raw connection."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as way:
-        way.settimeout(PATIENCE)
-        way.connect(str(desk.path))
-        way.send(raw)
-        return way.recv(4096)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:
+        sock.settimeout(PATIENCE)
+        sock.connect(str(desk.path))
+        sock.send(raw)
+        return sock.recv(4096)
 
 
 @pytest.mark.parametrize("ask", KICKED)
@@ -156,8 +162,8 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
 
     desk.act = wait
     desk.listening.listen(32)  # as the unit has it
-    with running(desk) as say, ThreadPoolExecutor(ANSWERS) as pool:
-        asked = [pool.submit(say, WorkerRequest.GROUND) for _ in range(ANSWERS)]
+    with running(desk) as say, ThreadPoolExecutor(MAX_ANSWERING) as pool:
+        asked = [pool.submit(say, WorkerRequest.GROUND) for _ in range(MAX_ANSWERING)]
         for _ in asked:
             desk.until_heard()
         with pytest.raises(Refused) as caught:
@@ -192,7 +198,7 @@ def test_one_that_knocks_and_says_nothing_keeps_nobody_waiting(desk):
 
 def test_it_ends_when_nobody_asked_for_a_while_and_nothing_needs_it(desk):
     desk.needed = True
-    thread = threading.Thread(target=desk.counter().run)
+    thread = threading.Thread(target=desk.server().run)
     thread.start()
     assert not desk.looked.acquire(timeout=0.05)
     desk.clock.seconds += IDLE_SECONDS

@@ -180,7 +180,7 @@ def test_an_interrupt_while_keel_is_loaded_ends_it_without_a_word(tmp_path, wher
         "import keel.__main__ as main\n"
     )
     if where == "before the first import":
-        code += "main._whole_streams = lambda: __import__('interrupted')\n"
+        code += "main._prepare_streams = lambda: __import__('interrupted')\n"
     else:
         code += "real = main.guarded; main.guarded = lambda _: real('interrupted')\n"
     done = python(code + "main.entry()")
@@ -205,8 +205,8 @@ def test_bytes_that_are_no_text_are_no_bug():
         [
             sys.executable,
             "-c",
-            "import sys; from keel.__main__ import _whole_streams;"
-            " _whole_streams(); print(repr(sys.stdin.read()), '\u00e9')",
+            "import sys; from keel.__main__ import _prepare_streams;"
+            " _prepare_streams(); print(repr(sys.stdin.read()), '\u00e9')",
         ],
         cwd=REPOSITORY,
         input=b"\xff",

@@ -26,10 +26,10 @@ def idle(world, name):
 @contextmanager
 def at_work(world, name):
     over = threading.Event()
-    errand = Job("held", lambda: over.wait(PATIENCE))
-    errand.ask()
+    job = Job("held", lambda: over.wait(PATIENCE))
+    job.request()
     try:
-        yield InProcessUnits(world.net.nodes[name].units, {TEND_UNIT: errand})
+        yield InProcessUnits(world.net.nodes[name].units, {TEND_UNIT: job})
     finally:
         over.set()
 

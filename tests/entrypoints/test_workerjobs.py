@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from keel import secretcache
-from keel.entrypoints.worker import InProcessUnits, Job, warmed
+from keel.entrypoints.worker import InProcessUnits, Job, with_jobs
 from keel.errors import Refused
 from keel.mesh.membership import keypairs
 from keel.types import Secret
@@ -42,11 +42,11 @@ def wait_for_all(name):
 
 def test_one_more_pass_follows_however_often_it_is_asked_for_while_one_runs():
     gate = Gate()
-    errand = Job("often", gate)
-    errand.ask()
+    job = Job("often", gate)
+    job.request()
     assert gate.until_begun()
     for _ in range(5):
-        errand.ask()
+        job.request()
     gate.go_on.release()
     assert gate.until_begun()
     gate.go_on.release()
@@ -65,7 +65,7 @@ def test_no_secret_is_remembered_once_a_pass_has_ended(fails):
             raise Refused("no-way", "it could not be", "try again")
 
     secretcache.forget()
-    Job("reckoning", reckon).ask()
+    Job("reckoning", reckon).request()
     wait_for_all("reckoning")
     assert (seen, secretcache.count()) == ([1], 0)
 
@@ -87,9 +87,9 @@ def test_a_failed_pass_is_told_and_the_next_one_runs(capsys):
     def fail():
         raise Refused("no-way", "it could not be", "try again")
 
-    errand = Job("failing", fail)
+    job = Job("failing", fail)
     for _ in range(2):
-        errand.ask()
+        job.request()
         wait_for_all("failing")
     assert capsys.readouterr().err.count("it could not be") == 2
 
@@ -136,7 +136,7 @@ def test_a_member_runs_its_own_passes_with_what_it_has_loaded(unit, name, said, 
     world.node("b")
     world.create("a")
     world.admit("b")
-    host, units = warmed(world.host("a"))
+    host, units = with_jobs(world.host("a"))
     starts = world.net.nodes["a"].units.unit(unit).starts
     host.units.start(unit, block=False)
     wait_for_all(name)

@@ -114,23 +114,16 @@ def test_the_path_of_a_strangers_key_holds_nothing_that_steers_a_terminal():
     assert caught.value.path.isprintable()
 
 
-class Other(Struct, frozen=True, kw_only=True):
-    number: int
-    extra: Mapping[str, object] = field(default_factory=dict)
+class Other(StateFile, frozen=True): ...
 
 
-class Another(Struct, frozen=True, kw_only=True):
-    number: int
-    extra: Mapping[str, object] = field(default_factory=dict)
-
-
-@pytest.mark.parametrize("padding", [0, codec.REMEMBERED_BYTES], ids=["remembered", "too large"])
+@pytest.mark.parametrize("padding", [0, codec.MAX_CACHED_BYTES], ids=["remembered", "too large"])
 def test_a_state_file_is_read_by_its_bytes_and_its_kind(padding):
     def raw(number):
         return b'{"number":%d,"pad":"%s"}' % (number, b"x" * padding)
 
     for _ in range(2):
-        for kind in (Other, Another):
+        for kind in (Other, StateFile):
             for number in (1, 2):
                 found = codec.read_state(kind, Path("state"), raw(number))
                 assert (type(found), found and found.number) == (kind, number)

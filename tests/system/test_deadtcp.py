@@ -5,7 +5,7 @@ from ipaddress import IPv6Network
 import pytest
 
 from keel.errors import DiskTrouble
-from keel.system.deadtcp import Connection, dead, end_dead
+from keel.system.deadtcp import Connection, end_dead, find_dead
 from tests.cases import cases
 from tests.fakes.machine import FakeProc
 
@@ -60,7 +60,7 @@ TAKEN = Connection(local="[fdfa:e1b9:e037::1]:2380", remote="[fdfa:e1b9:e037::2]
     },
 )
 def test_dead_is_who_answers_neither_probe_nor_data(text, found):
-    assert tuple(dead(HEAD + text, MESH, 2380)) == found
+    assert tuple(find_dead(HEAD + text, MESH, 2380)) == found
 
 
 def test_each_dead_connection_is_ended_by_itself(tmp_path):

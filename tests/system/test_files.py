@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from keel.errors import DiskTrouble, StateCorrupt
-from keel.system import files as fs
 from keel.system.files import DurableFiles
 from tests.cases import cases
 from tests.fakes.disk import DiskModel, RecordingDisk, Unsynced, power_cuts
@@ -76,17 +75,6 @@ def test_a_file_that_hides_its_size_is_read_whole(files):
     path = Path("/proc/self/mounts")
     assert path.stat().st_size == 0
     assert files.read(path) == path.read_bytes() != b""
-
-
-@pytest.mark.parametrize("likely", [1, 4, 9, 10, 11, 50])
-@pytest.mark.parametrize(("limit", "given"), [(4, 4), (10, 10), (11, 10), (99, 10)])
-def test_a_file_that_grows_or_shrinks_while_it_is_read_is_read_whole(
-    tmp_path, likely, limit, given
-):
-    (tmp_path / "f").write_bytes(b"0123456789")
-    descriptor = os.open(tmp_path / "f", os.O_RDONLY)
-    assert fs._read_all(descriptor, limit, likely=likely) == b"0123456789"[:given]
-    os.close(descriptor)
 
 
 def test_a_write_replaces_a_link_and_leaves_its_target_alone(tmp_path, files):
