@@ -1,7 +1,4 @@
-"""Where the etcd cluster meets the mesh: what create, invite and join do about etcd, and its doors.
-
-No flow of the mesh knows the etcd cluster's modules, and none fails because of them.
-"""
+"""What create, invite and join do about etcd. They know no other module of the etcd cluster."""
 
 from __future__ import annotations
 
@@ -33,30 +30,26 @@ from keel.spec.model import Spec
 from keel.types import Capability
 
 JOIN = "join"
-"""Whose failures the release before kept in failures.json; other programs know them by it."""
+"""The code under which the previous release kept a join's failures in failures.json."""
 LoadSpec = Callable[[], Spec]
 
 
 def doors() -> Doors:
-    """Who acts on what the channel is asked about etcd."""
+    """The channel's handlers for messages about etcd."""
     return Doors(etcd=etcd.kinds())
 
 
 def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
-    """On a capable founder the mesh's etcd root, and its own credentials. Whoever types
-    create on a member, or where another holds the root, gets none of its own; nor does a founder
-    that became capable later and has company: there may be more to agree on."""
+    """Make the etcd root and this node's own certificate, on a capable founder only."""
     genesis = node.roster.founding.genesis
     if selfrecord.own_capability(host, spec) is not Capability.ETCD or node.key != genesis.ed25519:
         return ()
-    if (
-        signer_of(State(host, node)) not in (None, node.key)
-        or reservationfile.load(host) is not None
-    ):
+    state = State(host, node)
+    if signer_of(state) not in (None, node.key) or reservationfile.load(host) is not None:
         return ()
     if genesis.capability is not Capability.ETCD and len(node.view.members) > 1:
-        return ()
-    before = files.load_intermediate(host)
+        return ()  # it became capable later: the others have to agree, by `keel mesh etcd form`
+    before = state.intermediate
     with store.locked(host, "the mesh"):
         signing.make_root(host, node)
         statement = files.load_signer_statement(host) or b""
@@ -66,23 +59,23 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
 
 
 def words(host: Host, node: Node) -> EtcdWords:
-    """What a new token says of the etcd cluster; from this node's disk alone."""
-    member = signer_member(State(host, node))
-    roots = files.load_roots(host)
-    root = certs.fingerprint(roots[0]) if roots else None
-    return EtcdWords(hint=_hint(host, node), root=root, holder=member.name if member else None)
+    """What a new token says about the etcd cluster. Asks no other member."""
+    state = State(host, node)
+    signer = signer_member(state)
+    root = certs.fingerprint(state.roots[0]) if state.roots else None
+    return EtcdWords(hint=_hint(state), root=root, holder=signer.name if signer else None)
 
 
-def _hint(host: Host, node: Node) -> EtcdHint:
-    if State(host).authority is None:
-        return EtcdHint.NONE if signer_of(State(host, node)) is None else EtcdHint.WAITING
-    if files.load_bootstrap_log(host).formed is not None:
+def _hint(state: State) -> EtcdHint:
+    if state.authority is None:
+        return EtcdHint.NONE if signer_of(state) is None else EtcdHint.WAITING
+    if state.bootstrap_log.formed is not None:
         return EtcdHint.RUNNING
-    ledger = files.load_ledger(host)
+    ledger = state.ledger
     ready = [
         member
-        for member in node.view.members
-        if member.key != node.key
+        for member in state.node.view.members
+        if member.key != state.node.key
         and member.capability is Capability.ETCD
         and live_grant(ledger, member.key) is not None
     ]
@@ -90,9 +83,8 @@ def _hint(host: Host, node: Node) -> EtcdHint:
 
 
 def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) -> bytes | None:
-    """What a join request carries for the signer: only a capable node's. Its key waits with
-    the joiner's other keys until the join is granted, and so does the root that the token names:
-    whoever grants may be another than the inviter."""
+    """The certificate request that a capable node sends with its join. The token's root is kept
+    beside the pending key, because the grant may come from another node than the inviter."""
     if selfrecord.own_capability(host, spec) is not Capability.ETCD:
         return None
     if store.load(host) is None:
@@ -111,12 +103,11 @@ def before_confirmation(
     node: Node,
     part: EtcdPart,
 ) -> None:
-    """Take the grant that came with the answer, and do ahead what a bootstrap would wait for. Never
-    fails: what went wrong is met again, and told, by after_join."""
+    """Store the grant and prepare etcd ahead of a bootstrap. Errors are left to after_join."""
     if part.grant is None or selfrecord.own_capability(host, load_spec()) is not Capability.ETCD:
         return
     with contextlib.suppress(KeelError):
-        _take_grant(host, node, part.grant)
+        _store_grant(host, node, part.grant)
         with host.locks.hold(host.paths.tend_lock, what="the tend"):
             localetcd.reconcile(host, node)
 
@@ -127,32 +118,32 @@ def after_join(
     enable_spec: object,  # noqa: ARG001  # other programs pass it
     joined: Joined,
 ) -> tuple[str, ...]:
-    """Take what the answer brought for etcd and start with it; what is awaited or went wrong, in
-    words. Never fails: the timer goes on."""
+    """Store the inviter's grant and record, and run a tend. Returns sentences on what waits or
+    failed; never raises, because the timer tries again."""
     if selfrecord.own_capability(host, load_spec()) is not Capability.ETCD:
         return ()
-    said: list[str] = []
+    notes: list[str] = []
     try:
-        _take(host, joined)
-    except KeelError as error:  # the pass asks again, and keeps what still fails then
-        said.append(error.summary())
+        _store_answer(host, joined)
+    except KeelError as error:  # the tend asks again
+        notes.append(error.summary())
     try:
-        duties = tend.tend(host)
+        results = tend.tend(host)
     except LockHeld:
-        return (*said, tend.BESIDE_ANOTHER)
+        return (*notes, tend.BESIDE_ANOTHER)
     except KeelError as error:
-        return (*said, error.summary())
-    said += [duty.text for duty in duties if duty.result in (Result.WAITING, Result.FAILED)]
-    if not said and joined.etcd.note is not None:  # the inviter's word, when this node has none
+        return (*notes, error.summary())
+    notes += [step.text for step in results if step.result in (Result.WAITING, Result.FAILED)]
+    if not notes and joined.etcd.note is not None:
         return (joined.etcd.note,)
-    return tuple(said)
+    return tuple(notes)
 
 
-def _take(host: Host, joined: Joined) -> None:
+def _store_answer(host: Host, joined: Joined) -> None:
     part = joined.etcd
     if part.grant is None:
         return
-    _take_grant(host, joined.node, part.grant)
+    _store_grant(host, joined.node, part.grant)
     with store.locked(host, "the mesh"):
         # The signer may have sent a newer record of the same bootstrap meanwhile.
         idle = files.load_cluster(host).stage is Stage.IDLE
@@ -160,7 +151,7 @@ def _take(host: Host, joined: Joined) -> None:
             savereceived.store_record(host, joined.node, part.cluster_record)
 
 
-def _take_grant(host: Host, node: Node, raw: bytes) -> None:
+def _store_grant(host: Host, node: Node, raw: bytes) -> None:
     grant = codec.loads(Grant, raw, max_bytes=files.MAX_CRL_BYTES)
     with store.locked(host, "the mesh"):
         savereceived.store_grant(host, node, grant, trusted=True)

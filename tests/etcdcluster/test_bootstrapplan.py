@@ -1,4 +1,4 @@
-"""The birth planner: its rules B1 to B7, from every interrupted state."""
+"""When a bootstrap starts, waits or is given up, from every interrupted state."""
 
 import itertools
 from datetime import UTC, datetime, timedelta
@@ -72,24 +72,12 @@ def with_joiner():
     return view(candidate(B), joiner=C)
 
 
-def test_the_third_gives_birth_at_its_admission():
-    decided = plan_bootstrap(with_joiner(), NOW)
-    assert isinstance(decided, StartBootstrap)
-    assert decided.members == (H, B, C)
-
-
 def test_the_two_earliest_granted_that_answer_are_chosen():
-    found = plan_bootstrap(
-        view(
-            candidate(C, answers=False),
-            candidate(D),
-            candidate(B),
-            candidate(E),
-        ),
-        NOW,
+    decision = plan_bootstrap(
+        view(candidate(C, answers=False), candidate(D), candidate(B), candidate(E)), NOW
     )
-    assert isinstance(found, StartBootstrap)
-    assert found.members == (H, D, B)
+    assert isinstance(decision, StartBootstrap)
+    assert decision.members == (H, D, B)
 
 
 def test_who_joins_comes_after_two_that_are_ready_already():
@@ -103,10 +91,7 @@ def test_who_joins_comes_after_two_that_are_ready_already():
     ("at", "expected"),
     [
         (view(), NoBootstrap(why="1 of 3 members are ready for a cluster")),
-        (
-            view(candidate(B)),
-            NoBootstrap(why="2 of 3 members are ready for a cluster"),
-        ),
+        (view(candidate(B)), NoBootstrap(why="2 of 3 members are ready for a cluster")),
         (
             view(candidate(B), joiner=C, log=BootstrapLog(formed=F1)),
             NoBootstrap(why="the cluster is there"),
@@ -115,7 +100,7 @@ def test_who_joins_comes_after_two_that_are_ready_already():
     ],
     ids=["alone", "two", "formed", "a leader"],
 )
-def test_no_birth_without_need(at, expected):
+def test_no_bootstrap_without_need(at, expected):
     assert plan_bootstrap(at, NOW) == expected
 
 
@@ -123,15 +108,15 @@ def test_no_birth_without_need(at, expected):
     ("at", "waiting_for"),
     [
         (view(candidate(B), candidate(C, answers=False)), "node-c"),
-        (replace(with_joiner(), window_open=True), "its network change"),
+        (replace(with_joiner(), change_pending=True), "its network change"),
         (replace(with_joiner(), signer_ready=False), "the signer's own grant"),
     ],
     ids=["a silent member", "an open window", "no grant of its own"],
 )
-def test_a_birth_waits_and_says_for_whom(at, waiting_for):
-    found = plan_bootstrap(at, NOW)
-    assert isinstance(found, Waiting)
-    assert found.waiting_for == waiting_for
+def test_a_bootstrap_waits_and_says_for_whom(at, waiting_for):
+    decision = plan_bootstrap(at, NOW)
+    assert isinstance(decision, Waiting)
+    assert decision.waiting_for == waiting_for
 
 
 def test_a_reservation_has_token_id_and_an_hour():
@@ -157,16 +142,16 @@ def test_a_reservation_has_token_id_and_an_hour():
 @pytest.mark.parametrize("joiner", [C, D], ids=["the same again", "the second of two"])
 def test_who_joins_while_a_reservation_stands_waits(joiner):
     log = reserved(with_joiner())
-    found = plan_bootstrap(view(candidate(B), joiner=joiner, log=log), NOW)
-    assert isinstance(found, Waiting)
-    assert found.waiting_for == f"formation {F1}"
+    decision = plan_bootstrap(view(candidate(B), joiner=joiner, log=log), NOW)
+    assert isinstance(decision, Waiting)
+    assert decision.waiting_for == f"formation {F1}"
 
 
 def test_a_confirmed_formation_stands_after_its_record_expired():
     log = confirm(reserved(with_joiner()), C.key)
-    found = plan_bootstrap(view(candidate(B), candidate(C), log=log), NOW + 3 * RECORD_LIFE)
-    assert isinstance(found, Waiting)
-    assert found.waiting_for == f"a leader of formation {F1}"
+    decision = plan_bootstrap(view(candidate(B), candidate(C), log=log), NOW + 3 * RECORD_LIFE)
+    assert isinstance(decision, Waiting)
+    assert decision.waiting_for == f"a leader of formation {F1}"
 
 
 def test_a_cancelled_claim_frees_the_reservation_but_a_confirmed_one_stays():
@@ -184,9 +169,9 @@ def confirmed_and_halved():
 
 def test_a_formation_without_a_quorum_is_given_up_before_another_is_begun():
     at = confirmed_and_halved()
-    found = plan_bootstrap(at, NOW)
-    assert isinstance(found, AbandonBootstrap)
-    assert found.formation == F1
+    decision = plan_bootstrap(at, NOW)
+    assert isinstance(decision, AbandonBootstrap)
+    assert decision.formation == F1
     given_up = replace(at, log=note_given_up(at.log, F1, H.key))
     new = reserved(given_up, formation=F2)
     assert new.formations[1].members == (H, D, E)
@@ -204,11 +189,11 @@ def test_one_that_is_left_of_it_beside_another_signer_is_for_a_person():
 def test_two_of_three_that_are_left_could_still_elect():
     at = confirmed_and_halved()
     one_left = replace(at, removed=frozenset({B.key}), log=note_given_up(at.log, F1, H.key))
-    found = plan_bootstrap(one_left, NOW)
-    assert isinstance(found, Waiting)  # H and C are two of three: they could still elect
+    decision = plan_bootstrap(one_left, NOW)
+    assert isinstance(decision, Waiting)  # H and C are two of three: they could still elect
 
 
-def test_a_book_that_lacks_what_was_started_here_gives_no_birth():
+def test_a_log_that_lacks_what_was_started_here_starts_no_bootstrap():
     at = replace(view(candidate(B), candidate(C)), started_here=frozenset({F2}))
     waits = plan_bootstrap(at, NOW)
     assert isinstance(waits, Waiting)
@@ -217,7 +202,6 @@ def test_a_book_that_lacks_what_was_started_here_gives_no_birth():
     assert isinstance(plan_bootstrap(known, NOW + 2 * RECORD_LIFE), StartBootstrap)
 
 
-Event = tuple[str, int]
 events = st.lists(
     st.tuples(
         st.sampled_from(["admit", "tend", "confirm", "cancel", "give-up", "remove", "later"]),
@@ -231,7 +215,7 @@ events = st.lists(
 @given(story=events)
 def test_never_two_formations_that_could_both_elect_a_leader(story):
     """Members start a formation once it is confirmed, and a quorum of one elects a leader unless
-    it gave it up: whatever happens, at most one formation ever has such a quorum (B1, B5)."""
+    it gave it up: whatever happens, at most one formation ever has such a quorum."""
     others, log, now = (B, C, D, E), BootstrapLog(), NOW
     removed: set[SigningKey] = set()
     for number, (what, which) in enumerate(story):

@@ -28,7 +28,7 @@ def at(name):
     return IPv6Address(f"fd00::{ord(name):x}")
 
 
-def seats(text):
+def members(text):
     """`a b- c! d? e~`: a healthy voter, one that is down, a removed one, a learner, one that this
     node blocked."""
     return [
@@ -70,7 +70,7 @@ def seats(text):
     },
 )
 def test_what_it_means_when_a_member_goes(cluster, subject, wanted):
-    assert impact_of(seats(cluster), at(subject)) is wanted
+    assert impact_of(members(cluster), at(subject)) is wanted
 
 
 SHUT = {
@@ -84,13 +84,13 @@ SHUT = {
 @pytest.mark.parametrize("command", ["keel mesh leave", "keel mesh remove w"])
 def test_a_shut_gate_is_refused_by_its_own_rule_and_opened_by_its_own_word(found, command):
     cluster, rule, word = SHUT[found]
-    assert impact_of(seats(cluster), at("w")) is found
+    assert impact_of(members(cluster), at("w")) is found
     for consent in (Override(), *(one for _, _, one in SHUT.values() if one != word)):
         with pytest.raises(Refused) as caught:
-            refuse(found, seats(cluster), at("w"), consent, command=command)
+            refuse(found, members(cluster), at("w"), consent, command=command)
         assert (caught.value.rule, caught.value.exit) == (rule, Exit.REFUSED)
         assert "w " in caught.value.summary()
-    refuse(found, seats(cluster), at("w"), word, command=command)
+    refuse(found, members(cluster), at("w"), word, command=command)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_going_all_the_same_is_offered_only_to_a_node_that_is_out_already(found,
     hints = {}
     for command in ("keel mesh leave", "keel mesh remove w"):
         with pytest.raises(Refused) as caught:
-            refuse(found, seats(SHUT[found][0]), at("w"), Override(), command=command)
+            refuse(found, members(SHUT[found][0]), at("w"), Override(), command=command)
         hints[command] = caught.value.remedy()
     assert "--" not in hints["keel mesh remove w"]
     assert "does not list this node" in hints["keel mesh leave"]
@@ -115,15 +115,19 @@ def test_where_nobody_is_off_nobody_is_to_be_brought_back():
     """By votes one of two voters would lose its peer and keep its place in etcd."""
     with pytest.raises(Refused) as caught:
         refuse(
-            QuorumImpact.ENDS_CLUSTER, seats("a w"), at("w"), Override(), command="keel mesh remove"
+            QuorumImpact.ENDS_CLUSTER,
+            members("a w"),
+            at("w"),
+            Override(),
+            command="keel mesh remove",
         )
     assert "every voter serves: in a minute `keel mesh leave` on w" in caught.value.remedy()
 
 
 def test_a_doubt_about_the_others_is_said_and_has_no_name():
     """Of five by a record one may be a learner: that counts as one voter more, which is cut off."""
-    doubt = replace(seats("x~")[0], name="")
-    cluster = [*seats("a- b- c- d!- w-"), doubt]
+    doubt = replace(members("x~")[0], name="")
+    cluster = [*members("a- b- c- d!- w-"), doubt]
     assert impact_of(cluster, at("w")) is QuorumImpact.ENDS_CLUSTER
     with pytest.raises(Refused) as caught:
         refuse(QuorumImpact.ENDS_CLUSTER, cluster, at("w"), Override(), command="keel mesh remove")
@@ -136,7 +140,7 @@ def test_a_doubt_about_the_others_is_said_and_has_no_name():
 def test_whoever_goes_without_a_quorum_the_rest_serves_again_once_it_is_back(voters, off_first):
     """However many are off, and however many the operator takes out one after the other."""
     for off in range(voters + 1):
-        cluster = seats(" ".join("abcdefghi"[n] + "-" * (n < off) for n in range(voters)))
+        cluster = members(" ".join("abcdefghi"[n] + "-" * (n < off) for n in range(voters)))
         for subject in sorted(cluster, key=lambda one: one.healthy is off_first):
             if impact_of(cluster, subject.address) in (QuorumImpact.OPEN, QuorumImpact.NO_QUORUM):
                 cluster = [replace(one, removed=one.removed or one == subject) for one in cluster]
@@ -162,7 +166,7 @@ def test_whoever_goes_without_a_quorum_the_rest_serves_again_once_it_is_back(vot
     ],
 )
 def test_what_follows_is_said_before_by_name(cluster, wanted):
-    found = warnings(impact_of(seats(cluster), at("e")), seats(cluster), at("e"))
+    found = warnings(impact_of(members(cluster), at("e")), members(cluster), at("e"))
     assert len(found) == bool(wanted)
     assert wanted in "".join(found)
 
@@ -183,15 +187,15 @@ def test_what_follows_is_said_before_by_name(cluster, wanted):
     },
 )
 def test_the_removed_go_one_by_one_while_the_others_are_a_quorum(cluster, steps, waits):
-    due, waiting = plan(seats(cluster))
+    due, waiting = plan(members(cluster))
     assert [one.name for one in due] == list(steps)
     assert [one.what for one in waiting] == [f"the end of {x}'s place in etcd" for x in waits]
 
 
 def test_it_is_said_which_voters_a_removal_waits_for():
-    (waiting,) = plan(seats("a b! c- d-"))[1]
+    (waiting,) = plan(members("a b! c- d-"))[1]
     assert waiting.waiting_for == "c, d"
-    both = plan(seats("a b!- c!- d-"))[1]
+    both = plan(members("a b!- c!- d-"))[1]
     assert {one.waiting_for for one in both} == {"d"}
-    alone = plan(seats("a! b! c!"))[1][0]
+    alone = plan(members("a! b! c!"))[1][0]
     assert alone.waiting_for == "a quorum"

@@ -1,4 +1,4 @@
-"""The growth planner: its rules L1 to L5 as a table, and the book and line it works over."""
+"""Adding, promoting and taking out learners, and the order of their queue."""
 
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
@@ -61,23 +61,23 @@ def health_of(name, *, applied=1000, commit=1000, leader=LEADER):
 
 @pytest.mark.parametrize("beyond", [-1, 2**64])
 @pytest.mark.parametrize("number_of", ["member_id", "leader", "commit", "applied"])
-def test_a_word_with_a_number_that_etcd_has_not_is_none(number_of, beyond):
+def test_a_health_report_with_a_number_beyond_64_bits_is_refused(number_of, beyond):
     with pytest.raises(ValueError, match="64 bits"):
         replace(health_of("b"), **{number_of: beyond})  # type: ignore[arg-type]
 
 
-def waiter(name, *, answers=True):
+def queued(name, *, answers=True):
     return Candidate(name=name, member=member(name), answers=answers)
 
 
-def opened(name, *, ago=timedelta()):
+def pending(name, *, ago=timedelta()):
     return PendingLearner(address=member(name).address, since=NOW - ago, key=key(name))
 
 
 def view(*members, voters="abc", health=None, line=(), opens=None):
     """Of three voters that all hear a, and whoever is given besides."""
-    said = tuple(health_of(name) for name in voters) if health is None else health
-    by_id = {one.member_id: one for one in said}
+    reports = tuple(health_of(name) for name in voters) if health is None else health
+    by_id = {one.member_id: one for one in reports}
     everybody = (*(listed(name) for name in voters), *members)
     return ScaleView(
         members=tuple(replace(one, health=by_id.get(one.id)) for one in everybody),
@@ -91,9 +91,9 @@ LEARNS = listed("d", learner=True)
 UNSTARTED = listed("d", learner=True, started=False)
 
 
-def brief(found):
+def brief(result):
     """What was decided, in a word or two."""
-    match found:
+    match result:
         case AddLearner(node=Candidate(name=name)):
             return f"add {name}"
         case Promote(member=member):
@@ -109,22 +109,22 @@ def brief(found):
 TABLE = {
     "all are in": (view(), "nothing"),
     "the next that answers is added": (
-        view(line=(waiter("d", answers=False), waiter("e"))),
+        view(line=(queued("d", answers=False), queued("e"))),
         "add e",
     ),
     "nobody in the line answers": (
-        view(line=(waiter("d", answers=False), waiter("e", answers=False))),
+        view(line=(queued("d", answers=False), queued("e", answers=False))),
         "wait for d, e: a place goes to those who answer now",
     ),
     "a voter is silent": (
-        view(line=(waiter("d"),), health=VOTERS[:2]),
+        view(line=(queued("d"),), health=VOTERS[:2]),
         f"wait for c: {scaleplan.VOTER_DOWN}",
     ),
     "a learner that has not started": (
-        view(UNSTARTED, line=(waiter("e"),), opens=opened("d", ago=0.9 * HOUR)),
+        view(UNSTARTED, line=(queued("e"),), opens=pending("d", ago=0.9 * HOUR)),
         "wait for d: its etcd has not started yet",
     ),
-    "one that never started": (view(UNSTARTED, opens=opened("d", ago=HOUR)), "take d out"),
+    "one that never started": (view(UNSTARTED, opens=pending("d", ago=HOUR)), "take d out"),
     "nobody's, and started": (
         view(replace(LEARNS, key=None)),
         "wait for its removal: etcd lists it, and it is no node of the mesh",
@@ -138,8 +138,8 @@ TABLE = {
         view(
             LEARNS,
             health=(*VOTERS, health_of("d", applied=899)),
-            opens=opened("d", ago=24 * HOUR),
-            line=(waiter("e"),),
+            opens=pending("d", ago=24 * HOUR),
+            line=(queued("e"),),
         ),
         "wait for d: it catches up: applied 899 of 1000",
     ),
@@ -157,15 +157,15 @@ TABLE = {
 
 @pytest.mark.parametrize("case", TABLE)
 def test_the_planner_takes_one_step(case):
-    seen, wanted = TABLE[case]
-    assert brief(scaleplan.plan_change(seen, NOW)) == wanted
+    observed, wanted = TABLE[case]
+    assert brief(scaleplan.plan_change(observed, NOW)) == wanted
 
 
 def test_whoever_was_taken_out_is_last_in_the_line_until_it_is_a_voter():
     log = scaleplan.retire(LearnerLog(), key("d"), EtcdMemberId(7))
-    assert [one.name for one in scaleplan.in_order((waiter("d"), waiter("e")), log)] == ["e", "d"]
-    assert scaleplan.former_id(scaleplan.follow(log, (LEARNS,), NOW), key("d")) == 7
-    assert scaleplan.follow(log, (listed("d"),), NOW) == LearnerLog()
+    assert [one.name for one in scaleplan.in_order((queued("d"), queued("e")), log)] == ["e", "d"]
+    assert scaleplan.former_id(scaleplan.update_log(log, (LEARNS,), NOW), key("d")) == 7
+    assert scaleplan.update_log(log, (listed("d"),), NOW) == LearnerLog()
 
 
 @cases(
@@ -178,17 +178,17 @@ def test_whoever_was_taken_out_is_last_in_the_line_until_it_is_a_voter():
     },
 )
 def test_a_silent_learner_is_reported(hours, line, answers, reported):
-    seen = view(
+    observed = view(
         LEARNS,
         health=(*VOTERS, *(health_of(name) for name in answers)),
-        line=tuple(waiter(name) for name in line),
-        opens=opened("d", ago=hours * HOUR),
+        line=tuple(queued(name) for name in line),
+        opens=pending("d", ago=hours * HOUR),
     )
-    assert (scaleplan.silent_learner(seen, NOW) is not None) is reported
+    assert (scaleplan.silent_learner(observed, NOW) is not None) is reported
 
 
 def test_a_clock_that_ran_ahead_gives_a_learner_no_more_than_its_hour():
-    log = LearnerLog(open=opened("d", ago=-timedelta(days=365)))
-    found = scaleplan.follow(log, (LEARNS,), NOW)
-    assert found.open == opened("d")
-    assert scaleplan.follow(found, (LEARNS,), NOW + HOUR) == found
+    log = LearnerLog(open=pending("d", ago=-timedelta(days=365)))
+    result = scaleplan.update_log(log, (LEARNS,), NOW)
+    assert result.open == pending("d")
+    assert scaleplan.update_log(result, (LEARNS,), NOW + HOUR) == result

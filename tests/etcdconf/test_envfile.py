@@ -1,4 +1,4 @@
-"""What etcd is started with, byte for byte (C1 to C4)."""
+"""What etcd is started with, byte for byte."""
 
 import re
 from ipaddress import IPv6Address, IPv6Network
@@ -16,13 +16,8 @@ A, B, C = (IPv6Address(f"fd12:3456:789a::{n}:1") for n in ("a", "b", "c"))
 TOKEN = cluster_token(MeshId("00112233445566778899aabbccddeeff"), FormationId("0123456789abcdef"))
 
 
-def settings(*, address=A, state=RecordState.NEW, quota=None):
-    plain = EtcdSettings(address=address, members=(C, A, B), state=state, token=TOKEN)
-    if quota is None:
-        return plain
-    return EtcdSettings(
-        address=address, members=(C, A, B), state=state, token=TOKEN, quota_bytes=quota
-    )
+def settings(*, address=A, state=RecordState.NEW, **more):
+    return EtcdSettings(address=address, members=(C, A, B), state=state, token=TOKEN, **more)
 
 
 def variables(env):
@@ -30,7 +25,7 @@ def variables(env):
     return dict(line.split("=", 1) for line in lines)  # type: ignore[misc]  # two items each
 
 
-def test_the_environment_of_a_birth_is_the_golden_one():
+def test_the_environment_of_a_bootstrap_is_the_golden_one():
     assert render_env(settings()) == (GOLDEN / "etcd.env").read_bytes()
 
 
@@ -51,9 +46,8 @@ def test_members_differ_only_in_their_own_name_and_address():
 
 
 def test_the_spec_may_ask_for_a_larger_quota():
-    assert (
-        variables(render_env(settings(quota=1 << 30)))["ETCD_QUOTA_BACKEND_BYTES"] == "1073741824"
-    )
+    env = render_env(settings(quota_bytes=1 << 30))
+    assert variables(env)["ETCD_QUOTA_BACKEND_BYTES"] == "1073741824"
 
 
 def test_a_quota_by_systemctl_edit_has_the_last_word():

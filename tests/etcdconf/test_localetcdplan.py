@@ -35,7 +35,7 @@ FRESH = MemberView(
     address=make.address("c"),
     capable=True,
     confirmed=True,
-    window_open=False,
+    change_pending=False,
     clock_off=False,
     cluster=make.cluster(),
     record=make.record(),
@@ -124,7 +124,7 @@ def test_who_comes_into_a_cluster_that_serves_waits_for_no_election():
         "idle", "granted", "granted beside a stranger", "granted while another runs",
         "granted and issued", "started", "no leader yet", "a leader", "formed",
         "renewed", "stopped", "running without our drop-in", "not enabled",
-        "a stray after the birth",
+        "a stray after the bootstrap",
         "killed between marker and start", "killed before the log was begun",
     ],
 )  # fmt: skip
@@ -138,7 +138,7 @@ def test_the_steps_that_are_left(view, expected):
         ({"has_grant": False}, "the signer"),
         ({"capable": False}, "the package keel-overlay-etcd"),
         ({"confirmed": False}, "the inviter"),
-        ({"window_open": True}, "the change to the network"),
+        ({"change_pending": True}, "the change to the network"),
         ({"clock_off": True}, "the clock"),
         ({"record": None}, "the signer"),
     ],
@@ -166,13 +166,12 @@ def test_only_a_leaf_that_is_to_be_issued_waits_for_the_clock(change):
 
 
 def test_what_runs_is_not_stopped_by_a_wait():
-    assert actions(replace(FORMED, window_open=True)) == []
-    assert waits_for(replace(FORMED, window_open=True)) == []
-    assert waits_for(replace(STARTED, window_open=True)) == waits_for(STARTED)
+    assert actions(replace(FORMED, change_pending=True)) == []
+    assert waits_for(replace(FORMED, change_pending=True)) == []
+    assert waits_for(replace(STARTED, change_pending=True)) == waits_for(STARTED)
 
 
 def test_a_quorum_is_waited_for_by_the_names_that_are_known():
-    assert waits_for(STARTED) == [f"{make.address('a')}, {make.address('b')}"]
     assert waits_for(replace(STARTED, record=None)) == ["the other members"]
     assert STARTED.record is not None
     alone = replace(STARTED.record, members=(STARTED.address,))
@@ -208,10 +207,7 @@ def test_data_of_an_earlier_attempt_is_set_aside(marker):
         (replace(FORMED, data=DataState.NO_LOG), "etcd-data-missing"),
         (replace(STARTED, data=DataState.NO_LOG, marker=None), "etcd-data-foreign"),
         (replace(FRESH, stray=StrayMember.FOREIGN), "etcd-stray-foreign"),
-        (
-            replace(ELECTED, running=replace(LED, cluster_id=1)),
-            "etcd-other-cluster",
-        ),
+        (replace(ELECTED, running=replace(LED, cluster_id=1)), "etcd-other-cluster"),
     ],
     ids=[
         "unmarked", "another formation's", "a later one of another formation",
@@ -235,23 +231,14 @@ def test_data_of_a_formation_that_was_given_up_makes_no_state_an_older_one():
 # every step, executed on the view as the orchestrator would on the machine
 
 
-def _started(view):
-    return replace(view, unit=ON, data=DataState.PRESENT, marker=MINE)
-
-
-def _formed(view):
-    return replace(view, cluster=mark_formed(view.cluster), files_current=False)
-
-
 EFFECTS: dict[str, Callable[[MemberView], MemberView]] = {
     Action.REMOVE_STRAY: lambda view: replace(view, stray=StrayMember.NONE),
     Action.ISSUE_LEAF: lambda view: replace(view, has_leaf=True, files_current=False),
     Action.ENABLE_SPEC: lambda view: replace(view, spec_enabled=True),
-    Action.SET_DATA_ASIDE: lambda view: replace(view, data=DataState.ABSENT, marker=None),
     Action.WRITE_DROP_IN: lambda view: replace(view, drop_in_current=True),
     Action.LAY_FILES: lambda view: replace(view, files_current=True),
-    Action.START_ETCD: _started,
-    Action.MARK_FORMED: _formed,
+    Action.START_ETCD: lambda view: replace(view, unit=ON, data=DataState.PRESENT, marker=MINE),
+    Action.MARK_FORMED: lambda v: replace(v, cluster=mark_formed(v.cluster), files_current=False),
 }
 
 

@@ -11,8 +11,7 @@ import pytest
 from keel import codec
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdconf import state_of_env
-from keel.mesh.etcdconf.prestart import awaits, guard, let_start, restart_due, served
-from keel.mesh.etcdpki.certs import fingerprint
+from keel.mesh.etcdconf.prestart import awaits, guard, restart_due, served, was_guarded
 from keel.mesh.etcdstate import Lived, Marker, RecordState, Stage
 from keel.ports import UnitRuns
 from keel.ports.etcd import EtcdApi, EtcdMember
@@ -30,7 +29,6 @@ from tests.records import replace
 
 ENV = f"ETCD_INITIAL_ADVERTISE_PEER_URLS={peer_url(make.address('c'))}\n".encode()
 """As much of it as tells whose it is: the guard lays all of it anew."""
-ROOT = fingerprint(make.root().certificate)
 MINE = Marker(formation=F1, attempt=1)
 
 
@@ -67,7 +65,7 @@ def install(node, *, cluster=None, record=None):
     return node
 
 
-def begun(node, marker=MINE):
+def with_data(node, marker=MINE):
     """And etcd ran here."""
     node.paths.etcd_log.mkdir(parents=True)
     (node.paths.etcd_log / "0.wal").touch()
@@ -89,13 +87,13 @@ def node(tmp_path):
     return at_its_address(FakeNet(tmp_path).node("c"))
 
 
-def run(node, questions=None):
-    return guard(node.host, questions or Answers(), invocation="abc")
+def run(node, peers=None):
+    return guard(node.host, peers or Answers(), invocation="abc")
 
 
-def rule_of(node, questions=None):
+def rule_of(node, peers=None):
     with pytest.raises(Refused) as caught:
-        run(node, questions)
+        run(node, peers)
     return caught.value.rule
 
 
@@ -122,7 +120,7 @@ def marker_of(node):
 
 def test_another_program_of_the_unit_is_refused(node):
     install(node, cluster=make.cluster(Stage.FORMED))
-    begun(node)
+    with_data(node)
     node.units.unit(ETCD_UNIT).runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")
     with raises(Refused, "start-settings-foreign") as caught:
         run(node)
@@ -132,7 +130,7 @@ def test_another_program_of_the_unit_is_refused(node):
 
 def test_a_guard_that_is_run_by_hand_leaves_what_is_told_of_a_running_etcd(node):
     install(node, cluster=make.cluster(Stage.FORMED))
-    begun(node)
+    with_data(node)
     run(node)
     told = node.paths.etcd_loaded.read_bytes()
     node.units.start(ETCD_UNIT)
@@ -140,17 +138,17 @@ def test_a_guard_that_is_run_by_hand_leaves_what_is_told_of_a_running_etcd(node)
     assert node.paths.etcd_loaded.read_bytes() == told
 
 
-def test_an_etcd_is_let_start_by_the_guard_of_its_own_life(node):
+def test_an_etcd_counts_as_guarded_only_by_the_guard_of_its_own_invocation(node):
     install(node)
-    assert let_start(node.host, node.units.state(ETCD_UNIT))  # it does not run
+    assert was_guarded(node.host, node.units.state(ETCD_UNIT))  # it does not run
     node.units.on_start[ETCD_UNIT] = lambda: bool(run_for(node))
     node.units.start(ETCD_UNIT)
-    assert let_start(node.host, node.units.state(ETCD_UNIT))
+    assert was_guarded(node.host, node.units.state(ETCD_UNIT))
     del node.units.on_start[ETCD_UNIT]
     node.units.restart(ETCD_UNIT)
-    assert not let_start(node.host, node.units.state(ETCD_UNIT))
+    assert not was_guarded(node.host, node.units.state(ETCD_UNIT))
     node.paths.etcd_loaded.unlink()
-    assert not let_start(node.host, node.units.state(ETCD_UNIT))
+    assert not was_guarded(node.host, node.units.state(ETCD_UNIT))
 
 
 def test_an_etcd_that_started_again_meanwhile_is_judged_by_the_next_look(node):
@@ -159,7 +157,7 @@ def test_an_etcd_that_started_again_meanwhile_is_judged_by_the_next_look(node):
     node.units.start(ETCD_UNIT)
     before = node.units.state(ETCD_UNIT)
     node.units.restart(ETCD_UNIT)
-    assert let_start(node.host, before)
+    assert was_guarded(node.host, before)
 
 
 def run_for(node):
@@ -167,12 +165,12 @@ def run_for(node):
     return guard(node.host, Answers(), invocation=life)
 
 
-def test_a_birth_is_marked_before_it_starts_and_tells_what_it_loads(node):
-    questions = Answers()
-    allowed = run(install(node), questions)
+def test_a_bootstrap_is_marked_before_it_starts_and_tells_what_it_loads(node):
+    peers = Answers()
+    allowed = run(install(node), peers)
     assert allowed.state is RecordState.NEW
     assert marker_of(node) == {"attempt": 1, "formation": F1}
-    assert questions.asked == [(make.address("a"), make.address("b"))]
+    assert peers.asked == [(make.address("a"), make.address("b"))]
     loaded = json.loads(node.paths.etcd_loaded.read_bytes())
     assert len(loaded.pop("settings")) == 64
     assert loaded == {"invocation": "abc"}
@@ -195,10 +193,10 @@ def test_a_restart_is_due_when_the_settings_are_others_than_those_loaded(node):
     assert restart_due(node.host)
 
 
-def test_a_birth_beside_a_leader_that_waits_for_it_joins_instead(node):
+def test_a_bootstrap_beside_a_leader_that_waits_for_it_joins_instead(node):
     node.etcd_at = lambda _: cast(EtcdApi, Listed(OURS, listed("abc", started="ab")))
-    questions = Answers(led=(make.address("a"),))
-    assert run(install(node), questions).state is RecordState.EXISTING
+    peers = Answers(led=(make.address("a"),))
+    assert run(install(node), peers).state is RecordState.EXISTING
     assert marker_of(node) == {"attempt": 1, "formation": F1}
     env = (node.paths.laid / "etcd.env").read_bytes()
     assert state_of_env(env) is RecordState.EXISTING
@@ -219,11 +217,11 @@ def test_a_learner_that_served_and_has_no_data_never_starts(node, lost):
 
 
 def test_a_start_over_its_own_data_asks_how_long_it_lived(node):
-    begun(install(node))
+    with_data(install(node))
     node.paths.lived.write_bytes(codec.dumps(Lived(counter=3)))
-    questions = Answers(lived=3)
-    assert run(node, questions).marker is None
-    assert questions.asked == ["lived"]
+    peers = Answers(lived=3)
+    assert run(node, peers).marker is None
+    assert peers.asked == ["lived"]
     assert rule_of(node, Answers(lived=4)) == "start-restored"
 
 
@@ -241,7 +239,7 @@ def test_without_roots_or_a_crl_nothing_starts(node, lost):
     assert rule_of(node) == "start-not-laid"
 
 
-def test_what_a_start_loads_is_laid_anew(node):
+def test_what_a_start_loads_is_installed_again(node):
     """Whatever was changed or lost there. The client port has no certificate of its own yet."""
     (install(node).paths.laid / "crl.der").write_bytes(b"x")
     run(node)
@@ -257,7 +255,7 @@ def test_what_a_start_loads_is_laid_anew(node):
 
 
 def test_without_its_record_a_member_starts_with_what_was_laid(node):
-    begun(install(node, cluster=make.cluster(Stage.FORMED))).paths.etcd_record.unlink()
+    with_data(install(node, cluster=make.cluster(Stage.FORMED))).paths.etcd_record.unlink()
     run(node)
     assert (node.paths.laid / "etcd.env").read_bytes() == ENV
 
@@ -272,7 +270,7 @@ def test_a_state_file_that_was_emptied_stops_with_its_path(node, name):
 
 
 def test_an_emptied_marker_stops_with_its_path(node):
-    begun(install(node)).paths.etcd_marker.write_bytes(b"")
+    with_data(install(node)).paths.etcd_marker.write_bytes(b"")
     with pytest.raises(StateCorrupt, match=r"marker\.json"):
         run(node)
 

@@ -1,4 +1,4 @@
-"""The permit for a birth's start: good once, for this boot, for seconds, for what was judged."""
+"""A bootstrap's start permit: good once, in this boot, for seconds, for what was judged."""
 
 import json
 
@@ -6,12 +6,11 @@ import pytest
 
 from keel.entrypoints import etcdguard, etcdstartcheck
 from keel.errors import Exit
-from tests.etcdconf.test_prestart import Answers, at_its_address, begun, install, marker_of
+from tests.etcdconf.test_prestart import Answers, at_its_address, install, marker_of, with_data
 from tests.etcdstate import make
 from tests.fakes.net import FakeNet
 
 BOOT = "0c1f"
-NOW = 100.0
 
 
 @pytest.fixture
@@ -28,21 +27,21 @@ def permitted(node):
     return node
 
 
-def redeem(node, *, boot=BOOT, later=1.0):
+def consume(node, *, boot=BOOT, later=1.0):
     now = node.clock.monotonic() + later
     return etcdguard.consume(node.files, node.paths, boot=boot, now=now, invocation="abc")
 
 
-def test_a_birth_that_was_judged_may_start_once(permitted):
+def test_a_bootstrap_that_was_judged_may_start_once(permitted):
     assert marker_of(permitted) is not None
-    assert redeem(permitted)
+    assert consume(permitted)
     assert json.loads(permitted.paths.etcd_loaded.read_bytes())["invocation"] == "abc"
-    assert not redeem(permitted)
+    assert not consume(permitted)
 
 
 def test_there_is_no_permit_for_what_is_refused(node):
     etcdstartcheck.permit(node.host, Answers(led=(make.address("a"),)))
-    assert not redeem(node)
+    assert not consume(node)
     assert marker_of(node) is None
 
 
@@ -50,7 +49,7 @@ def test_an_address_that_is_not_there_is_not_waited_for(tmp_path):
     node = install(FakeNet(tmp_path).node("c"))
     before = node.clock.monotonic()
     etcdstartcheck.permit(node.host, Answers())
-    assert not redeem(node)
+    assert not consume(node)
     assert node.clock.monotonic() == before
 
 
@@ -73,14 +72,14 @@ CHANGES = {
     "laid": lambda node: (node.paths.laid / "member.pem").write_bytes(b"other"),
     "laid-gone": lambda node: (node.paths.laid / "crl.der").unlink(),
     "laid-more": lambda node: (node.paths.laid / "more").touch(),
-    "data": begun,
+    "data": with_data,
 }
 
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 def test_a_permit_is_good_for_nothing_else_than_was_judged(permitted, change):
     change(permitted)
-    assert not redeem(permitted)
+    assert not consume(permitted)
 
 
 @pytest.mark.parametrize(
@@ -89,35 +88,31 @@ def test_a_permit_is_good_for_nothing_else_than_was_judged(permitted, change):
     ids=["another-boot", "late", "of-the-future"],
 )
 def test_a_permit_of_another_time_is_none(permitted, boot, later):
-    assert not redeem(permitted, boot=boot, later=later)
-    assert not redeem(permitted)  # used up by the attempt
+    assert not consume(permitted, boot=boot, later=later)
+    assert not consume(permitted)  # used up by the attempt
 
 
 @pytest.mark.parametrize("part", [{"time": "now"}, {"loads": None}], ids=["time", "loads"])
 def test_a_permit_without_a_part_is_none(permitted, part):
     permit = json.loads(permitted.paths.etcd_permit.read_bytes())
     permitted.paths.etcd_permit.write_text(json.dumps({**permit, **part}))
-    assert not redeem(permitted)
+    assert not consume(permitted)
 
 
 def test_a_second_start_judged_while_etcd_begins_takes_nothing_from_its_life(permitted):
     """Its start waits in systemd's queue, so that whoever looks sees none and starts it again."""
-    assert redeem(permitted)
+    assert consume(permitted)
     told = permitted.paths.etcd_loaded.read_bytes()
     etcdstartcheck.permit(permitted.host, Answers())
     assert permitted.paths.etcd_permit.exists()
     assert permitted.paths.etcd_loaded.read_bytes() == told
 
 
-def permitted_now(node):
+def test_the_guard_lets_a_permitted_bootstrap_start(node, capsys):
     etcdstartcheck.permit(node.host, Answers())
     permit = json.loads(node.paths.etcd_permit.read_bytes())
     permit["time"] = etcdguard.SystemClock().monotonic()
     node.paths.etcd_permit.write_text(json.dumps(permit))
-
-
-def test_the_guard_lets_a_permitted_birth_start(node, capsys):
-    permitted_now(node)
     assert etcdguard.run(node.paths) == Exit.DONE
     assert "judged a moment ago" in capsys.readouterr().err
     assert not node.paths.etcd_permit.exists()  # nothing permits the second start

@@ -1,4 +1,4 @@
-"""May etcd start? Every refusal by its own rule (G1 to G4)."""
+"""May etcd start? Every refusal by its own rule."""
 
 from datetime import timedelta
 
@@ -16,7 +16,7 @@ from tests.etcdstate.make import F1, F2
 from tests.raises import raises
 from tests.records import replace
 
-BIRTH = StartView(
+FIRST = StartView(
     address=make.address("c"),
     address_present=True,
     cluster=make.cluster(),
@@ -27,34 +27,30 @@ BIRTH = StartView(
     marker=None,
 )
 MINE = Marker(formation=F1, attempt=1)
-RUNNING = replace(BIRTH, data=DataState.PRESENT, marker=MINE)
+RUNNING = replace(FIRST, data=DataState.PRESENT, marker=MINE)
 FORMED = replace(RUNNING, cluster=make.cluster(Stage.FORMED))
-LEARNER = replace(BIRTH, record=make.record(epoch=2, state=RecordState.EXISTING, names="abcd"))
+LEARNER = replace(FIRST, record=make.record(epoch=2, state=RecordState.EXISTING, names="abcd"))
 
 
 @pytest.mark.parametrize(
     ("view", "state", "marker"),
     [
-        (BIRTH, RecordState.NEW, MINE),
-        (replace(BIRTH, data=DataState.EMPTY), RecordState.NEW, MINE),
+        (FIRST, RecordState.NEW, MINE),
+        (replace(FIRST, data=DataState.EMPTY), RecordState.NEW, MINE),
         (replace(RUNNING, data=DataState.NO_LOG), RecordState.NEW, None),
-        (replace(BIRTH, marker=MINE), RecordState.NEW, None),
-        (replace(BIRTH, marker=Marker(formation=F2, attempt=1)), RecordState.NEW, MINE),
+        (replace(FIRST, marker=MINE), RecordState.NEW, None),
+        (replace(FIRST, marker=Marker(formation=F2, attempt=1)), RecordState.NEW, MINE),
         (LEARNER, RecordState.EXISTING, MINE),
         (replace(LEARNER, leaders=(make.address("a"),)), RecordState.EXISTING, MINE),
-        (
-            replace(BIRTH, leaders=(make.address("a"),), awaited=True),
-            RecordState.EXISTING,
-            MINE,
-        ),
+        (replace(FIRST, leaders=(make.address("a"),), awaited=True), RecordState.EXISTING, MINE),
         (RUNNING, RecordState.EXISTING, None),
         (replace(RUNNING, leaders=(make.address("a"),)), RecordState.EXISTING, None),
         (FORMED, RecordState.EXISTING, None),
         (replace(FORMED, record=None), RecordState.EXISTING, None),
-        (replace(FORMED, lived=5, lived_elsewhere=5), RecordState.EXISTING, None),
+        (replace(FORMED, disk_age=5, remembered_age=5), RecordState.EXISTING, None),
     ],
     ids=[
-        "a birth", "a birth over an empty directory", "killed before the log was begun",
+        "a bootstrap", "a bootstrap over an empty directory", "killed before the log was begun",
         "killed after the marker",
         "the marker of data that was moved aside", "a learner", "a learner sees the leader",
         "the cluster was born and waits for it",
@@ -70,13 +66,13 @@ def test_a_start_is_allowed(view, state, marker):
 @pytest.mark.parametrize(
     ("view", "rule"),
     [
-        (replace(BIRTH, cluster=make.cluster(Stage.IDLE)), "start-no-cluster"),
-        (replace(BIRTH, address_present=False), "start-no-address"),
+        (replace(FIRST, cluster=make.cluster(Stage.IDLE)), "start-no-cluster"),
+        (replace(FIRST, address_present=False), "start-no-address"),
         (replace(FORMED, foreign="ETCD_WAL_DIR"), "start-settings-foreign"),
-        (replace(BIRTH, own=parse_credential(make.credential("b"))), "start-chain"),
-        (replace(BIRTH, roots=(make.root(generation=2).certificate,)), "start-chain"),
+        (replace(FIRST, own=parse_credential(make.credential("b"))), "start-chain"),
+        (replace(FIRST, roots=(make.root(generation=2).certificate,)), "start-chain"),
         (replace(FORMED, removed=True), "start-removed"),
-        (replace(FORMED, lived=4, lived_elsewhere=5), "start-restored"),
+        (replace(FORMED, disk_age=4, remembered_age=5), "start-restored"),
         (replace(RUNNING, marker=None), "start-data-unmarked"),
         (replace(FORMED, marker=None), "start-data-unmarked"),
         (replace(RUNNING, marker=Marker(formation=F2, attempt=1)), "start-data-foreign"),
@@ -86,9 +82,9 @@ def test_a_start_is_allowed(view, state, marker):
         (replace(FORMED, data=DataState.NO_LOG), "start-data-missing"),
         (replace(FORMED, data=DataState.NO_LOG, marker=None), "start-data-unmarked"),
         (replace(RUNNING, data=DataState.NO_LOG, marker=None), "start-data-unmarked"),
-        (replace(BIRTH, served=True), "start-data-missing"),
-        (replace(BIRTH, record=None), "start-no-record"),
-        (replace(BIRTH, leaders=(make.address("a"),)), "start-cluster-exists"),
+        (replace(FIRST, served=True), "start-data-missing"),
+        (replace(FIRST, record=None), "start-no-record"),
+        (replace(FIRST, leaders=(make.address("a"),)), "start-cluster-exists"),
     ],
     ids=[
         "idle", "no address", "another's setting",
@@ -107,8 +103,8 @@ def test_a_start_is_refused_by_its_own_rule(view, rule):
 
 def test_an_expired_certificate_stops_the_start_and_a_late_crl_does_not():
     with raises(Refused, "start-chain"):
-        judge_start(BIRTH, NOW + timedelta(days=40))
+        judge_start(FIRST, NOW + timedelta(days=40))
     under = make.intermediate(address=make.address("c"))
     renewed = pki.member(under, address=make.address("c"), now=NOW + timedelta(days=39))
-    old = replace(BIRTH, own=renewed)
+    old = replace(FIRST, own=renewed)
     assert judge_start(old, NOW + timedelta(days=40)).marker == MINE

@@ -9,8 +9,7 @@ from keel.errors import Refused
 from keel.mesh.etcdform.formplan import FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
-from keel.mesh.etcdstate import Reservation, Stage
-from keel.mesh.etcdstate.reservationfile import RESERVED_FOR
+from keel.mesh.etcdstate import Stage
 from keel.types import Capability, Fingerprint, FormationId, SigningKey
 from tests.raises import raises
 from tests.records import replace
@@ -63,11 +62,9 @@ def view(*peers, **changes):
         key=key("m"),
         address=address("c"),
         capable=True,
-        window_open=False,
-        holder=None,
-        holder_name="a node that is gone",
+        change_pending=False,
         root=None,
-        pinned=None,
+        trusts_a_root=False,
         established=False,
         granted=False,
         formations=frozenset(),
@@ -78,24 +75,13 @@ def view(*peers, **changes):
     return replace(base, **changes)  # type: ignore[arg-type]
 
 
-def holder(*peers, **changes):
-    """The same on the node that holds the root, with its own certificate."""
-    base: dict[str, object] = {
-        "holder": key("m"),
-        "root": ROOT,
-        "pinned": ROOT,
-        "established": True,
-        "granted": True,
-    }
+def signer(*peers, **changes):
+    base = {"root": ROOT, "trusts_a_root": True, "established": True, "granted": True}
     return view(*peers, **(base | changes))
 
 
-def steps(plan):
-    return [f"{step.action} {step.subject}" for step in plan.steps]
-
-
-def waits(plan):
-    return [item.what for item in plan.waiting]
+def silent(letter, **changes):
+    return replace(peer(letter), answer=None, why="no answer in time", **changes)
 
 
 FROM_NOTHING = [
@@ -112,28 +98,28 @@ FROM_NOTHING = [
 PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
     "from nothing": (view(), FROM_NOTHING, []),
     "the root is there, nobody has it": (
-        holder(peer("b"), peer("d"), established=False, granted=False),
+        signer(peer("b"), peer("d"), established=False, granted=False),
         [*FROM_NOTHING[:3], *FROM_NOTHING[4:]],
         [],
     ),
     "the root is there, one has it": (
-        holder(enrolled("b"), peer("d")),
+        signer(enrolled("b"), peer("d")),
         ["enrol d", "give-birth m, b, d"],
         [],
     ),
-    "all are enrolled": (holder(enrolled("b"), enrolled("d")), ["give-birth m, b, d"], []),
+    "all are enrolled": (signer(enrolled("b"), enrolled("d")), ["give-birth m, b, d"], []),
     "the first granted go first": (
-        holder(enrolled("b", since=3), enrolled("d", since=2), enrolled("e", since=1)),
+        signer(enrolled("b", since=3), enrolled("d", since=2), enrolled("e", since=1)),
         ["give-birth m, d, e"],
         ["the place of b"],
     ),
     "a grant was revoked": (
-        holder(replace(enrolled("b"), granted_since=None), enrolled("d")),
+        signer(replace(enrolled("b"), granted_since=None), enrolled("d")),
         ["enrol b", "give-birth m, b, d"],
         [],
     ),
-    "the birth is under way": (
-        holder(enrolled("b"), enrolled("d"), begun=True),
+    "the bootstrap is under way": (
+        signer(enrolled("b"), enrolled("d"), begun=True),
         [],
         ["the bootstrap of the cluster"],
     ),
@@ -143,17 +129,12 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
         [],
     ),
     "a silent one is left out by name": (
-        view(
-            peer("b"),
-            peer("d"),
-            replace(peer("e"), answer=None),
-            without=frozenset({key("e")}),
-        ),
+        view(peer("b"), peer("d"), silent("e"), without=frozenset({key("e")})),
         FROM_NOTHING,
         [],
     ),
     "formed, all are in it": (
-        holder(
+        signer(
             enrolled("b", stage=Stage.FORMED, formation=F1),
             begun=True,
             formed=True,
@@ -164,17 +145,17 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
         [],
     ),
     "formed, a ready one is not in it, and another has no certificate": (
-        holder(enrolled("b"), peer("d"), begun=True, formed=True),
+        signer(enrolled("b"), peer("d"), begun=True, formed=True),
         ["enrol d"],
         ["the place of b", "the place of d"],
     ),
     "formed, a silent one stops nobody": (
-        holder(enrolled("b"), replace(peer("d"), answer=None), begun=True, formed=True),
+        signer(enrolled("b"), silent("d"), begun=True, formed=True),
         [],
         ["the place of b"],
     ),
     "formed, no trust is needed of whoever has its certificate": (
-        holder(enrolled("b", trusts_you=False), begun=True, formed=True),
+        signer(enrolled("b", trusts_you=False), begun=True, formed=True),
         [],
         ["the place of b"],
     ),
@@ -184,26 +165,22 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
 @pytest.mark.parametrize("row", PLANS)
 def test_what_is_next(row):
     seen, wanted, waiting = PLANS[row]
-    found = decide(seen)
-    assert steps(found) == wanted
-    assert waits(found) == waiting
-
-
-def silent(letter, **changes):
-    return replace(peer(letter), answer=None, why="no answer in time", **changes)  # type: ignore[arg-type]
+    plan = decide(seen)
+    assert [f"{step.action} {step.subject}" for step in plan.steps] == wanted
+    assert [item.what for item in plan.waiting] == waiting
 
 
 THIRD = peer("d")
 REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     "this node cannot": (view(capable=False), "form-not-capable", ("keel-overlay-etcd",)),
-    "a window here": (view(window_open=True), "form-window", ("this node",)),
+    "a window here": (view(change_pending=True), "form-window", ("this node",)),
     "a window there": (
         view(peer("b", says(window_open=True)), THIRD),
         "form-window",
         ("b:",),
     ),
     "another holds the root": (
-        view(holder=key("b"), holder_name="b"),
+        view(other_signer="b"),
         "form-not-the-holder",
         ("`keel mesh etcd form` on b",),
     ),
@@ -215,7 +192,7 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     ),
     "a silent one": (view(peer("b"), silent("d")), "form-silent", ("d: no answer", "--without d")),
     "a silent one that never said": (
-        view(peer("b"), THIRD, silent("e", capable=False, said=False)),
+        view(peer("b"), THIRD, silent("e", capable=False, has_self_record=False)),
         "form-silent",
         ("--without e",),
     ),
@@ -225,22 +202,22 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
         ("b is in a cluster",),
     ),
     "another root there": (
-        holder(peer("b", says(root=OTHER_ROOT)), enrolled("d")),
+        signer(peer("b", says(root=OTHER_ROOT)), enrolled("d")),
         "form-other-root",
         ("b trusts",),
     ),
     "a root here that it does not hold": (
-        view(pinned=ROOT),
+        view(trusts_a_root=True),
         "form-other-root",
         ("this node trusts",),
     ),
     "another root won": (
-        holder(peer("b", says(root=OTHER_ROOT)), THIRD, established=False),
+        signer(peer("b", says(root=OTHER_ROOT)), THIRD, established=False),
         "form-lost",
         ("b trusts another",),
     ),
     "another identity": (
-        holder(peer("b", says(root=ROOT, intermediate=Serial("ff"))), THIRD),
+        signer(peer("b", says(root=ROOT, intermediate=Serial("ff"))), THIRD),
         "form-other-identity",
         ("b has a certificate",),
     ),
@@ -250,18 +227,11 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
         ("b: `keel mesh trust add --root m`; d: `keel mesh trust add --root m`",),
     ),
     "not a trust root of a ready one outside": (
-        holder(peer("b", says(trusts_you=False)), formed=True),
+        signer(peer("b", says(trusts_you=False)), formed=True),
         "form-not-trusted",
         ("b:",),
     ),
-    "reserved for another": (
-        view(
-            held=Reservation(by=key("b"), since=NOW, until=NOW + RESERVED_FOR),
-            held_name="b",
-        ),
-        "form-reserved",
-        ("reserved for b",),
-    ),
+    "reserved for another": (view(reserved_for="b"), "form-reserved", ("reserved for b",)),
     "too few": (view(peer("b")), "form-too-few", ("2 of 3", "m, b")),
     "too few without the silent one": (
         view(peer("b"), silent("d"), without=frozenset({key("d")})),
@@ -276,5 +246,5 @@ def test_each_refusal_has_its_own_reason(row):
     seen, rule, words = REFUSALS[row]
     with raises(Refused, rule) as refused:
         decide(seen)
-    said = f"{refused.value.summary()} {refused.value.remedy()}"
-    assert [word for word in words if word not in said] == []
+    text = f"{refused.value.summary()} {refused.value.remedy()}"
+    assert [word for word in words if word not in text] == []

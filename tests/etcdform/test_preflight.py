@@ -24,25 +24,25 @@ GOOD = Measured(
 LINK = Link(peer=B, tried=8, answered=8, held_up=2, seconds=0.5)
 
 
-def one(measured=GOOD, **changes):
+def alone(measured=GOOD, **changes):
     base = Examined(name="a", address=A, measured=measured)
     return replace(base, **changes)  # type: ignore[arg-type]  # names are checked at run time
 
 
-def two(link):
-    return one(replace(GOOD, links=(link,))), Examined(name="b", address=B, measured=GOOD)
+def pair(link):
+    return alone(replace(GOOD, links=(link,))), Examined(name="b", address=B, measured=GOOD)
 
 
-def said(members):
+def verdicts(members):
     return {(check.what, check.where): (check.value, check.verdict) for check in checks(members)}
 
 
 def test_at_its_limits_everything_is_fit():
-    found = checks(two(LINK))
-    assert not against(found)
-    assert {check.verdict for check in found} == {Verdict.GO}
-    assert all(check.remedy == "" for check in found)
-    assert said(two(LINK)) == {
+    results = checks(pair(LINK))
+    assert not against(results)
+    assert {check.verdict for check in results} == {Verdict.GO}
+    assert all(check.remedy == "" for check in results)
+    assert verdicts(pair(LINK)) == {
         ("clock", "a"): ("this one", Verdict.GO),
         ("mtu", "a"): ("1280", Verdict.GO),
         ("disk-free", "a"): ("1024 MiB", Verdict.GO),
@@ -63,63 +63,63 @@ def test_at_its_limits_everything_is_fit():
 
 
 BAD = {
-    "no answer to a large message": ((one(None, why="no answer"),), "answer", "no answer"),
-    "clock ahead": ((one(ahead_seconds=60.0),), "clock", "+60 s"),
-    "small packets": ((one(replace(GOOD, mtu=1279)),), "mtu", "1279"),
-    "full disk": ((one(replace(GOOD, free_bytes=(1 << 30) - 1)),), "disk-free", "1023 MiB"),
-    "slow disk": ((one(replace(GOOD, sync_seconds=0.1001)),), "disk-sync", "100.1 ms"),
-    "no etcd": ((one(replace(GOOD, etcd=None)),), "etcd-version", "<none>"),
-    "older etcd of the series": ((one(replace(GOOD, etcd="3.5.15")),), "etcd-version", "3.5.15"),
-    "another series of etcd": ((one(replace(GOOD, etcd="3.6.1")),), "etcd-version", "3.6.1"),
-    "a stray etcd": (
-        (one(replace(GOOD, foreign=ForeignEtcd.STRAY)),),
-        "foreign-etcd",
-        "stray",
-    ),
-    "foreign data": ((one(replace(GOOD, foreign=ForeignEtcd.DATA)),), "foreign-etcd", "data"),
+    "no answer to a large message": ((alone(None, why="no answer"),), "answer", "no answer"),
+    "clock ahead": ((alone(ahead_seconds=60.0),), "clock", "+60 s"),
+    "small packets": ((alone(replace(GOOD, mtu=1279)),), "mtu", "1279"),
+    "full disk": ((alone(replace(GOOD, free_bytes=(1 << 30) - 1)),), "disk-free", "1023 MiB"),
+    "slow disk": ((alone(replace(GOOD, sync_seconds=0.1001)),), "disk-sync", "100.1 ms"),
+    "no etcd": ((alone(replace(GOOD, etcd=None)),), "etcd-version", "<none>"),
+    "older etcd of the series": ((alone(replace(GOOD, etcd="3.5.15")),), "etcd-version", "3.5.15"),
+    "another series of etcd": ((alone(replace(GOOD, etcd="3.6.1")),), "etcd-version", "3.6.1"),
+    "a stray etcd": ((alone(replace(GOOD, foreign=ForeignEtcd.STRAY)),), "foreign-etcd", "stray"),
+    "foreign data": ((alone(replace(GOOD, foreign=ForeignEtcd.DATA)),), "foreign-etcd", "data"),
     "another etcd runs": (
-        (one(replace(GOOD, foreign=ForeignEtcd.RUNNING)),),
+        (alone(replace(GOOD, foreign=ForeignEtcd.RUNNING)),),
         "foreign-etcd",
         "running",
     ),
     "an older keel": (
-        (one(), one(replace(GOOD, keel="0.0.9"), name="b", address=B)),
+        (alone(), alone(replace(GOOD, keel="0.0.9"), name="b", address=B)),
         "keel-version",
         "0.0.9",
     ),
-    "a long path": (two(replace(LINK, seconds=0.501)), "round-trip", "501 ms"),
-    "a lossy path": (two(replace(LINK, held_up=3)), "loss", "3 of 8 held up"),
-    "no path": (two(replace(LINK, answered=0, held_up=0, seconds=None)), "round-trip", "no answer"),
+    "a long path": (pair(replace(LINK, seconds=0.501)), "round-trip", "501 ms"),
+    "a lossy path": (pair(replace(LINK, held_up=3)), "loss", "3 of 8 held up"),
+    "no path": (
+        pair(replace(LINK, answered=0, held_up=0, seconds=None)),
+        "round-trip",
+        "no answer",
+    ),
 }
 
 
 @pytest.mark.parametrize("row", BAD)
 def test_beyond_a_limit_one_check_says_no_and_what_to_do(row):
     members, what, value = BAD[row]
-    found = checks(members)
-    (bad,) = [check for check in found if check.verdict is Verdict.NO_GO]
+    results = checks(members)
+    (bad,) = [check for check in results if check.verdict is Verdict.NO_GO]
     assert (bad.what, bad.value) == (what, value)
     assert bad.remedy
-    assert against(found)
+    assert against(results)
 
 
 def test_ten_is_newer_than_nine():
     members = (
-        one(replace(GOOD, keel="0.9.0")),
-        one(replace(GOOD, keel="0.10.0"), name="b", address=B),
+        alone(replace(GOOD, keel="0.9.0")),
+        alone(replace(GOOD, keel="0.10.0"), name="b", address=B),
     )
-    assert said(members)["keel-version", "a"][1] is Verdict.NO_GO
-    assert said(members)["keel-version", "b"][1] is Verdict.GO
+    assert verdicts(members)["keel-version", "a"][1] is Verdict.NO_GO
+    assert verdicts(members)["keel-version", "b"][1] is Verdict.GO
 
 
 def test_a_disk_that_cannot_be_measured_stops_nobody():
-    members = (one(replace(GOOD, sync_seconds=None)),)
-    assert said(members)["disk-sync", "a"] == ("<unknown>", Verdict.UNKNOWN)
+    members = (alone(replace(GOOD, sync_seconds=None)),)
+    assert verdicts(members)["disk-sync", "a"] == ("<unknown>", Verdict.UNKNOWN)
     assert not against(checks(members))
 
 
 def test_a_path_to_whoever_was_not_asked_is_left_out():
-    members = (one(replace(GOOD, links=(LINK,))),)
+    members = (alone(replace(GOOD, links=(LINK,))),)
     assert not [check for check in checks(members) if check.what == "round-trip"]
 
 

@@ -1,5 +1,4 @@
-"""`keel mesh etcd leader NAME`: another voter leads, so that the one before can go without an
-election."""
+"""`keel mesh etcd leader NAME`: hands the lead to another voter, without an election."""
 
 from __future__ import annotations
 
@@ -18,26 +17,25 @@ PAUSE_SECONDS = 0.5
 
 
 def move(host: Host, node: Node, name: str) -> bool:
-    """Whether it leads by this call; False when it did before. Refused for who cannot lead."""
-    wanted = find(node.view, name).address
-    hearing = [
-        one.address for one in memberlist.hearing(host, node, probe_capable(State(host, node)))
-    ]
-    found = memberlist.read_list(host, hearing)
-    if isinstance(found, NoQuorum):
-        raise Refused("leader-none", f"etcd has no leader: {found.why}", "`keel mesh etcd status`")
-    target = memberlist.by_address(found.members, wanted)
-    if target is None or target.learner or wanted not in hearing:
+    """Returns False if `name` was the leader already."""
+    address = find(node.view, name).address
+    answers = probe_capable(State(host, node))
+    serving = [member.address for member in memberlist.with_leader(host, node, answers)]
+    listed = memberlist.read_list(host, serving)
+    if isinstance(listed, NoQuorum):
+        raise Refused("leader-none", f"etcd has no leader: {listed.why}", "`keel mesh etcd status`")
+    target = memberlist.by_address(listed.members, address)
+    if target is None or target.learner or address not in serving:
         raise Refused(
             "leader-not-able",
             f"{name} is no voter that serves",
             "`keel mesh etcd status` names those that are",
         )
-    leads = found.leader == target.id
+    leads = listed.leader == target.id
     host.begin(Plan.of((not leads, "move-leader", name, "it is a voter and hears the leader")))
     if leads:
         return False
-    leader, deadline = host.etcd_at(found.leader_at), Deadline.after(host.clock, MOVE_SECONDS)
+    leader, deadline = host.etcd_at(listed.leader_at), Deadline.after(host.clock, MOVE_SECONDS)
     leader.move_leader(target.id)
     while leader.status().leader != target.id:
         if deadline.passed(host.clock):

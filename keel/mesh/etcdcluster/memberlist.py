@@ -1,11 +1,7 @@
-"""etcd's list of members: who is in the cluster, and the only changes of it.
+"""Reads etcd's member list, and makes every change to it.
 
-Rules:
-(C1) The list is read first, linearizably: what is so already is not asked for again.
-(C2) A change whose answer is lost may have been made: the list is read again and says so.
-(C3) A change is asked of this node's own etcd, or of the first other one that serves; a promotion
-     of the leader, because a follower hides the reason of a refusal.
-(C4) Members are found by the address in their peer URL, or by ID; never by a URL's text.
+A change returns the new list, or why `what` has to wait. It goes to this node's etcd or else to the
+first of `others` that serves.
 """
 
 from __future__ import annotations
@@ -24,47 +20,43 @@ from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
 from keel.mesh.etcdcluster.scaleplan import ONE_AT_A_TIME
 from keel.mesh.etcdconf import datahash, localstatus
 from keel.mesh.etcdconf.localetcdplan import BARRED
+from keel.mesh.etcdconf.localstatus import LIST_SECONDS
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, name_of
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
 from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
-from keel.ports.etcdids import member_id, peer_url
-from keel.types import LOCALHOST
+from keel.ports.etcdids import id_text, member_id, peer_url
+from keel.types import LOCALHOST, EtcdMemberId
 
-LOOK_SECONDS = 6.0
-"""A linearizable read takes two round trips; whoever is cut off never answers."""
 MOST_ASKED = 2
-"""Voters that are asked in place of this node's own etcd."""
+"""How many voters `known` tries when this node's etcd has no list."""
 REFUSALS = {
     Cause.UNHEALTHY: "etcd waits until every voter has been connected for five seconds",
     Cause.NOT_IN_SYNC: "etcd itself says that it has not caught up",
     Cause.TOO_MANY_LEARNERS: ONE_AT_A_TIME,
 }
-"""etcd's own. Whoever asks looks first: these come of what changed just now."""
 
 Members = tuple[EtcdMember, ...]
+Health = dict[IPv6Address, EtcdHealth | None]
 
 
 class Source(StrEnum):
-    """Whose word the list is, the best first."""
+    """Where a list comes from, the best first."""
 
     ETCD = "etcd"
-    STALE = "stale"
-    """This member's own copy: there is no leader to ask."""
-    RECORD = "record"
-    """The signer's newest record; it does not tell learners from voters."""
+    STALE = "stale"  # this member's own copy, for lack of a leader
+    RECORD = "record"  # the cluster record, which does not tell learners from voters
     NONE = "none"
 
 
 class MemberList(Struct, frozen=True, kw_only=True):
-    """The members, and where that was read. `leader`: its ID, 0 when none is known; `corrupt`: the
-    IDs whose data etcd calls so. By a record the ID of one that came later is 0."""
+    """`at`: the etcd that was asked. `leader` and `corrupt` are member IDs; an unknown ID is 0."""
 
     members: Members = ()
     source: Source = Source.NONE
@@ -74,9 +66,8 @@ class MemberList(Struct, frozen=True, kw_only=True):
 
     @property
     def leader_at(self) -> IPv6Address:
-        """Where the leader is asked."""
-        found = by_id(self.members, self.leader)
-        return self.at if found is None or found.address is None else found.address
+        leader = by_id(self.members, self.leader)
+        return self.at if leader is None or leader.address is None else leader.address
 
 
 class NoQuorum(Struct, frozen=True, kw_only=True):
@@ -86,23 +77,21 @@ class NoQuorum(Struct, frozen=True, kw_only=True):
 
 
 def read_list(host: Host, others: Iterable[IPv6Address] = ()) -> MemberList | NoQuorum:
-    """etcd's list, linearizably read, from this node's own etcd or from the first of the others
-    that serves it."""
+    """Read the list linearizably, here or from the first of `others` that serves."""
     return _read(host, (LOCALHOST, *others))
 
 
 def known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]) -> MemberList:
-    """The best list that there is: true also with this node's own etcd down, without a quorum, and
-    on a member that is cut off. `own`: what this node's etcd just said; `voters`: the others whose
-    keel just said that theirs serves, asked only when the own one has no list."""
+    """The best list available, even without a quorum. `own` is this node's status; `voters` are
+    other members known to serve."""
     if own is not None and own.members is not None:
-        return _served(own, own.members, LOCALHOST)
-    found = _read(host, list(voters)[:MOST_ASKED])
-    if isinstance(found, MemberList):
-        return found
+        return _from_status(own, own.members, LOCALHOST)
+    listed = _read(host, list(voters)[:MOST_ASKED])
+    if isinstance(listed, MemberList):
+        return listed
     if own is not None:
-        with contextlib.suppress(EtcdError):  # a learner does not say, nor one about to stop
-            copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=LOOK_SECONDS)
+        with contextlib.suppress(EtcdError):  # a learner refuses, as does an etcd that is stopping
+            copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=LIST_SECONDS)
             return MemberList(members=copy, source=Source.STALE)
     record = savereceived.current_record(State(host))
     if record is None:
@@ -110,28 +99,28 @@ def known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]) -> 
     is_new = record.state is RecordState.NEW
     return MemberList(
         members=tuple(
-            EtcdMember(id=member_id(one, record.token) if is_new else 0, peer_urls=(peer_url(one),))
-            for one in record.members
+            EtcdMember(id=member_id(at, record.token) if is_new else 0, peer_urls=(peer_url(at),))
+            for at in record.members
         ),
         source=Source.RECORD,
     )
 
 
-def _read(host: Host, places: Iterable[IPv6Address]) -> MemberList | NoQuorum:
+def _read(host: Host, etcds: Iterable[IPv6Address]) -> MemberList | NoQuorum:
     why = "no etcd was asked"
-    for at in places:
+    for at in etcds:
         try:
-            status = host.etcd_at(at).look(timeout_seconds=LOOK_SECONDS)
+            status = host.etcd_at(at).look(timeout_seconds=LIST_SECONDS)
         except EtcdError as error:
             why = BARRED.why if cause_of(error) is Cause.BARRED else error.summary()
             continue
         if status.members is not None:
-            return _served(status, status.members, at)
+            return _from_status(status, status.members, at)
         why = "it is a learner" if status.learner else "it has no leader"
     return NoQuorum(why=why)
 
 
-def _served(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList:
+def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList:
     corrupt = corrupt_members(status.errors)
     return MemberList(
         members=members, source=Source.ETCD, at=at, leader=status.leader, corrupt=corrupt
@@ -141,8 +130,6 @@ def _served(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList
 def add(
     host: Host, address: IPv6Address, others: Iterable[IPv6Address], what: str
 ) -> Members | Waiting:
-    """The list with the member at that address in it, which comes as a learner; or what `what`
-    waits for instead."""
     return _change(
         host,
         others,
@@ -155,22 +142,20 @@ def add(
 def promote(
     host: Host, member_id: int, others: Iterable[IPv6Address], what: str
 ) -> Members | Waiting:
-    """The same with this learner as a voter. keel's own gate comes first: etcd promotes dead
-    ones."""
+    """Asks the leader, because a follower hides the reason for a refusal."""
     return _change(
         host,
         others,
         lambda api: api.promote(member_id),
         lambda members: any(m.id == member_id and not m.learner for m in members),
         what,
-        of_leader=True,
+        at_leader=True,
     )
 
 
 def remove(
     host: Host, member_id: int, others: Iterable[IPv6Address], what: str
 ) -> Members | Waiting:
-    """The same without this member."""
     return _change(
         host,
         others,
@@ -181,45 +166,56 @@ def remove(
 
 
 def endpoints(answers: Answers) -> tuple[IPv6Address, ...]:
-    """Whose etcd can be asked when this node's own can't."""
-    return tuple(member.address for member, one in answers.items() if one.sees_leader)
+    """The other members' etcds that have a leader."""
+    return tuple(member.address for member, answer in answers.items() if answer.sees_leader)
 
 
-def hearing(host: Host, node: Node, answers: Answers) -> tuple[Member, ...]:
-    """Whose etcd hears a leader, this node's too."""
-    said = _said(host, node, answers)
-    return tuple(
-        one for one in node.view.members if (etcd := said.get(one.address)) and etcd.leader
-    )
+def with_leader(host: Host, node: Node, answers: Answers) -> list[Member]:
+    """The members whose etcd has a leader, this node included."""
+    health = health_of(host, node, answers)
+    return [m for m in node.view.members if (etcd := health.get(m.address)) and etcd.leader]
 
 
-def seats(
-    host: Host, node: Node, listed: Iterable[EtcdMember], answers: Answers
-) -> tuple[ClusterMember, ...]:
-    """The members with what their nodes say of their etcds."""
-    return quorumpolicy.seats_of(node.roster, node.view, listed, _said(host, node, answers))
+def health_of(host: Host, node: Node, answers: Answers) -> Health:
+    health = {member.address: answer.etcd for member, answer in answers.items()}
+    return {node.address: localstatus.health(host), **health}
 
 
-def _said(host: Host, node: Node, answers: Answers) -> dict[IPv6Address, EtcdHealth | None]:
-    own = localstatus.health(host)
-    return {node.address: own, **{member.address: one.etcd for member, one in answers.items()}}
+def identify(node: Node, listed: Iterable[EtcdMember], health: Health) -> tuple[ClusterMember, ...]:
+    """Match etcd's members with the nodes of the mesh, and with the health that each reported."""
+    removed = quorumpolicy.removed_addresses(node.roster, node.view)
+
+    def identified(member: EtcdMember) -> ClusterMember:
+        address = member.address or IPv6Address(0)
+        live, reported = node.view.by_address(address), health.get(address)
+        name = name_of(node.roster, removed[address]) if address in removed else member.name
+        return ClusterMember(
+            id=EtcdMemberId(member.id),
+            name=live.display if live else name or id_text(EtcdMemberId(member.id)),
+            address=address,
+            learner=member.learner,
+            # a node cannot speak for an ID that etcd lists at another address
+            health=reported if reported and member.id in (0, reported.member_id) else None,
+            removed=address in removed,
+            key=live.key if live else None,
+            started=bool(member.client_urls),
+        )
+
+    return tuple(map(identified, listed))
 
 
-def disarm_gone(host: Host, found: MemberList) -> tuple[int, ...]:
-    """Take back the alarms of members that are in the list no more: their data is nobody's, and
-    while one stands etcd writes nothing anywhere. One that names nobody goes once all voters have
-    the same data. Whose were taken back."""
-    gone = sorted(one for one in found.corrupt if by_id(found.members, one) is None)
-    if NAMELESS in gone and not datahash.agree(datahash.ask(host, found.members)):
+def disarm_gone(host: Host, listed: MemberList) -> tuple[int, ...]:
+    """Disarm the corruption alarms of former members, which would block all writes, and return
+    their IDs. An alarm that names nobody is disarmed once all voters have the same data."""
+    gone = sorted(listed.corrupt - {member.id for member in listed.members})
+    if NAMELESS in gone and not datahash.agree(datahash.ask(host, listed.members)):
         gone.remove(NAMELESS)
-    done = []
-    for one in gone:
-        try:
-            host.etcd_at(found.at).disarm(one)
-        except EtcdError:
-            continue  # the next pass sees it again
-        done.append(one)
-    return tuple(done)
+    disarmed = []
+    for former in gone:
+        with contextlib.suppress(EtcdError):  # the next pass tries again
+            host.etcd_at(listed.at).disarm(former)
+            disarmed.append(former)
+    return tuple(disarmed)
 
 
 def by_address(members: Members, address: IPv6Address) -> EtcdMember | None:
@@ -231,40 +227,35 @@ def by_id(members: Members, member_id: int) -> EtcdMember | None:
 
 
 def addresses(members: Members) -> tuple[IPv6Address, ...]:
-    """Exactly the members', in order: what a record lists."""
+    """Sorted, as a cluster record lists them."""
     return tuple(sorted(m.address for m in members if m.address is not None))
 
 
 def _change(
     host: Host,
     others: Iterable[IPv6Address],
-    ask: Callable[[EtcdApi], object],
-    is_so: Callable[[Members], bool],
+    request: Callable[[EtcdApi], object],
+    is_done: Callable[[Members], bool],
     what: str,
     *,
-    of_leader: bool = False,
+    at_leader: bool = False,
 ) -> Members | Waiting:
-    """Look, ask, and read the list again whatever came of it (C1, C2)."""
+    """Only the list tells whether a change was made: its answer may have been lost."""
     before = read_list(host, others)
     if isinstance(before, NoQuorum):
         return _later(what, before.why)
-    if is_so(before.members):
+    if is_done(before.members):
         return before.members
-    refused: EtcdError | None = None
+    why = "the list does not show it"
     try:
-        ask(host.etcd_at(before.leader_at if of_leader else before.at))
+        request(host.etcd_at(before.leader_at if at_leader else before.at))
     except EtcdError as error:
-        refused = error
-    # whoever took itself out has no etcd to ask any more: the others have the list
-    left = dict.fromkeys((before.at, *addresses(before.members)))
-    after = read_list(host, [one for one in left if one != LOCALHOST])
+        why = REFUSALS.get(cause_of(error)) or error.summary()
+    # a member that removed itself has to ask the others
+    after = _read(host, dict.fromkeys((LOCALHOST, before.at, *addresses(before.members))))
     if isinstance(after, NoQuorum):
         return _later(what, after.why)
-    if is_so(after.members):
-        return after.members
-    if refused is None:
-        return _later(what, "the list does not show it")
-    return _later(what, REFUSALS.get(cause_of(refused)) or refused.summary())
+    return after.members if is_done(after.members) else _later(what, why)
 
 
 def _later(what: str, why: str) -> Waiting:

@@ -1,25 +1,14 @@
-"""A signer whose disk was put back unites what its members hold with what is left here, then signs
-on.
+"""A signer that is new, or whose disk was restored, learns from the members what was signed.
 
-keel.mesh.etcdca.stalesigner notices that it is behind. Until this has ended nothing is signed.
-
-Rules:
-(U1) More than half of the other capable members have to be heard; who was heard counts, also if it
-     is silent later. Of a signer that handed over all that it knew, its own word is enough.
-(U2) Only what a trusted root signed is believed: intermediates go into the ledger, the CRL's
-     serials into the next CRL, the cluster's formation into the log.
-(U3) The CRL's number and the log's epoch end above all that anybody showed. The note goes last, so
-     a kill anywhere is made good by doing it again.
-(U4) A root that came without a replacement's first phase (keel.mesh.etcdca.signerexport) signs
-     nothing while an etcd runs that has not loaded it: that one would refuse its certificates.
+keel.mesh.etcdca.stalesigner notices that it is behind; it signs nothing until it has caught up.
+That takes answers from more than half of the other capable members, in any number of passes, or
+from the signer that handed over. Only what a trusted root signed is believed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
 
-from msgspec import structs
 from msgspec.structs import replace
 
 from keel.errors import EtcdError, PkiRejected, Refused
@@ -30,13 +19,12 @@ from keel.mesh.etcdca.healthprobe import ask, capable_others, probe_capable
 from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
 from keel.mesh.etcdca.stalesigner import TELL
 from keel.mesh.etcdcluster import bootstrap
-from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer
+from keel.mesh.etcdmsg import Tell, TellAnswer
 from keel.mesh.etcdmsg.verifygrants import read_record
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.chain import check_grant, issuer_of
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files
-from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
@@ -46,17 +34,17 @@ from keel.ports import Host
 
 NAME = "memory"
 WHAT = "every signature of the signer"
-
-Told = Mapping[Member, TellAnswer]
-
-
-def tell(asked: Request) -> TellAnswer:
-    """The channel's kind `tell`."""
-    return _held(asked.host)
+NEEDS_MAJORITY = (
+    "it is new, or its disk was put back: more than half of the others first say what was signed"
+)
 
 
-def _held(host: Host) -> TellAnswer:
-    """What this member holds of the signer's."""
+def tell(request: Request) -> TellAnswer:
+    return _own_evidence(request.host)
+
+
+def _own_evidence(host: Host) -> TellAnswer:
+    """What this member has that the signer signed."""
     granted = files.load_intermediate(host)
     return TellAnswer(
         crl=files.load_crl(host),
@@ -67,39 +55,40 @@ def _held(host: Host) -> TellAnswer:
 
 
 def catch_up(state: State) -> StepResult:
-    """Once a boot the signer asks whether it knows less than its members; if so it unites what they
-    hold with its own, as soon as enough of them answered (U1)."""
+    """The tend's step. The signer compares itself with the members once after each boot."""
     host, node = state.host, state.node
     if not _is_behind(state):
-        _tell_doubts(host, node)
+        _report_unproven(host, node)
         return nothing(NAME, "nobody knows more than this signer")
     others = capable_others(node)
-    told = rpc.poll(host, node, others, Tell(), TELL, TellAnswer)
-    # one that signs by an older copy was given more itself than that knows of
-    told |= {one: _held(host) for one in node.view.members if one.key == node.key}
-    kept = credentials.programs_of(host, node, {one.key for one in told})
+    evidence = rpc.poll(host, node, others, Tell(), TELL, TellAnswer)
+    # a signer with an imported copy of the CA has itself received things that the copy lacks
+    evidence |= {m: _own_evidence(host) for m in node.view.members if m.key == node.key}
+    kept = credentials.programs_of(host, node, {m.key for m in evidence})
     credentialsigning.take_back(host, node, kept)
-    unready = _unready(host, told)
+    unready = _until_root_loaded(host, evidence)
     with store.locked(host, "the mesh"):
-        note = _take(host, store.require(host), told)
-        knows_all = note.giver in {one.key for one in told}
-        silent = [] if knows_all else [one for one in others if one.key not in note.heard]
+        note = _take(host, store.require(host), evidence)
+        knows_all = note.giver in {m.key for m in evidence}
+        silent = [] if knows_all else [m for m in others if m.key not in note.heard]
         if silent and len(silent) * 2 >= len(others):
-            return waits(NAME, _waiting(silent, note.since), is_open=True)
+            names = ", ".join(sorted(member.display for member in silent))
+            waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
+            return waits(NAME, waiting, is_open=True)
         if unready is not None:
             return waits(NAME, unready, is_open=True)
-        number = _sign_on(host, node, note)
+        number = _resume_signing(host, node, note)
     stalesigner.doubt(host, stalesigner.claimants(State(host), rpc.bodies(ask(host, node, others))))
     return done(NAME, f"this disk was put back; what was signed since is known again: CRL {number}")
 
 
-def _unready(host: Host, members: Iterable[Member]) -> Waiting | None:
-    """U4; an etcd that does not run loads the root when it starts."""
+def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
+    """A running etcd that has not loaded the signing root would refuse its certificates."""
     name = signing.require_authority(host).certificate.subject.public_bytes()
     for member in members:
         try:
             accepted = host.etcd_at(member.address).accepts(timeout_seconds=HANDSHAKE_SECONDS)
-        except EtcdError:
+        except EtcdError:  # it loads the root when it starts
             continue
         if name not in accepted:
             why = "its etcd has not loaded the new root yet"
@@ -111,31 +100,24 @@ def _is_behind(state: State) -> bool:
     host = state.host
     if files.load_restored(host) is not None:
         return True
-    if _lacks_own_grant(state):
+    # the signer's first grant is its own, so a ledger without that was emptied or is old
+    own, granted = state.intermediate, {line.serial for line in state.ledger.lines}
+    if own is not None and certs.serial_of(own[1].certificate) not in granted:
         with store.locked(host, "the mesh"):
             stalesigner.ask_first(host)
         return True
     if host.files.exists(host.paths.holder_compared):
         return False
-    answers = probe_capable(State(host, state.node))
+    answers = probe_capable(State(host, state.node))  # which notes if this signer is behind
     if files.load_restored(host) is not None:
         return True
-    others = capable_others(state.node)
-    if len(answers) * 2 > len(others):
+    if len(answers) * 2 > len(capable_others(state.node)):
         store.keep_hint(host, host.paths.holder_compared, b"")
     return False
 
 
-def _lacks_own_grant(state: State) -> bool:
-    """Its first grant is its own, so a ledger without it was emptied, or is an old one."""
-    own = state.intermediate
-    granted = {line.serial for line in state.ledger.lines}
-    return own is not None and certs.serial_of(own[1].certificate) not in granted
-
-
-def _tell_doubts(host: Host, node: Node) -> None:
-    """Refused with the names of those who claimed more than they could show: it stops nothing, and
-    an operator has to know."""
+def _report_unproven(host: Host, node: Node) -> None:
+    """Unproven claims stop no signing, but the operator has to know of them."""
     names = [
         member.display
         for key in stalesigner.load_claims(host)
@@ -150,14 +132,17 @@ def _tell_doubts(host: Host, node: Node) -> None:
         )
 
 
-def _take(host: Host, node: Node, told: Told) -> Restored:
-    """What was told, on disk; the note with whom it came from."""
+def _take(host: Host, node: Node, evidence: Mapping[Member, TellAnswer]) -> Restored:
+    """Merge the members' evidence into ledger, CRL and bootstrap log, and note who has answered."""
     note = files.load_restored(host)
     assert note is not None  # noqa: S101  # the caller saw it
-    for member, answer in told.items():
-        _take_intermediate(host, node, member, answer.intermediate)
-        number = _take_crl(host, answer.crl)
-        record = _read(host, answer.record)
+    for member, answer in evidence.items():
+        _merge_grant(host, node, member, answer.intermediate)
+        number = _merge_crl(host, answer.crl)
+        try:
+            record = read_record(answer.record or b"", files.load_roots(host))
+        except Refused:
+            record = None
         if record is not None and answer.formed:
             bootstrap.note_formed(host, node, record)
         note = replace(
@@ -170,9 +155,8 @@ def _take(host: Host, node: Node, told: Told) -> Restored:
     return note
 
 
-def _take_intermediate(host: Host, node: Node, member: Member, raw: bytes | None) -> None:
-    """A grant that the ledger lost (U2). When it was signed is no matter, so a clock that is wrong
-    hides none."""
+def _merge_grant(host: Host, node: Node, member: Member, raw: bytes | None) -> None:
+    """Add a grant that the ledger lost. Checked as of its issue, so a wrong clock hides none."""
     try:
         certificate = certs.parse_certificate(raw or b"")
         check_grant(
@@ -191,41 +175,24 @@ def _take_intermediate(host: Host, node: Node, member: Member, raw: bytes | None
         files.append_grant(host, line)
 
 
-def _take_crl(host: Host, raw: bytes | None) -> int:
-    """Its number, if this root signed it; the newest one is kept, so that no serial is lost."""
+def _merge_crl(host: Host, raw: bytes | None) -> int:
+    """Keep the newer CRL, so that no revocation is lost. Returns the received one's number."""
     roots = files.load_roots(host)
     try:
-        found = crls.read_crl(raw or b"", roots)
-        held = crls.read_crl(files.load_crl(host) or b"", roots).number
+        received = crls.read_crl(raw or b"", roots)
+        own_number = crls.read_crl(files.load_crl(host) or b"", roots).number
     except PkiRejected:
         return 0
-    if found.number > held:
-        files.save_crl(host, found.der)
-    return found.number
+    if received.number > own_number:
+        files.save_crl(host, received.der)
+    return received.number
 
 
-def _read(host: Host, raw: bytes | None) -> ClusterRecord | None:
-    try:
-        return read_record(raw or b"", files.load_roots(host))
-    except Refused:
-        return None
-
-
-def _sign_on(host: Host, node: Node, note: Restored) -> int:
-    """U3; the first thing that is signed again is the CRL, above every other."""
-    log: BootstrapLog = files.load_bootstrap_log(host)
-    files.save_bootstrap_log(host, structs.replace(log, epoch=max(log.epoch, note.epoch) + 1))
+def _resume_signing(host: Host, node: Node, note: Restored) -> int:
+    """Raise epoch and CRL number above all evidence. The note goes last, in case of a kill."""
+    log = files.load_bootstrap_log(host)
+    files.save_bootstrap_log(host, replace(log, epoch=max(log.epoch, note.epoch) + 1))
     revocation.take_ended(host, node)
     number = revocation.issue(host, node, above=note.crl_number, restored=True)
     host.files.remove(host.paths.holder_restored)
     return number
-
-
-def _waiting(silent: Iterable[Member], since: datetime) -> Waiting:
-    return Waiting(
-        what=WHAT,
-        waiting_for=", ".join(sorted(one.display for one in silent)),
-        why="it is new, or its disk was put back: more than half of the others first say what was"
-        " signed",
-        since=since,
-    )

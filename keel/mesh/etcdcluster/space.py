@@ -1,19 +1,12 @@
-"""Space in etcd's databases: `keel mesh etcd defrag` on all members, and the tend on its own.
+"""Defragments etcd's databases: all by `keel mesh etcd defrag`, this node's own in the tend.
 
-A database never shrinks by itself, and the quota counts what is free in it.
-
-Rules:
-(F1) A member answers nobody while it defragments. So one does it at a time, the leader last, and
-     none while another is down or copies the data.
-(F2) Only a full cluster's old revisions are compacted at once: programs that watch and are behind
-     have to read anew then. Else etcd does it hourly.
-(F3) Each member has room for its data a second time first: on a disk that fills up meanwhile etcd
-     dies with the next write.
-(F4) The alarm is taken back once there is room, or it is back with the next write.
+A database never shrinks by itself, and its free pages count towards the quota. A member answers
+nobody meanwhile, so they take turns, the leader last, and only while all are healthy voters.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from ipaddress import IPv6Address
 
@@ -21,11 +14,10 @@ from msgspec import Struct
 
 from keel.errors import DeadlinePassed, EtcdError, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.channel.messages import Answered
 from keel.mesh.etcdca.healthprobe import capable_others
 from keel.mesh.etcdcluster import memberlist, restart
+from keel.mesh.etcdcluster.learnerpromotion import MAX_LAG
 from keel.mesh.etcdcluster.memberlist import NoQuorum
-from keel.mesh.etcdcluster.scaleplan import NEAR_ENTRIES
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, StepResult, done, nothing, waits
@@ -37,18 +29,17 @@ from keel.types import LOCALHOST
 
 NAME = "space"
 WORTH_BYTES = 64 << 20
-"""So much has to be free, and half of the database, before the tend does it."""
+"""The tend defragments once this much is free, and at least half of the database."""
 STATUS_SECONDS = 6.0
 COMPACT_SECONDS = 120.0
 DEFRAGMENT_SECONDS = 300.0
 """250 MB take some seconds, on a slow disk far more."""
-BACK_SECONDS = 60.0
+CATCH_UP_SECONDS = 60.0
 PAUSE_SECONDS = 0.5
+BRING_BACK = "bring it back first: `keel mesh etcd status` says what it lacks"
 
 
 class Database(Struct, frozen=True, kw_only=True):
-    """A member's, as it says itself."""
-
     name: str
     address: IPv6Address
     status: EtcdStatus
@@ -59,35 +50,36 @@ class Database(Struct, frozen=True, kw_only=True):
 
 
 class Freed(Struct, frozen=True, kw_only=True):
-    """Of all members together."""
+    """The sizes of all members' databases together."""
 
     before_bytes: int
     after_bytes: int
 
 
 def defragment(host: Host, spec: Spec, node: Node) -> Freed:
-    """Every member in turn (F1). Refused while one is not healthy, and when there is no room after
-    it. Run again it does it again."""
-    before = healthy(host, node)
+    """Defragment every member, and disarm a quota alarm once there is room."""
+    before = require_healthy(host, node)
     _refuse_small_disks(host, node, before)
-    full = _full(before)
+    leader = before[-1].address
+    alarms = {alarm_in(error) for db in before for error in db.status.errors}
+    full = sorted(member for member, alarm in filter(None, alarms) if alarm is Alarm.FULL)
     host.begin(
         Plan.of(
             (bool(full), "compact", "old revisions", "a database is at its quota"),
-            *((True, "defragment", one.name, _used(one.status)) for one in before),
+            *((True, "defragment", db.name, _used(db.status)) for db in before),
             (bool(full), "disarm", "the alarm", "there is room again"),
         )
     )
-    if full:
+    if full:  # else left to etcd's hourly compaction: it makes lagging watchers start over
         host.console.waiting("compacting old revisions")
-        etcd = host.etcd_at(before[-1].address)
+        etcd = host.etcd_at(leader)
         etcd.compact(etcd.count_keys().revision, timeout_seconds=COMPACT_SECONDS)
-    for one in before:
-        host.console.waiting(f"defragmenting the database of {one.name}")
-        _defragment(host, one.address, before[-1].address)
-        host.console.say(f"{one.name} is done")
-    after = healthy(host, node)
-    largest = max(after, key=lambda one: one.status.db_size_bytes)
+    for db in before:
+        host.console.waiting(f"defragmenting the database of {db.name}")
+        _defragment(host, db.address, leader)
+        host.console.say(f"{db.name} is done")
+    after = require_healthy(host, node)
+    largest = max(after, key=lambda db: db.status.db_size_bytes)
     if full and largest.status.db_size_bytes >= spec.etcd.quota_mb << 20:
         raise Refused(
             "space-still-full",
@@ -97,49 +89,50 @@ def defragment(host: Host, spec: Spec, node: Node) -> Freed:
             " this again",
         )
     for member in full:
-        host.etcd_at(before[-1].address).disarm(member, Alarm.FULL)
-    return Freed(before_bytes=_size(before), after_bytes=_size(after))
+        host.etcd_at(leader).disarm(member, Alarm.FULL)
+    return Freed(
+        before_bytes=sum(db.status.db_size_bytes for db in before),
+        after_bytes=sum(db.status.db_size_bytes for db in after),
+    )
 
 
 def tend(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:
-    """This member's own database, when it is worth it by what its etcd says, by permission of the
-    other voters."""
-    if own is None or not own.leader or own.learner or not _is_worth(own):
+    """The tend's step: defragment this member if that is worth it and the other voters agree."""
+    if own is None or not own.leader or own.learner or not _is_fragmented(own):
         return nothing(NAME, "little of this member's database is free")
     if own.leader == own.member_id:
-        others = [one for one in _databases(host, node) if not one.leads]
-        if [one for one in others if _is_worth(one.status)]:
+        others = [db for db in _databases(host, node) if not db.leads]
+        if any(_is_fragmented(db.status) for db in others):
             return nothing(NAME, "it leads, and others are first")
     _refuse_small_disk("this member", own, _free_bytes(host))
-    left = restart.in_turn(host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST))
-    if left is not None:
-        return waits(NAME, left)
+    waiting = restart.in_turn(host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST))
+    if waiting is not None:
+        return waits(NAME, waiting)
     return done(NAME, f"gave {(own.db_size_bytes - own.db_used_bytes) >> 20} MB back to the disk")
 
 
-def _is_worth(status: EtcdStatus) -> bool:
+def _is_fragmented(status: EtcdStatus) -> bool:
     free = status.db_size_bytes - status.db_used_bytes
     return free >= WORTH_BYTES and free >= status.db_used_bytes
 
 
-def healthy(host: Host, node: Node) -> tuple[Database, ...]:
-    """All members, the leader last; Refused while one cannot be spared (F1)."""
-    found = _databases(host, node)
-    learner = next((one.name for one in found if one.status.learner), None)
-    if learner is not None:
+def require_healthy(host: Host, node: Node) -> tuple[Database, ...]:
+    """Every member's database, the leader's last; Refused unless all are voters that serve."""
+    databases = _databases(host, node)
+    if (learner := next((db.name for db in databases if db.status.learner), None)) is not None:
         raise Refused(
             "space-learner",
             f"{learner} copies the cluster's data just now",
             "run this again once it is a voter: `keel mesh etcd status`",
         )
-    return found
+    return databases
 
 
 def _databases(host: Host, node: Node) -> tuple[Database, ...]:
-    listed = memberlist.read_list(host, [one.address for one in capable_others(node)])
+    listed = memberlist.read_list(host, [peer.address for peer in capable_others(node)])
     if isinstance(listed, NoQuorum):
-        raise Refused("space-no-leader", f"etcd has no leader: {listed.why}", _STATUS)
-    found = []
+        raise Refused("space-no-leader", f"etcd has no leader: {listed.why}", BRING_BACK)
+    databases = []
     for member in listed.members:
         address = member.address or LOCALHOST
         live = node.view.by_address(address)
@@ -150,33 +143,27 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
             raise _unhealthy(name) from error
         if not status.leader:
             raise _unhealthy(name)
-        found.append(Database(name=name, address=address, status=status))
-    return tuple(sorted(found, key=lambda one: (one.leads, one.name)))
+        databases.append(Database(name=name, address=address, status=status))
+    return tuple(sorted(databases, key=lambda db: (db.leads, db.name)))
 
 
 def _unhealthy(name: str) -> Refused:
     gone = f"; if it is gone for good, `keel mesh remove {name}`"
-    return Refused("space-unhealthy", f"the etcd of {name} does not serve", _STATUS + gone)
+    return Refused("space-unhealthy", f"the etcd of {name} does not serve", BRING_BACK + gone)
 
 
-_STATUS = "bring it back first: `keel mesh etcd status` says what it lacks"
-
-
-def _refuse_small_disks(host: Host, node: Node, found: Sequence[Database]) -> None:
-    """F3. Whose keel is silent is not asked again: its etcd serves."""
-    others = {one: Measure(peers=()) for one in capable_others(node)}
-    free = {
-        member.address: answer.body.free_bytes
-        for member, answer in rpc.call_all(host, node, others, REPORT, Measured).items()
-        if isinstance(answer, Answered)
-    }
+def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -> None:
+    """A member whose keel does not answer is not checked."""
+    reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
+    free = {member.address: report.free_bytes for member, report in reports.items()}
     free[node.address] = _free_bytes(host)
-    for one in found:
-        if one.address in free:
-            _refuse_small_disk(one.name, one.status, free[one.address])
+    for db in databases:
+        if db.address in free:
+            _refuse_small_disk(db.name, db.status, free[db.address])
 
 
 def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
+    """If the disk fills up during a defragmentation, etcd dies with its next write."""
     needed = status.db_used_bytes * 11 // 10
     if free < needed:
         raise Refused(
@@ -192,32 +179,17 @@ def _free_bytes(host: Host) -> int:
 
 
 def _defragment(host: Host, address: IPv6Address, leader: IPv6Address) -> None:
-    """One member's, and wait until it has caught up."""
     host.etcd_at(address).defragment(timeout_seconds=DEFRAGMENT_SECONDS)
-    deadline = Deadline.after(host.clock, BACK_SECONDS)
-    while not _has_caught_up(host, address, leader):
+    deadline = Deadline.after(host.clock, CATCH_UP_SECONDS)
+    while True:
+        with contextlib.suppress(EtcdError):
+            status, leading = host.etcd_at(address).status(), host.etcd_at(leader).status()
+            if status.leader and leading.raft_index - status.applied_index <= MAX_LAG:
+                return
         if deadline.passed(host.clock):
             raise DeadlinePassed("the defragmentation", "the member to catch up")
         host.clock.sleep(PAUSE_SECONDS)
 
 
-def _has_caught_up(host: Host, address: IPv6Address, leader: IPv6Address) -> bool:
-    try:
-        mine, theirs = (host.etcd_at(one).status() for one in (address, leader))
-    except EtcdError:
-        return False
-    return bool(mine.leader) and theirs.raft_index - mine.applied_index <= NEAR_ENTRIES
-
-
-def _full(found: Sequence[Database]) -> tuple[int, ...]:
-    """Whose databases are at their quota, as each of them tells it."""
-    alarms = {alarm_in(error) for one in found for error in one.status.errors}
-    return tuple(sorted(one[0] for one in alarms if one is not None and one[1] is Alarm.FULL))
-
-
 def _used(status: EtcdStatus) -> str:
     return f"{status.db_used_bytes >> 20} of {status.db_size_bytes >> 20} MB are in use"
-
-
-def _size(found: Sequence[Database]) -> int:
-    return sum(one.status.db_size_bytes for one in found)

@@ -1,5 +1,6 @@
-"""`lived`: how many hours and starts this disk has seen, by its own count and by the peers'
-memory. A disk that was put back or copied knows fewer than they were told.
+"""The disk's age (`lived` on disk and on the wire): a count of its hours and of etcd's starts.
+
+Peers remember the count, so a disk that was restored or copied shows a lower one than they do.
 """
 
 from __future__ import annotations
@@ -29,65 +30,60 @@ PAUSE_SECONDS = 2.0
 
 
 def count_disk_age(state: State) -> StepResult:
-    """Count the hours that this disk lives through, and its starts: a restored one knows fewer
-    than its peers were told. Only while etcd runs: its guard asks the peers first."""
+    """The tend's step. It counts only while etcd serves, that is, after the guard has compared."""
     host, node = state.host, state.node
-    start = prestart.allowed_start(host)
+    start = prestart.last_invocation(host)
     counted = _counted_lately(host, start)
-    if counted and _is_told(host, node):
+    if counted and _is_published(host, node):
         return nothing(NAME, "counted within the hour")
     if not localstatus.sees_leader(host):
         return nothing(NAME, "etcd has no leader here")
     with store.locked(host, "the mesh"):
-        lived = files.load_lived(host)
+        age = files.load_lived(host)
         if not counted:
-            lived = replace(lived, counter=lived.counter + 1)
-            files.save_lived(host, lived)
-            # the start that was looked at: one that came meanwhile has yet to be counted
+            age = replace(age, counter=age.counter + 1)
+            files.save_lived(host, age)
+            # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.keep_hint(host, host.paths.lived_counted, stamp)
-        node = selfrecord.refresh(host, state.spec, store.require(host), lived=lived.counter)
-    if not _is_told(host, node):
-        text = f"counted {lived.counter}; told once the others were asked what is new"
+        node = selfrecord.refresh(host, state.spec, store.require(host), lived=age.counter)
+    if not _is_published(host, node):
+        text = f"counted {age.counter}; told once the others were asked what is new"
         return done(NAME, text, is_open=True)
-    return nothing(NAME, f"counted {lived.counter}")
+    return nothing(NAME, f"counted {age.counter}")
 
 
 def is_restored(host: Host, node: Node) -> bool:
-    """Whether this disk knows less of its own life than it told its peers once: the roster brings
-    its own newer word back to it."""
+    """Whether the roster has brought back a self record with a higher age than this disk's."""
     me = node.view.by_key(node.key)
     return me is not None and me.lived > files.load_lived(host).counter
 
 
 def highest_lived(host: Host, *, patient: bool = True) -> int | None:
-    """PeerChecks.highest_lived by the channel: asks until one peer answers or a minute is over.
-    Refused where one is in a cluster that took the place of this node's: what ended must not live
-    on beside it."""
+    """The guard's PeerChecks.highest_lived. Refused if a reset has replaced this node's cluster."""
     node = store.require(host)
     peers = others(node)
     deadline = Deadline.after(host.clock, ASK_SECONDS)
     while peers and not deadline.passed(host.clock):
-        question, seconds = Probe(of_me=True), min(PROBE_SECONDS, deadline.remaining(host.clock))
-        said = rpc.poll(host, node, peers, question, PROBE, ProbeAnswer, timeout_seconds=seconds)
-        heard = said.values()
-        if heard:
-            if host.files.exists(host.paths.behind):  # the word of a reset may be with any member
+        probe, seconds = Probe(of_me=True), min(PROBE_SECONDS, deadline.remaining(host.clock))
+        answers = rpc.poll(host, node, peers, probe, PROBE, ProbeAnswer, timeout_seconds=seconds)
+        if answers:
+            if host.files.exists(host.paths.behind):  # any member may have the record of a reset
                 with contextlib.suppress(KeelError):
                     host.units.start(SYNC_UNIT)
-            _refuse_ended(host, heard)
-            return max(selfrecord.lived_by(node, one.newest_of_you) for one in heard)
+            _refuse_ended(State(host), answers.values())
+            return max(selfrecord.lived_by(node, peer.newest_of_you) for peer in answers.values())
         if not patient:
             break
         host.clock.sleep(PAUSE_SECONDS)
     return None
 
 
-def _refuse_ended(host: Host, heard: Iterable[ProbeAnswer]) -> None:
-    mine = files.load_cluster(host)
-    if resetrecord.has_ended(State(host, store.require(host)), mine) or any(
-        one.stage is Stage.FORMED and one.formation != mine.formation and one.epoch > mine.epoch
-        for one in heard
+def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
+    own = state.cluster
+    if resetrecord.has_ended(state) or any(
+        peer.stage is Stage.FORMED and peer.formation != own.formation and peer.epoch > own.epoch
+        for peer in answers
     ):
         raise Refused(
             "start-cluster-ended",
@@ -96,8 +92,8 @@ def _refuse_ended(host: Host, heard: Iterable[ProbeAnswer]) -> None:
         )
 
 
-def _is_told(host: Host, node: Node) -> bool:
-    """Whether its self record has the count: a node that is behind signs nothing."""
+def _is_published(host: Host, node: Node) -> bool:
+    """Whether the self record has the count. A node that is catching up signs none."""
     me = node.view.by_key(node.key)
     return me is None or me.lived >= files.load_lived(host).counter
 

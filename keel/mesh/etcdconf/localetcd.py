@@ -1,4 +1,4 @@
-"""A member's own etcd: looks at it, and executes its Plan: one step, then look again."""
+"""Observes this node's own etcd and executes the steps that localetcdplan decides on."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.node import selfrecord, specfile, store
 from keel.mesh.node.clockcheck import clock_is_off, clock_is_unheard, refuse_wrong_clock
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, Step, Waiting
+from keel.outcome import Plan, Waiting
 from keel.ports import Host, UnitState
 from keel.spec import etcdoverrides
 from keel.spec.model import Overlay, Spec
@@ -30,7 +30,7 @@ from keel.types import Capability
 from keel.unitnames import ETCD_UNIT
 
 MAX_STEPS = 16
-"""More than a whole bootstrap takes; a Plan that does not end is a bug, not a loop."""
+"""More than a whole bootstrap takes, so that a faulty plan cannot loop for ever."""
 
 DONE: Mapping[Action, str] = {
     Action.REMOVE_STRAY: "removed the empty member that etcd-server had started by itself",
@@ -40,23 +40,26 @@ DONE: Mapping[Action, str] = {
     Action.START_ETCD: "started etcd",
     Action.MARK_FORMED: "the cluster has a leader",
 }
-"""What a step has done, where it is worth a line to whoever watches."""
-
-UNHEARD = "no member was heard since the boot, nor does NTP keep it: `keel mesh doctor`"
+"""The steps that are worth a line on the console."""
 
 
-def observe(state: State, own: LocalStatus, unit: UnitState) -> MemberView:
-    """This node's own etcd as it is now, which just answered `own`; asks nobody else."""
+def plan(host: Host, spec: Spec, node: Node) -> Plan:
+    state = State(host, node, spec)
+    return plan_for(state, localstatus.ask_local(host), host.units.state(ETCD_UNIT))
+
+
+def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
+    """What this node's etcd needs next, given its status and its unit. Asks no other member."""
     host, node, spec = state.host, state.node, state.spec
     cluster = state.cluster
     record = savereceived.current_record(state)
     leaves, granted = state.leaves, state.intermediate
     wanted = prestart.files_to_install(state, node.address)
-    return MemberView(
+    view = MemberView(
         address=node.address,
         capable=selfrecord.own_capability(host, spec) is Capability.ETCD,
         confirmed=not host.files.exists(host.paths.pending_join(node.mesh)),
-        window_open=store.change_is_pending(host),
+        change_pending=store.change_is_pending(host),
         clock_off=state.clock_is_off,
         cluster=cluster,
         record=record,
@@ -65,7 +68,7 @@ def observe(state: State, own: LocalStatus, unit: UnitState) -> MemberView:
         and granted is not None
         and (
             leaves.member.chain[0] == granted[1].certificate
-            or is_superseded(state, granted[1].certificate)  # the renewal sees to it
+            or is_superseded(state, granted[1].certificate)  # left to the renewal
         ),
         spec_enabled=spec.etcd_enabled,
         stray=host.overlay.stray(),
@@ -73,44 +76,40 @@ def observe(state: State, own: LocalStatus, unit: UnitState) -> MemberView:
         marker=files.read_marker(host),
         files_current=all(host.overlay.laid(name) == raw for name, raw in wanted.items()),
         drop_in_current=host.files.read(host.paths.etcd_drop_in) == _drop_in(host, spec, node),
-        unit=_unit(host, unit),
+        unit=localetcdplan.Unit(
+            active=unit.active in ("active", "activating", "reloading"),
+            enabled=unit.enabled == "enabled",
+            ours=is_installed(host),
+            crashing=unit.active == "failed" or unit.sub == "auto-restart",
+            masked=unit.enabled in ("masked", "masked-runtime"),
+            guarded=prestart.was_guarded(host, unit),
+            foreign=None if unit.stale else etcdoverrides.foreign_runs(unit.runs),
+        ),
         running=own.status,
         barred=own.barred,
         names={member.address: member.display for member in node.view.members},
     )
-
-
-def plan(host: Host, spec: Spec, node: Node) -> Plan:
-    """What this member's etcd needs next."""
-    return plan_for(
-        State(host, node, spec), localstatus.ask_local(host), host.units.state(ETCD_UNIT)
-    )
-
-
-def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
-    """The same for what it just answered, and its unit."""
-    return localetcdplan.decide(observe(state, own, unit), state.host.clock.now())
+    return localetcdplan.decide(view, host.clock.now())
 
 
 def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
-    """Execute the Plan step by step, looking again after each; the Plan that is left, with
-    what it waits for. `own`: what this node's etcd answered just now."""
+    """Execute one step at a time, planning again after each, and return what remains. `own` saves
+    the first request to etcd."""
     for _ in range(MAX_STEPS):
-        spec = specfile.load(host)
-        own = own or localstatus.ask_local(host)
-        left = plan_for(State(host, node, spec), own, host.units.state(ETCD_UNIT))
+        state = State(host, node, specfile.load(host))
+        remaining = plan_for(state, own or localstatus.ask_local(host), host.units.state(ETCD_UNIT))
         own = None
-        if not left.steps:
-            return left
-        execute(host, spec, node, left.steps[0])
-        if said := DONE.get(Action(left.steps[0].action)):
-            host.console.say(f"etcd: {said}")
-    return left
+        if not remaining.steps:
+            break
+        action = Action(remaining.steps[0].action)
+        _execute(host, state.spec, node, action)
+        if action in DONE:
+            host.console.say(f"etcd: {DONE[action]}")
+    return remaining
 
 
-def execute(host: Host, spec: Spec, node: Node, step: Step) -> None:
-    """One step; each is idempotent."""
-    match Action(step.action):
+def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
+    match action:
         case Action.REMOVE_STRAY:
             host.overlay.remove_stray()
         case Action.ISSUE_LEAF:
@@ -134,8 +133,7 @@ def execute(host: Host, spec: Spec, node: Node, step: Step) -> None:
 
 
 def issue_leaves(host: Host, node: Node) -> None:
-    """A new pair of leaves under the newest intermediate, checked before it is kept; Refused
-    `clock-off` while this node's clock cannot be right."""
+    """Issue a member and a client certificate under the newest intermediate."""
     refuse_wrong_clock(host)
     granted = files.load_intermediate(host)
     if granted is None:
@@ -144,36 +142,36 @@ def issue_leaves(host: Host, node: Node) -> None:
             "this node has no intermediate certificate yet",
             "wait for the signer; `keel mesh etcd status` names it",
         )
-    above = granted[1]
+    issuer = granted[1]
 
-    def made(sign: Callable[..., x509.Certificate]) -> Credential:
-        key = files.new_key(host, certs.algorithm_of(above.certificate))
+    def issue(sign: Callable[..., x509.Certificate]) -> Credential:
+        key = files.new_key(host, certs.algorithm_of(issuer.certificate))
         serial, now = host.random.bytes(etcdpki.SERIAL_BYTES), host.clock.now()
-        leaf = sign(above, key=key, address=node.address, serial=serial, now=now)
-        return Credential(leaf=leaf, chain=(above.certificate,), key=key)
+        leaf = sign(issuer, key=key, address=node.address, serial=serial, now=now)
+        return Credential(leaf=leaf, chain=(issuer.certificate,), key=key)
 
-    member, client = made(etcdpki.member_leaf), made(etcdpki.client_leaf)
-    number = whole_leaves(host) + 1  # an interrupted one is used again
+    member, client = issue(etcdpki.member_leaf), issue(etcdpki.client_leaf)
+    number = whole_leaves(host) + 1  # reuses the number of a half-written pair
     files.save_leaves(host, Leaves(number=number, member=member, client=client))
 
 
 def is_superseded(state: State, intermediate: x509.Certificate) -> bool:
-    """Whether the CRL here says that a newer grant replaced this node's intermediate: it was put
-    back from an older copy."""
-    held, serial = state.crl, certs.serial_of(intermediate)
-    return held is not None and any(
-        one.serial == serial and one.reason is Reason.SUPERSEDED for one in held.revoked
+    """Whether the CRL says that a newer grant replaced `intermediate`, as after a restore."""
+    crl, serial = state.crl, certs.serial_of(intermediate)
+    return crl is not None and any(
+        entry.serial == serial and entry.reason is Reason.SUPERSEDED for entry in crl.revoked
     )
 
 
 def held_up(host: Host, node: Node, what: str) -> Waiting | None:
-    """What lives by the clock waits until nothing contradicts this node's, and somebody vouched for
-    the one that it booted with: alone it cannot tell a clock that is ahead from a long time without
-    power."""
+    """Why `what` cannot trust the clock yet, if so. After a boot a member or NTP has to confirm it:
+    a node alone cannot tell a clock that is ahead from a long time without power."""
     if clock_is_off(host):
         return localetcdplan.until_clock(what)
-    unheard = clock_is_unheard(host, node)
-    return Waiting(what=what, waiting_for=localetcdplan.CLOCK, why=UNHEARD) if unheard else None
+    if clock_is_unheard(host, node):
+        why = "no member was heard since the boot, nor does NTP keep it: `keel mesh doctor`"
+        return Waiting(what=what, waiting_for=localetcdplan.CLOCK, why=why)
+    return None
 
 
 def _drop_in(host: Host, spec: Spec, node: Node) -> bytes:
@@ -189,20 +187,6 @@ def is_installed(host: Host) -> bool:
 
 
 def settings_without_effect(host: Host, unit: UnitState) -> tuple[str, ...]:
-    """What somebody set for etcd's unit, and keel's settings outdo."""
-    laid = host.overlay.laid(etcdconf.ENV_FILE)
-    if laid is None:
-        return ()
-    return etcdoverrides.without_effect(unit.runs, laid.reveal())
-
-
-def _unit(host: Host, state: UnitState) -> localetcdplan.Unit:
-    return localetcdplan.Unit(
-        active=state.active in ("active", "activating", "reloading"),
-        enabled=state.enabled == "enabled",
-        ours=is_installed(host),
-        ends=state.active == "failed" or state.sub == "auto-restart",
-        masked=state.enabled in ("masked", "masked-runtime"),
-        guarded=prestart.let_start(host, state),
-        foreign=None if state.stale else etcdoverrides.foreign_runs(state.runs),
-    )
+    """The operator's settings for etcd's unit that etcd.env overrides."""
+    env = host.overlay.laid(etcdconf.ENV_FILE)
+    return () if env is None else etcdoverrides.without_effect(unit.runs, env.reveal())

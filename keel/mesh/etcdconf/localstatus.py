@@ -1,4 +1,4 @@
-"""What this node's own etcd answers now: read from it alone, nothing is kept or changed."""
+"""Asks this node's own etcd for its status."""
 
 from __future__ import annotations
 
@@ -16,54 +16,52 @@ from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
 from keel.types import LOCALHOST, EtcdMemberId
 
 STATUS_SECONDS = 5.0
-LOOK_SECONDS = 6.0
-"""With the list, which takes two round trips; whoever is cut off never gets it."""
+LIST_SECONDS = 6.0
+"""The member list takes two more round trips; a member that is cut off never gets it."""
 
 
 class LocalStatus(Struct, frozen=True, kw_only=True):
-    """What it answered. No status while it answers nothing, or refuses keel: `barred`."""
+    """`status` is None when etcd is silent, or refuses keel because auth is on (`barred`)."""
 
     status: EtcdStatus | None = None
     barred: bool = False
 
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
-    """With its list of members if wanted."""
+    """With `listing`, the status includes the member list, read linearizably."""
     if not whole_leaves(host):
         return LocalStatus()
     etcd = host.etcd_at(LOCALHOST)
     try:
         if listing:
-            return LocalStatus(status=etcd.look(timeout_seconds=LOOK_SECONDS))
+            return LocalStatus(status=etcd.look(timeout_seconds=LIST_SECONDS))
         return LocalStatus(status=etcd.status(timeout_seconds=STATUS_SECONDS))
     except EtcdError as error:
         return LocalStatus(barred=cause_of(error) is Cause.BARRED)
 
 
 def status(host: Host) -> EtcdStatus | None:
-    """None while it answers nothing that keel can read."""
     return ask_local(host).status
 
 
 def health(host: Host) -> EtcdHealth | None:
-    """The same, as it is told to the signer. One that etcd itself calls corrupt hears no leader:
-    it answers, and serves nothing."""
-    found = status(host)
-    if found is None:
+    """The status as the signer is told it. A corrupt member reports no leader: it cannot serve."""
+    local = status(host)
+    if local is None:
         return None
-    corrupt = found.member_id in corrupt_by(host, found)
+    corrupt = local.member_id in corrupt_by(host, local)
     return EtcdHealth(
-        member_id=EtcdMemberId(found.member_id),
-        leader=EtcdMemberId(0 if corrupt else found.leader),
-        commit=found.raft_index,
-        applied=found.applied_index,
-        learner=found.learner,
+        member_id=EtcdMemberId(local.member_id),
+        leader=EtcdMemberId(0 if corrupt else local.leader),
+        commit=local.raft_index,
+        applied=local.applied_index,
+        learner=local.learner,
     )
 
 
-def corrupt_by(host: Host, found: EtcdStatus) -> frozenset[int]:
-    """Whose data is corrupt: by etcd's word, and where its alarm names nobody by their hashes."""
-    named = corrupt_members(found.errors)
+def corrupt_by(host: Host, local: EtcdStatus) -> frozenset[int]:
+    """The IDs of corrupt members: by etcd's alarms, or by hashes where an alarm names nobody."""
+    named = corrupt_members(local.errors)
     if NAMELESS not in named:
         return named
     try:
@@ -74,19 +72,18 @@ def corrupt_by(host: Host, found: EtcdStatus) -> frozenset[int]:
 
 
 def serves(host: Host) -> bool:
-    """Whether it does what a member is for."""
-    said = health(host)
-    return said is not None and bool(said.leader)
+    """Whether etcd has a leader and is not corrupt."""
+    local = health(host)
+    return local is not None and bool(local.leader)
 
 
 def sees_leader(host: Host) -> bool:
-    found = status(host)
-    return found is not None and found.leader != 0
+    local = status(host)
+    return local is not None and local.leader != 0
 
 
 def had_leader(host: Host, address: IPv6Address) -> bool:
-    """Whether it ever heard one, as far as it answers, at this node's address: also while it hears
-    none."""
+    """Whether the etcd at this node's `address` ever had a leader; False if it is silent."""
     if sees_leader(host):
         return True
     try:

@@ -1,15 +1,10 @@
-"""May etcd start? The guard's pure judgement, made before every start (ExecStartPre).
+"""Decides whether etcd may start, for the start guard. Pure.
 
-(G1) keel never starts etcd over data that is not its own.
-(G2) `new` only over absent or empty data and while no member ever saw a leader. When one did, and
-     the running cluster itself lists this member as one that never started, it starts `existing`:
-     that can join the cluster and can't begin another.
-(G3) Over an empty or missing directory never once the cluster was formed: two of three wiped and
-     started again would be a healthy empty cluster. A directory without a write-ahead log is as
-     good as empty, whatever else is in it.
-(G4) The marker is durable before the first start.
-(G5) What a start loads is laid anew just before it, from the record and the state directory; a late
-     CRL stops nothing.
+* Never over data that keel's marker does not claim for this formation and attempt.
+* Never over an empty directory once the cluster was formed: two wiped members of three would be a
+  healthy, empty cluster. A directory without a write-ahead log counts as empty.
+* As `new` only while no member ever had a leader. A latecomer to a bootstrap starts as `existing`,
+  which can join the cluster but cannot begin another.
 """
 
 from __future__ import annotations
@@ -36,33 +31,25 @@ RESTORED = (
 
 
 class StartView(Struct, frozen=True, kw_only=True):
-    """All that the judgement hangs on. `roots`: that this node trusts; `own`: the member's newest
-    certificate; `record`: of the cluster's formation. `leaders`: members whose etcd ever saw a
-    leader; `awaited`: the cluster that they are in is the record's, has exactly its members, and
-    lists this one as never started; `served`: that cluster lists this one as started, so data there
-    was; `lived_elsewhere`: the highest own `lived` that a peer holds, None when nobody said;
-    `removed`: this node knows of its own removal from the mesh. All of these are looked at only
-    where they matter."""
-
     address: IPv6Address
     address_present: bool
     cluster: Cluster
     record: ClusterRecord | None
     roots: tuple[x509.Certificate, ...]
-    own: Credential
+    own: Credential  # this member's newest certificate
     data: DataState
     marker: Marker | None
-    leaders: tuple[IPv6Address, ...] = ()
-    awaited: bool = False
-    served: bool = False
-    foreign: str | None = None
-    lived: int = 0
-    lived_elsewhere: int | None = None
-    removed: bool = False
+    leaders: tuple[IPv6Address, ...] = ()  # members whose etcd ever had a leader
+    awaited: bool = False  # their cluster is the record's, and lists this member as never started
+    served: bool = False  # the cluster lists this member as started, so it had data
+    foreign: str | None = None  # what somebody else's settings change about the start
+    disk_age: int = 0
+    remembered_age: int | None = None  # the highest disk age that a peer remembers
+    removed: bool = False  # from the mesh
 
 
 class Allowed(Struct, frozen=True, kw_only=True):
-    """Start in this state; write the marker first when there is one here."""
+    """Start in `state`. A `marker` has to be on disk before that."""
 
     state: RecordState
     marker: Marker | None
@@ -70,7 +57,6 @@ class Allowed(Struct, frozen=True, kw_only=True):
 
 
 def judge_start(view: StartView, now: datetime) -> Allowed:
-    """Whether and how etcd may start now; Refused by the first rule that says no."""
     if view.cluster.stage is Stage.IDLE:
         raise Refused(
             "start-no-cluster",
@@ -96,15 +82,22 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
             f"{view.address} is not on this machine",
             "run `keel mesh up` and see what it says; etcd is started again by itself",
         )
-    _check_certificate(view, now)
-    if view.lived_elsewhere is not None and view.lived_elsewhere > view.lived:
+    try:  # etcd would start with a bad certificate, and every peer would refuse it
+        check_credential(view.own, view.roots, kind=Kind.MEMBER, now=now, address=view.address)
+    except PkiRejected as error:
+        raise Refused(
+            "start-chain",
+            f"this member's certificate: {error.summary()}",
+            "run `keel mesh etcd tend`, which renews it; a wrong clock looks like this as well",
+        ) from error
+    if view.remembered_age is not None and view.remembered_age > view.disk_age:
         raise Refused(
             "start-restored",
             "peers remember a later state of this disk: it was restored or copied",
             RESTORED,
         )
-    whole, other = view.data is DataState.PRESENT, not matches(view.marker, view.cluster)
-    if whole or (view.data is DataState.NO_LOG and other):
+    ours = matches(view.marker, view.cluster)
+    if view.data is DataState.PRESENT or (view.data is DataState.NO_LOG and not ours):
         return _over_data(view)
     return _over_nothing(view)
 
@@ -112,9 +105,7 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
 def _over_data(view: StartView) -> Allowed:
     if view.marker is None:
         raise Refused(
-            "start-data-unmarked",
-            "there is etcd data here that keel did not begin",
-            UNMARKED,
+            "start-data-unmarked", "there is etcd data here that keel did not begin", UNMARKED
         )
     if not matches(view.marker, view.cluster):
         raise Refused(
@@ -123,11 +114,8 @@ def _over_data(view: StartView) -> Allowed:
             f" attempt {view.marker.attempt}",
             "run `keel mesh etcd tend`; it moves data of a formation that was given up aside",
         )
-    return Allowed(
-        state=RecordState.EXISTING,  # etcd does not look at it when it has data
-        marker=None,
-        why="its own data of this formation",
-    )
+    # etcd ignores the initial state when it has data
+    return Allowed(state=RecordState.EXISTING, marker=None, why="its own data of this formation")
 
 
 def _over_nothing(view: StartView) -> Allowed:
@@ -146,35 +134,16 @@ def _over_nothing(view: StartView) -> Allowed:
         raise Refused(
             "start-data-missing", "this member served before, and its data is gone", DATA_LOST
         )
-    state = record.state
-    if state is RecordState.NEW and view.leaders:
-        if not view.awaited:
-            raise _born_already(view)
-        state = RecordState.EXISTING
-    wanted = marker_for(view.cluster)
+    if record.state is RecordState.NEW and view.leaders and not view.awaited:
+        peers = ", ".join(address.compressed for address in view.leaders)
+        raise Refused(
+            "start-cluster-exists",
+            f"the cluster was started already, as {peers} says, and does not wait for this member",
+            "nothing: the signer's timer signs the record to join it; `keel mesh etcd tend` there",
+        )
+    state = RecordState.EXISTING if view.leaders else record.state
     return Allowed(
         state=state,
-        marker=None if matches(view.marker, view.cluster) else wanted,
+        marker=None if matches(view.marker, view.cluster) else marker_for(view.cluster),
         why="a bootstrap" if state is RecordState.NEW else "a new member of the cluster",
     )
-
-
-def _born_already(view: StartView) -> Refused:
-    seen = ", ".join(one.compressed for one in view.leaders)
-    return Refused(
-        "start-cluster-exists",
-        f"the cluster was started already, as {seen} says, and does not wait for this member",
-        "nothing: the signer's timer signs the record to join it; `keel mesh etcd tend` there",
-    )
-
-
-def _check_certificate(view: StartView, now: datetime) -> None:
-    """etcd itself would start, and be refused by every other member."""
-    try:
-        check_credential(view.own, view.roots, kind=Kind.MEMBER, now=now, address=view.address)
-    except PkiRejected as error:
-        raise Refused(
-            "start-chain",
-            f"this member's certificate: {error.summary()}",
-            "run `keel mesh etcd tend`, which renews it; a wrong clock looks like this as well",
-        ) from error

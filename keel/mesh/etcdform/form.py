@@ -1,22 +1,13 @@
-"""`keel mesh etcd form`: the cluster formed by hand, on a mesh that has none.
+"""`keel mesh etcd form`: asks every member, then executes what formplan decides.
 
-Owns the look and the doing. What is to be done, or why nothing is, says
-keel.mesh.etcdform.formplan. The tend's lock is held throughout, so that no pass of the tend decides
-anything meanwhile.
-
-Rules:
-(O1) Every member is asked first. What changes after that is refused by the member that it concerns,
-     and the same command goes on from whatever it finds.
-(O2) While this node's own reservation lies there, its root counts as one that a form has yet to
-     give to somebody.
-(O3) The first refusal of a reservation releases all; a root that no other member trusts is moved
-     aside when another one won, `roots` last: that it is gone says that the moving is through.
+It reserves, makes the root and enrols; the bootstrap itself is left to a tend. Typed again, it goes
+on from whatever it finds. While this node's own reservation exists, its root is provisional: it is
+moved aside if another node's root has won.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from ipaddress import IPv6Address
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,7 +21,7 @@ from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import formplan, measure, preflight
 from keel.mesh.etcdform.formplan import Action, FormView, Peer
 from keel.mesh.etcdform.preflight import Check
-from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, Grant, ProbeAnswer, TakeGrant
+from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant
 from keel.mesh.etcdmsg.formmessages import (
     ENROLLED,
     ENROLMENT,
@@ -42,7 +33,7 @@ from keel.mesh.etcdmsg.formmessages import (
 )
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
-from keel.mesh.etcdstate import Reservation, Stage, files, reservationfile
+from keel.mesh.etcdstate import Stage, files, reservationfile
 from keel.mesh.etcdstate.bootstraps import standing_attempt
 from keel.mesh.etcdstate.signer import is_told, lost_refusal, signer_of
 from keel.mesh.etcdstate.state import State
@@ -55,18 +46,15 @@ from keel.mesh.reconcile import tend
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.outcome import Done, Incomplete, Plan, Result
 from keel.ports import Host
-from keel.types import Capability, Fingerprint, SigningKey
+from keel.types import Capability, SigningKey
 from keel.unitnames import SYNC_UNIT
 
-ON = "run `keel mesh etcd form` again; it goes on where it stopped"
-NARROW = "narrow"
-ONLY_SMALL = f"it answers small messages, and full packets ({FULL_PACKET} bytes) do not pass"
-TO_MOVE = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
-"""What hangs on a root, itself last (O3)."""
+ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
+"""What depends on a root. `roots` is moved last, so that an interrupted move is taken up again."""
 
 
 class Preview(Struct, frozen=True, kw_only=True):
-    """What a dry run shows: the Plan or the refusal, and what was measured either way."""
+    """What a dry run shows: the plan or the refusal, and the checks either way."""
 
     plan: Plan | None
     refusal: Refused | None
@@ -74,43 +62,38 @@ class Preview(Struct, frozen=True, kw_only=True):
 
 
 def preview(host: Host, *, without: Sequence[str] = ()) -> Preview:
-    """The dry run: what form would do now, or why not; and every capable member that answers is
-    measured. Changes nothing."""
-    view, named = _observe(host, without)
-    wanted = [named[one.name] for one in view.peers if formplan.is_capable(one)]
-    silent = [preflight.unheard(one.name, one.why) for one in formplan.silent(view)]
-    found = (*measure.examine(host, specfile.load(host), store.require(host), wanted), *silent)
+    view, by_name = _observe(host, without)
+    capable = [by_name[peer.name] for peer in view.peers if formplan.is_capable(peer)]
+    silent = [preflight.no_answer(peer.name, peer.why) for peer in formplan.silent(view)]
+    checks = (*measure.examine(host, specfile.load(host), store.require(host), capable), *silent)
     try:
-        return Preview(plan=formplan.decide(view), refusal=None, checks=found)
+        return Preview(plan=formplan.decide(view), refusal=None, checks=checks)
     except Refused as refusal:
-        return Preview(plan=None, refusal=refusal, checks=found)
+        return Preview(plan=None, refusal=refusal, checks=checks)
 
 
 def form(host: Host, *, without: Sequence[str] = ()) -> Done[Plan] | Incomplete[Plan]:
-    """The cluster formed, or on its way; on a formed one the ready members in line for it. `value`
-    has who waits. Refused by forming's rules, with nothing changed; run again it goes on."""
+    """Form the cluster, or enrol the members that it lacks. The plan returned says who waits."""
     with store.between_passes(host):
-        outcome = _form(host, without)
+        outcome = _prepare(host, without)
     if isinstance(outcome, Incomplete):
         return outcome
     try:
-        duties = tend.tend(host)
+        results = tend.tend(host)
     except LockHeld:
         return outcome  # a pass that was kicked meanwhile does the same
-    said = tuple(d.text for d in duties if d.result is Result.DONE)
-    return replace(outcome, changed=(*outcome.changed, *said))
+    texts = tuple(step.text for step in results if step.result is Result.DONE)
+    return replace(outcome, changed=(*outcome.changed, *texts))
 
 
-def _form(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan]:
-    """All that has to be before the bootstrap, which is no act of a form's own: the tend begins
-    it."""
-    view, named = _observe(host, without)
+def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan]:
+    view, by_name = _observe(host, without)
     node = store.require(host)
     try:
         plan = formplan.decide(view)
     except Refused as refusal:
         if refusal.rule == "form-lost":
-            _undo(host)
+            _set_root_aside(host)
         raise
     due = {
         action: [step.subject for step in plan.steps if step.action == action] for action in Action
@@ -122,7 +105,7 @@ def _form(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan]:
         changed.append(text)
 
     if due[Action.RESERVE]:
-        _reserve(host, node, due[Action.RESERVE], named)
+        _reserve(host, node, due[Action.RESERVE], by_name)
         note(f"reserved {', '.join(due[Action.RESERVE])}")
     if due[Action.MAKE_ROOT]:
         _make_root(host)
@@ -130,32 +113,33 @@ def _form(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan]:
     if due[Action.GRANT_SELF]:
         enrol.grant_oneself(host, store.require(host))
         note("this node has its own certificate")
-    failed = _enrol(host, [named[name] for name in due[Action.ENROL]])
+    failed = _enrol(host, [by_name[name] for name in due[Action.ENROL]])
     if enrolled := [name for name in due[Action.ENROL] if name not in failed]:
         note(f"enrolled {', '.join(enrolled)}")
-    left = Plan(waiting=plan.waiting)
+    remaining = Plan(waiting=plan.waiting)
     if failed:
-        missing = tuple(f"{name}: {_said(error)}" for name, error in failed.items())
-        return Incomplete(value=left, missing=missing, remedy=ON)
-    reserved = [named[name] for name in due[Action.RESERVE] if name in named]
-    _release(host, node, reserved, through=True)
-    return Done(value=left, changed=tuple(changed))
+        missing = tuple(f"{name}: {_reason(error)}" for name, error in failed.items())
+        remedy = "run `keel mesh etcd form` again; it goes on where it stopped"
+        return Incomplete(value=remaining, missing=missing, remedy=remedy)
+    reserved = [by_name[name] for name in due[Action.RESERVE] if name in by_name]
+    _release(host, node, reserved, finished=True)
+    return Done(value=remaining, changed=tuple(changed))
 
 
-def _reserve(host: Host, node: Node, names: Sequence[str], named: Mapping[str, Member]) -> None:
-    """One after another in order of address; the first refusal releases all (O3)."""
+def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str, Member]) -> None:
+    """Reserve one member after another; the first refusal releases all."""
     asked: list[Member] = []
     for name in names:
         host.console.waiting(f"reserving {name}")
         try:
-            if name in named:
-                asked.append(named[name])  # also when only its answer is lost
-                rpc.call(host, node, named[name], RESERVE, Reserve(), ReserveAnswer)
+            if name in by_name:
+                asked.append(by_name[name])  # also when only its answer is lost
+                rpc.call(host, node, by_name[name], RESERVE, Reserve(), ReserveAnswer)
             else:
                 with store.locked(host, "the mesh"):
                     reservationfile.reserve(host, specfile.load(host), node, node.key)
         except (Refused, PeerError) as error:
-            _release(host, node, asked, through=False)
+            _release(host, node, asked, finished=False)
             if isinstance(error, PeerError) and error.reason in ("unreachable", "timeout"):
                 raise Refused(
                     "form-silent",
@@ -163,35 +147,34 @@ def _reserve(host: Host, node: Node, names: Sequence[str], named: Mapping[str, M
                     f"bring {name} back, or form without it: --without {name}",
                 ) from error
             rule = error.rule if isinstance(error, Refused) else error.reason
-            raise Refused(rule, f"{name}: {_said(error)}", error.remedy()) from error
+            raise Refused(rule, f"{name}: {_reason(error)}", error.remedy()) from error
 
 
-def _release(host: Host, node: Node, reserved: Iterable[Member], *, through: bool) -> None:
-    """Whoever was asked is told; who misses it is free in ten minutes. This node's own stays while
-    a root hangs on it, unless the form is through (O2)."""
+def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bool) -> None:
+    """A member that misses this is free after ten minutes. This node's own reservation stays while
+    its root is provisional."""
     asked = dict.fromkeys(reserved, Reserve(release=True))
     rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
-    if through or State(host).authority is None:
+    if finished or State(host).authority is None:
         with store.locked(host, "the mesh"):
             reservationfile.release(host, node.key)
 
 
-def _undo(host: Host) -> None:
-    """This node's root, which no other member trusts, out of the way (O3)."""
+def _set_root_aside(host: Host) -> None:
     with store.locked(host, "the mesh"):
         node = store.require(host)
         stamp = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
-        place = host.paths.left / f"{node.mesh}-etcd-{stamp}"
-        host.files.make_dir(place)
-        for name in TO_MOVE:
+        directory = host.paths.left / f"{node.mesh}-etcd-{stamp}"
+        host.files.make_dir(directory)
+        for name in ROOT_FILES:
             if host.files.exists(host.paths.etcd / name):
-                host.files.rename(host.paths.etcd / name, place / name)
+                host.files.rename(host.paths.etcd / name, directory / name)
         reservationfile.release(host, node.key)
-    host.console.say(f"etcd: moved this node's unused root to {place}")
+    host.console.say(f"etcd: moved this node's unused root to {directory}")
 
 
 def _make_root(host: Host) -> None:
-    """Made and told to the roster under one lock, so that it is known or not there."""
+    """Under one lock, so that nobody sees the root without its roster record."""
     with store.locked(host, "the mesh"):
         node = store.require(host)
         signing.make_root(host, node)
@@ -200,18 +183,20 @@ def _make_root(host: Host) -> None:
     host.units.start(SYNC_UNIT, block=False)
 
 
-def _enrol(host: Host, wanted: Sequence[Member]) -> dict[str, KeelError]:
-    """Each member's own request, granted and sent back; who failed, by name, and why."""
-    if not wanted:
+def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
+    """Fetch each member's request and send back its grant. Returns the failures by name."""
+    if not members:
         return {}
     node = store.require(host)
-    host.console.waiting(f"enrolling {', '.join(one.display for one in wanted)}")
-    questions = dict.fromkeys(wanted, Ask())
-    failed: dict[str, KeelError] = {}
+    host.console.waiting(f"enrolling {', '.join(member.display for member in members)}")
+    replies = rpc.call_all(host, node, dict.fromkeys(members, Ask()), ENROLMENT, EnrolmentAnswer)
+    failed = {m.display: reply for m, reply in replies.items() if isinstance(reply, KeelError)}
     grants: dict[Member, TakeGrant] = {}
-    for member, heard in rpc.call_all(host, node, questions, ENROLMENT, EnrolmentAnswer).items():
+    for member, request in rpc.bodies(replies).items():
         try:
-            grants[member] = TakeGrant(grant=_grant(host, heard))
+            with store.locked(host, "the mesh"):
+                current, _ = store.merge_held(host, store.require(host), (request.record,))
+                grants[member] = TakeGrant(grant=signing.grant(host, current, request.enrolment))
         except KeelError as error:
             failed[member.display] = error
     for member, answer in rpc.call_all(host, node, grants, ENROLLED, EnrolledAnswer).items():
@@ -220,64 +205,48 @@ def _enrol(host: Host, wanted: Sequence[Member]) -> dict[str, KeelError]:
     return failed
 
 
-def _grant(host: Host, heard: Answered[EnrolmentAnswer] | KeelError) -> Grant:
-    if isinstance(heard, KeelError):
-        raise heard
-    with store.locked(host, "the mesh"):
-        node, _ = store.merge_held(host, store.require(host), (heard.body.record,))
-        return signing.grant(host, node, heard.body.enrolment)
-
-
-def _said(error: KeelError) -> str:
-    """Why, without the member's name, which stands before it."""
+def _reason(error: KeelError) -> str:
+    """The error's text without the member's name."""
     return error.text if isinstance(error, PeerError) else error.summary()
 
 
 def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str, Member]]:
-    """Every member's word, beside what this node knows; and who is meant by a step's subject."""
+    """Probe the other members. Returns the planner's view, and the members by name."""
     node = store.require(host)
     refuse_removed(host, node)
     refuse_wrong_clock(host)
     left_out = frozenset(find(node.view, name).key for name in without)
-    members = sorted(others(node), key=lambda one: one.display)
+    members = sorted(others(node), key=lambda member: member.display)
     if members:
-        host.console.waiting(f"asking {', '.join(one.display for one in members)}")
-    heard = dict(healthprobe.ask(host, node, members))
-    for member in _narrow(host, node, heard, left_out):
-        heard[member] = PeerError(member.display, NARROW, ONLY_SMALL)
-    ledger = files.load_ledger(host)
-    peers = tuple(_peer(ledger, member, heard[member]) for member in members)
-    return _view(host, node, peers, left_out), {one.display: one for one in members}
-
-
-def _narrow(
-    host: Host,
-    node: Node,
-    heard: Mapping[Member, Answered[ProbeAnswer] | KeelError],
-    without: frozenset[SigningKey],
-) -> tuple[Member, ...]:
-    """Who answers small messages only: whatever it said now, no further step gets through."""
-    said = [one for one, answer in heard.items() if isinstance(answer, Answered)]
-    full = broadcast.answered(broadcast.ping(host, node, said, full=True)) if said else ()
-    silent = [
-        one
-        for one, answer in heard.items()
-        if one not in full
-        and one.key not in without
-        and (one in said or broadcast.time_answered(answer) is None)
+        host.console.waiting(f"asking {', '.join(member.display for member in members)}")
+    replies = dict(healthprobe.ask(host, node, members))
+    # a path that drops full packets may carry the probe, but none of the later steps
+    answering = list(rpc.bodies(replies))
+    full = broadcast.answered(broadcast.ping(host, node, answering, full=True)) if answering else ()
+    suspects = [
+        member
+        for member, reply in replies.items()
+        if member not in full
+        and member.key not in left_out
+        and (member in answering or broadcast.time_answered(reply) is None)
     ]
-    return tuple(broadcast.small_only(host, node, silent))
+    for member in broadcast.small_only(host, node, suspects):
+        why = f"it answers small messages, and full packets ({FULL_PACKET} bytes) do not pass"
+        replies[member] = PeerError(member.display, "narrow", why)
+    state = State(host, node)
+    peers = tuple(_peer(state.ledger, member, replies[member]) for member in members)
+    return _view(state, peers, left_out), {member.display: member for member in members}
 
 
-def _peer(ledger: Ledger, member: Member, heard: Answered[ProbeAnswer] | KeelError) -> Peer:
+def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelError) -> Peer:
     return Peer(
         name=member.display,
         key=member.key,
         address=member.address,
         capable=member.capability is Capability.ETCD,
-        said=member.said is not None,
-        answer=heard.body if isinstance(heard, Answered) else None,
-        why=heard.text if isinstance(heard, PeerError) else "no answer",
+        has_self_record=member.said is not None,
+        answer=reply.body if isinstance(reply, Answered) else None,
+        why=reply.text if isinstance(reply, PeerError) else "no answer",
         granted=frozenset(
             line.serial for line in granted_to(ledger, member.key) if line.serial is not None
         ),
@@ -285,62 +254,43 @@ def _peer(ledger: Ledger, member: Member, heard: Answered[ProbeAnswer] | KeelErr
     )
 
 
-def _view(
-    host: Host, node: Node, peers: tuple[Peer, ...], without: frozenset[SigningKey]
-) -> FormView:
-    root = _own_root(host, node)
-    pinned = files.load_roots(host)
-    reservation = reservationfile.load(host)
-    book, cluster = files.load_bootstrap_log(host), files.load_cluster(host)
-    holder = signer_of(State(host, node))
-    begun = cluster.stage is not Stage.IDLE or standing_attempt(book, host.clock.now()) is not None
-    # a pass of the tend has yet to note the leader that this node's etcd follows
-    led = cluster.stage is Stage.STARTING and localstatus.sees_leader(host)
-    formed = cluster.stage is Stage.FORMED or led
+def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey]) -> FormView:
+    host, node, authority = state.host, state.node, state.authority
+    complete = files.load_crl(host) is not None and is_told(host, node)
+    root = certs.fingerprint(authority.certificate) if authority and complete else None
+    reservation, unexpired = reservationfile.load(host), reservationfile.held(host)
+    provisional = reservation is not None and reservation.by == node.key
+    shared = any(peer.answer and peer.answer.root == root for peer in peers)
+    log, stage = state.bootstrap_log, state.cluster.stage
+    # etcd may have a leader that no tend has noted yet
+    formed = stage is Stage.FORMED or (stage is Stage.STARTING and localstatus.sees_leader(host))
+    listed = memberlist.MemberList()
+    if formed:
+        listed = memberlist.known(host, localstatus.ask_local(host, listing=True).status, ())
     return FormView(
-        name=_name(node, node.key),
+        name=node.name,
         key=node.key,
         address=node.address,
-        capable=selfrecord.own_capability(host, specfile.load(host)) is Capability.ETCD,
-        window_open=store.change_is_pending(host),
-        holder=holder,
-        holder_name=_name(node, holder),
-        lost=lost_refusal(State(host, node)),
+        capable=selfrecord.own_capability(host, state.spec) is Capability.ETCD,
+        change_pending=store.change_is_pending(host),
         root=root,
-        pinned=certs.fingerprint(pinned[0]) if pinned else None,
-        established=root is not None and _established(root, reservation, node, peers),
-        granted=files.load_intermediate(host) is not None,
-        formations=frozenset(one.formation for one in book.formations),
-        begun=begun,
+        trusts_a_root=bool(state.roots),
+        established=root is not None and (shared or not provisional),
+        granted=state.intermediate is not None,
+        formations=frozenset(attempt.formation for attempt in log.formations),
+        begun=stage is not Stage.IDLE or standing_attempt(log, host.clock.now()) is not None,
         formed=formed,
         peers=peers,
-        listed=_listed(host) if formed else frozenset(),
+        listed=frozenset(memberlist.addresses(listed.members)),
         without=without,
-        held=reservationfile.held(host),
-        held_name=_name(node, reservation.by) if reservation else "",
+        other_signer=_name_of_other(node, signer_of(state)),
+        reserved_for=_name_of_other(node, unexpired.by) if unexpired else None,
+        lost=lost_refusal(state),
     )
 
 
-def _established(
-    root: Fingerprint, reservation: Reservation | None, node: Node, peers: tuple[Peer, ...]
-) -> bool:
-    """Whether the root stands for good: one that a form made does once another member has it."""
-    by_form = reservation is not None and reservation.by == node.key
-    return not by_form or any(one.answer and one.answer.root == root for one in peers)
-
-
-def _own_root(host: Host, node: Node) -> Fingerprint | None:
-    """The root that this node holds, once it is whole and in the roster."""
-    authority = State(host).authority
-    whole = files.load_crl(host) is not None and is_told(host, node)
-    return certs.fingerprint(authority.certificate) if authority and whole else None
-
-
-def _listed(host: Host) -> frozenset[IPv6Address]:
-    found = memberlist.known(host, localstatus.ask_local(host, listing=True).status, ())
-    return frozenset(one.address for one in found.members if one.address is not None)
-
-
-def _name(node: Node, key: SigningKey | None) -> str:
-    member = node.view.by_key(key) if key else None
+def _name_of_other(node: Node, key: SigningKey | None) -> str | None:
+    if key is None or key == node.key:
+        return None
+    member = node.view.by_key(key)
     return member.display if member else "a node that is gone"

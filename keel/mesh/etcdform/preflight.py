@@ -1,7 +1,6 @@
-"""Whether machines and paths are fit for a cluster: go or no-go for each number, with its remedy.
+"""The go/no-go checks of `keel mesh etcd form --dry-run`, each with its remedy. Pure.
 
-Pure: what the members measured comes in, checks go out; `keel mesh etcd form --dry-run` shows them.
-The limits are those of etcd's timers here (heartbeat 300 ms, election 5 s) and of its quota.
+The limits follow from etcd's timers (heartbeat 300 ms, election 5 s) and from its quota.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from keel.spec.model import MIN_MTU
 ROUND_TRIP_SECONDS = 0.5
 """An election takes some round trips: ten of them fit into its time-out."""
 HELD_UP_SHARE = 0.25
-"""Of the connections; every one of them needs two packets, so about an eighth of all is lost."""
+"""Of all connections. Each needs two packets, so this is a packet loss of about an eighth."""
 CLOCK_SECONDS = 60.0
 """keel itself stops at 300."""
 SYNC_SECONDS = 0.1
@@ -42,12 +41,11 @@ SILENT = (
 class Verdict(StrEnum):
     GO = "go"
     NO_GO = "no-go"
-    UNKNOWN = "unknown"
-    """It could not be measured there; it stops nobody."""
+    UNKNOWN = "unknown"  # could not be measured; does not count against
 
 
 class Check(Struct, frozen=True, kw_only=True):
-    """One number of one member or of one path; `remedy` is empty unless it is a no-go."""
+    """One measurement of a member or of a path. Only a no-go has a remedy."""
 
     what: str
     where: str
@@ -57,7 +55,7 @@ class Check(Struct, frozen=True, kw_only=True):
 
 
 class Examined(Struct, frozen=True, kw_only=True):
-    """A member's numbers, or why there are none; `ahead_seconds`: of its clock."""
+    """A member's measurements, or `why` there are none. `ahead_seconds` is its clock's offset."""
 
     name: str
     address: IPv6Address
@@ -67,37 +65,35 @@ class Examined(Struct, frozen=True, kw_only=True):
 
 
 def checks(members: tuple[Examined, ...]) -> tuple[Check, ...]:
-    """Every check, member by member, then path by path."""
-    found = [check for one in members for check in _member(one)]
-    found += _versions(members)
-    names = {one.address: one.name for one in members}
-    found += [
-        check
-        for one in members
-        if one.measured is not None
-        for link in one.measured.links
-        if link.peer in names
-        for check in _path(one.name, names[link.peer], link)
-    ]
-    return tuple(found)
+    """The checks of each member, then of keel's versions, then of each path."""
+    results = [check for member in members for check in _check_member(member)]
+    reports = {member.name: member.measured for member in members if member.measured is not None}
+    newest = max((report.keel for report in reports.values()), default="", key=_parse_version)
+    for name, report in reports.items():
+        good, remedy = report.keel == newest, f"upgrade keel on {name} to {newest}"
+        results.append(_judge("keel-version", name, report.keel, good=good, remedy=remedy))
+    names = {member.address: member.name for member in members}
+    for name, report in reports.items():
+        for link in report.links:
+            if link.peer in names:
+                results += _check_path(name, names[link.peer], link)
+    return tuple(results)
 
 
-def unheard(name: str, why: str) -> Check:
-    """Of one that gave no answer to measure."""
+def no_answer(name: str, why: str) -> Check:
     return _judge("answer", name, why, good=False, remedy=SILENT.format(name=name))
 
 
-def against(found: tuple[Check, ...]) -> tuple[Check, ...]:
-    """What speaks against it."""
-    return tuple(check for check in found if check.verdict is Verdict.NO_GO)
+def against(results: tuple[Check, ...]) -> tuple[Check, ...]:
+    return tuple(check for check in results if check.verdict is Verdict.NO_GO)
 
 
-def _member(one: Examined) -> list[Check]:
-    seen, name, ahead = one.measured, one.name, one.ahead_seconds
-    if seen is None:
-        return [unheard(name, one.why)]
-    etcd, series = _numbers(seen.etcd or ""), ".".join(str(number) for number in LEAST_ETCD)
-    sync = seen.sync_seconds
+def _check_member(member: Examined) -> list[Check]:
+    report, name, ahead = member.measured, member.name, member.ahead_seconds
+    if report is None:
+        return [no_answer(name, member.why)]
+    etcd, series = _parse_version(report.etcd or ""), ".".join(str(number) for number in LEAST_ETCD)
+    sync = report.sync_seconds
     return [
         _judge(
             "clock",
@@ -109,15 +105,15 @@ def _member(one: Examined) -> list[Check]:
         _judge(
             "mtu",
             name,
-            "<none>" if seen.mtu is None else str(seen.mtu),
-            good=seen.mtu is not None and seen.mtu >= MIN_MTU,
+            "<none>" if report.mtu is None else str(report.mtu),
+            good=report.mtu is not None and report.mtu >= MIN_MTU,
             remedy=f"set network.wireguard.mtu to {MIN_MTU} at least on {name}, `keel spec apply`",
         ),
         _judge(
             "disk-free",
             name,
-            f"{seen.free_bytes >> 20} MiB",
-            good=seen.free_bytes >= FREE_BYTES,
+            f"{report.free_bytes >> 20} MiB",
+            good=report.free_bytes >= FREE_BYTES,
             remedy=f"make room below /var/lib on {name}: at least {FREE_BYTES >> 20} MiB",
         ),
         _judge(
@@ -130,37 +126,21 @@ def _member(one: Examined) -> list[Check]:
         _judge(
             "etcd-version",
             name,
-            seen.etcd or "<none>",
+            report.etcd or "<none>",
             good=etcd >= LEAST_ETCD and etcd[:2] == LEAST_ETCD[:2],
             remedy=f"install etcd-server {series} or a later one of its series on {name}",
         ),
         _judge(
             "foreign-etcd",
             name,
-            seen.foreign.value,
-            good=seen.foreign is ForeignEtcd.NONE,
-            remedy=f"on {name}, if it is not needed: {FOREIGN.get(seen.foreign)}",
+            report.foreign.value,
+            good=report.foreign is ForeignEtcd.NONE,
+            remedy=f"on {name}, if it is not needed: {FOREIGN.get(report.foreign)}",
         ),
     ]
 
 
-def _versions(members: tuple[Examined, ...]) -> list[Check]:
-    """One version of keel everywhere."""
-    said = {one.name: one.measured.keel for one in members if one.measured is not None}
-    newest = max(said.values(), default="", key=_numbers)
-    return [
-        _judge(
-            "keel-version",
-            name,
-            version,
-            good=version == newest,
-            remedy=f"upgrade keel on {name} to {newest}",
-        )
-        for name, version in said.items()
-    ]
-
-
-def _path(source: str, target: str, link: Link) -> list[Check]:
+def _check_path(source: str, target: str, link: Link) -> list[Check]:
     where = f"{source} -> {target}"
     if link.answered == 0:
         remedy = f"open UDP between {source} and {target}: `keel mesh status` on both"
@@ -186,12 +166,12 @@ def _path(source: str, target: str, link: Link) -> list[Check]:
     ]
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
 def _judge(what: str, where: str, value: str, *, good: bool | None, remedy: str) -> Check:
     """`good`: None where it could not be measured."""
     verdict = Verdict.UNKNOWN if good is None else Verdict.GO if good else Verdict.NO_GO
-    said = remedy if verdict is Verdict.NO_GO else ""
-    return Check(what=what, where=where, value=value, verdict=verdict, remedy=said)
+    advice = remedy if verdict is Verdict.NO_GO else ""
+    return Check(what=what, where=where, value=value, verdict=verdict, remedy=advice)

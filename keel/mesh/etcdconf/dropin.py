@@ -1,0 +1,76 @@
+"""Renders etcd.service.d/50-keel.conf: the start guard, the restart policy and the sandbox."""
+
+from __future__ import annotations
+
+from ipaddress import IPv6Network
+
+from keel.mesh.etcdconf.envfile import LAID_DIR, QUOTA_DEFAULT_BYTES
+from keel.spec.etcdoverrides import ENV_FILE, GUARD
+
+PROXY_VARIABLES = tuple(
+    name
+    for upper in ("HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "ALL_PROXY", "NO_PROXY")
+    for name in (upper, upper.lower())
+)
+"""Go reads them for the raft transport and for the gateway's dial to itself."""
+
+
+def render_drop_in(
+    prefix: IPv6Network, *, guard: str = GUARD, quota_bytes: int = QUOTA_DEFAULT_BYTES
+) -> bytes:
+    """`prefix` is the mesh's /64."""
+    return f"""\
+# Written by keel; a change here lasts until the next apply.
+[Unit]
+# Not BindsTo: it would stop etcd whenever keel is upgraded.
+After=keel-mesh.service
+Wants=keel-mesh.service
+# A start that failed is tried again for ever: the address or a quorum may be long in coming.
+StartLimitIntervalSec=0
+
+[Service]
+# `systemctl edit etcd` may set another one.
+Environment=ETCD_QUOTA_BACKEND_BYTES={quota_bytes}
+EnvironmentFile=
+EnvironmentFile={LAID_DIR}/{ENV_FILE}
+UnsetEnvironment={" ".join(PROXY_VARIABLES)}
+PermissionsStartOnly=no
+ExecStartPre=+{guard}
+Restart=on-failure
+RestartSec=5
+# etcd says that it is ready only with a quorum.
+TimeoutStartSec=10min
+# No StateDirectory=: it takes no symbolic link, as to a data disk.
+ReadWritePaths=/var/lib/keel-etcd
+UMask=0077
+LimitCORE=0
+NoNewPrivileges=yes
+CapabilityBoundingSet=
+AmbientCapabilities=
+PrivateUsers=yes
+PrivateDevices=yes
+PrivateTmp=yes
+ProtectSystem=strict
+ProtectHome=yes
+ProtectClock=yes
+ProtectKernelTunables=yes
+ProtectKernelModules=yes
+ProtectKernelLogs=yes
+ProtectControlGroups=yes
+ProtectProc=invisible
+ProcSubset=pid
+ProtectHostname=yes
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+LockPersonality=yes
+MemoryDenyWriteExecute=yes
+SystemCallArchitectures=native
+SystemCallFilter=
+SystemCallFilter=@system-service
+SystemCallFilter=~@privileged @resources
+RestrictAddressFamilies=AF_UNIX AF_INET6
+IPAddressDeny=any
+IPAddressAllow=localhost
+IPAddressAllow={prefix.compressed}
+""".encode()
