@@ -10,7 +10,7 @@ import re
 import shlex
 from collections.abc import Iterable, Mapping
 
-TYPE_CHECKING = False  # the guard loads this module and as little else as can be
+TYPE_CHECKING = False  # the start guard must not load keel.ports
 if TYPE_CHECKING:
     from keel.ports import UnitRuns
 

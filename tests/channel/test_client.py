@@ -5,6 +5,7 @@ import socket
 import threading
 import time
 from contextlib import contextmanager
+from functools import partial
 from ipaddress import IPv6Address
 
 import pytest
@@ -16,10 +17,10 @@ from keel.system.channelserver import HttpReply
 from tests import records
 from tests.cases import cases
 from tests.desk import NO_RATE, TestClock, echo, serving
+from tests.fakes.clock import VirtualClock
 from tests.raises import raises
 
 HERE = IPv6Address("::ffff:127.0.0.1")
-NOBODY = IPv6Address("::ffff:127.0.0.77")
 
 
 @contextmanager
@@ -56,6 +57,10 @@ def _raw_server(behave, *, at=HERE.compressed):
         thread.join(timeout=10)
 
 
+def _channel(port):
+    return contextlib.closing(HttpChannel(TestClock(), port=port))
+
+
 def _error(port, *, address=HERE, timeout=1.0):
     channel = HttpChannel(TestClock(), port=port, max_answer_bytes=1000)
     with pytest.raises(PeerError) as caught:
@@ -75,33 +80,30 @@ def test_an_answer_comes_back_whatever_its_status():
     def teapot(path, source, body):
         return HttpReply(status=409, body=path.encode() + b" " + body)
 
-    with serving(teapot) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with serving(teapot) as port, _channel(port) as channel:
         said = channel.post(HERE, "/v1/hello", b"text", timeout_seconds=5)
         assert said == b"/v1/hello text"
+
+
+def test_a_connection_is_reused_until_it_idled_too_long_or_the_channel_is_closed():
+    clock = VirtualClock()
+
+    def tell_port(sock):
+        answer = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n%5d" % sock.getpeername()[1]
+        sock.sendall(answer)
+        while sock.recv(65536):
+            sock.sendall(answer)
+
+    with (
+        _raw_server(tell_port) as port,
+        contextlib.closing(HttpChannel(clock, port=port)) as channel,
+    ):
+        post = partial(channel.post, HERE, "/v1/hello", b"", timeout_seconds=5)
+        (first,) = {post() for _ in range(5)}
+        clock.sleep(KEEP_SECONDS + 1)
+        second = post()
         channel.close()
-
-
-def test_one_connection_is_kept_per_peer_and_a_closed_channel_opens_another():
-    accepted = 0
-
-    def count(sock):
-        nonlocal accepted
-        accepted += 1
-        while True:
-            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
-            if not sock.recv(65536):
-                return
-
-    with _raw_server(count) as port:
-        channel = HttpChannel(TestClock(), port=port)
-        for _ in range(5):
-            assert channel.post(HERE, "/v1/hello", b"", timeout_seconds=5) == b"ok"
-        assert accepted == 1
-        channel.close()
-        assert channel.post(HERE, "/v1/hello", b"", timeout_seconds=5) == b"ok"
-        assert accepted == 2
-        channel.close()
+        assert first != second != post()
 
 
 def test_a_kept_connection_that_ends_under_a_request_is_made_anew():
@@ -109,39 +111,9 @@ def test_a_kept_connection_that_ends_under_a_request_is_made_anew():
         sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         sock.recv(65536)
 
-    with _raw_server(once) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with _raw_server(once) as port, _channel(port) as channel:
         for _ in range(3):
             assert channel.post(HERE, "/v1/hello", b"", timeout_seconds=5) == b"ok"
-        channel.close()
-
-
-def test_a_connection_that_idled_too_long_is_not_used_again():
-    class Leaping(TestClock):
-        ahead = 0.0
-
-        def monotonic(self):
-            return time.monotonic() + self.ahead
-
-    clock, ports = Leaping(), set()
-
-    def remember(path, source, body):
-        return HttpReply(status=200, body=b"")
-
-    def peer(sock):
-        ports.add(sock.getpeername()[1])
-        while True:
-            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-            if not sock.recv(65536):
-                return
-
-    with _raw_server(peer) as port:
-        channel = HttpChannel(clock, port=port)
-        channel.post(HERE, "/v1/hello", b"", timeout_seconds=5)
-        clock.ahead = KEEP_SECONDS + 1
-        channel.post(HERE, "/v1/hello", b"", timeout_seconds=5)
-        assert len(ports) == 2
-        channel.close()
 
 
 def _dribble(sock):
@@ -189,30 +161,20 @@ def test_an_answer_beyond_the_bound_is_not_read():
         assert _failure(port, timeout=5.0)[0] == "too-large"
 
 
-def _hang_up(sock):
-    sock.shutdown(socket.SHUT_RDWR)
-
-
-def _garbage(sock):
-    sock.sendall(b"\x00\x01\x02 what is this\r\n\r\n")
-
-
 def _endless(sock):
     while True:
         sock.sendall(b"HTTP/1.1 200 OK\r\n")
 
 
-def _half(sock):
-    sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
-
-
 @cases(
     "behave",
     {
-        "hangs up": _hang_up,
-        "no HTTP": _garbage,
+        "hangs up": lambda sock: sock.shutdown(socket.SHUT_RDWR),
+        "no HTTP": lambda sock: sock.sendall(b"\x00\x01\x02 what is this\r\n\r\n"),
         "a head without an end": _endless,
-        "half an answer": _half,
+        "half an answer": lambda sock: sock.sendall(
+            b"HTTP/1.1 200 \r\nContent-Length: 9\r\n\r\nhalf"
+        ),
     },
 )
 def test_a_broken_exchange_is_unreachable(behave):
@@ -237,12 +199,10 @@ def test_what_answers_no_connection_is_told_from_what_refuses_it():
 
 def test_many_are_asked_at_once_and_each_failure_stands_beside_its_member():
     others = [IPv6Address(f"::ffff:127.0.0.{number}") for number in range(40, 60)]
-    with serving(echo) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with serving(echo) as port, _channel(port) as channel:
         found = channel.post_all(
             {HERE: b"text", **{one: b"" for one in others}}, "/v1/hello", timeout_seconds=5
         )
-        channel.close()
     assert isinstance(found[HERE], bytes)
     assert found[HERE].endswith(b"text")
     for one in others:
@@ -263,16 +223,13 @@ def test_a_large_mesh_is_asked_at_once():
             return
         sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
-    with _raw_server(answer, at="::") as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with _raw_server(answer, at="::") as port, _channel(port) as channel:
         found = channel.post_all(dict.fromkeys(members, b""), "/v1/hello", timeout_seconds=30)
-        channel.close()
     assert list(found.values()) == [b"ok"] * len(members)
 
 
 def test_the_silent_cost_one_deadline_together():
-    with _raw_server(_silent) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with _raw_server(_silent) as port, _channel(port) as channel:
         started = time.monotonic()
         found = channel.post_all(
             {IPv6Address(f"::ffff:127.0.0.{number}"): b"" for number in (1, 60)},
@@ -281,7 +238,6 @@ def test_the_silent_cost_one_deadline_together():
         )
         assert time.monotonic() - started < 3
         assert isinstance(found[HERE], PeerError)
-        channel.close()
 
 
 def test_nobody_to_ask_is_no_answer():
@@ -299,10 +255,8 @@ def test_what_is_done_meanwhile_waits_for_no_answer():
     def patient(path, source, body):
         return HttpReply(status=200, body=b"after" if did.wait(5.0) else b"before")
 
-    with serving(patient) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with serving(patient) as port, _channel(port) as channel:
         found = channel.post_all({HERE: b""}, "/v1/hello", timeout_seconds=9.0, meanwhile=did.set)
-        channel.close()
     assert found == {HERE: b"after"}
 
 
@@ -313,8 +267,7 @@ def test_two_threads_take_turns_at_one_peer_within_their_deadlines():
         release.wait(10)
         return HttpReply(status=200, body=b"")
 
-    with serving(slow) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with serving(slow) as port, _channel(port) as channel:
         first: list[bytes] = []
         thread = threading.Thread(
             target=lambda: first.append(channel.post(HERE, "/v1/hello", b"", timeout_seconds=15))
@@ -326,13 +279,10 @@ def test_two_threads_take_turns_at_one_peer_within_their_deadlines():
         release.set()
         thread.join(timeout=15)
         assert first == [b""]
-        channel.close()
 
 
 def test_client_and_server_agree_on_sizes():
     limits = records.replace(NO_RATE, max_body_bytes=Limits().max_body_bytes)
-    with serving(echo, limits) as port:
-        channel = HttpChannel(TestClock(), port=port)
+    with serving(echo, limits) as port, _channel(port) as channel:
         body = b"x" * (256 << 10)
         assert channel.post(HERE, "/v1/roster", body, timeout_seconds=10).endswith(body)
-        channel.close()

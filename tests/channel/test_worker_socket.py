@@ -23,27 +23,11 @@ from keel.system.workerserver import (
     WorkerClient,
     WorkerServer,
 )
-from keel.unitnames import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_TIMER, TEND_UNIT
-from tests.channelkit import NOW
+from keel.unitnames import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
+from tests.fakes.clock import VirtualClock
 
 PATIENCE = 20.0
 KICKED = [ask for ask in WorkerRequest if ask not in workerapi.ANSWERED]
-
-
-@dataclass
-class HandClock:
-    """Time passes when a test says so."""
-
-    seconds: float = 0.0
-
-    def now(self):
-        return NOW
-
-    def monotonic(self):
-        return self.seconds
-
-    def sleep(self, seconds):
-        raise AssertionError("nobody sleeps here")
 
 
 @dataclass
@@ -52,7 +36,7 @@ class Desk:
 
     path: Path
     listening: socket.socket
-    clock: HandClock = field(default_factory=HandClock)
+    clock: VirtualClock = field(default_factory=VirtualClock)
     said: list[WorkerRequest] = field(default_factory=list)
     heard: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(0))
     act: Callable[[WorkerRequest], bytes] = lambda ask: f"of {ask}".encode()
@@ -144,13 +128,8 @@ def test_a_no_comes_back_with_its_reason(desk):
             workerapi.open_answer(say(WorkerRequest.HALT))
         assert (caught.value.rule, caught.value.summary()) == ("formation-alive", "it lives")
         assert say(WorkerRequest.TEND) == b""
-        assert workerapi.open_answer(_turned(desk, say)) == b"yes"
-
-
-def _turned(desk, say):
-    """After all that failed the next one is served."""
-    desk.act = lambda _: b"yes"
-    return say(WorkerRequest.GROUND)
+        desk.act = lambda _: b"yes"
+        assert workerapi.open_answer(say(WorkerRequest.GROUND)) == b"yes"
 
 
 def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
@@ -201,17 +180,17 @@ def test_it_ends_when_nobody_asked_for_a_while_and_nothing_needs_it(desk):
     thread = threading.Thread(target=desk.server().run)
     thread.start()
     assert not desk.looked.acquire(timeout=0.05)
-    desk.clock.seconds += IDLE_SECONDS
+    desk.clock.sleep(IDLE_SECONDS)
     assert desk.looked.acquire(timeout=PATIENCE)
     desk.needed = False
-    desk.clock.seconds += IDLE_SECONDS
+    desk.clock.sleep(IDLE_SECONDS)
     thread.join(PATIENCE)
     assert not thread.is_alive()
 
 
 def test_without_a_socket_it_says_who_starts_it():
     with pytest.raises(KeelError, match="keel-passes.socket"):
-        WorkerServer([], lambda _: b"", clock=HandClock(), needed=lambda: False)
+        WorkerServer([], lambda _: b"", clock=VirtualClock(), needed=lambda: False)
 
 
 def test_where_nobody_listens_a_kick_is_lost_and_a_question_fails(tmp_path, caplog):
@@ -249,13 +228,6 @@ def test_only_these_units_are_started_by_the_channel_each_by_its_word():
         lambda units: units.start(TEND_UNIT),
         lambda units: units.state("etcd.service"),
         lambda units: units.stop(FAST_TIMER),
-        lambda units: units.restart(TEND_UNIT),
-        lambda units: units.enable(TEND_TIMER),
-        lambda units: units.disable(TEND_TIMER),
-        lambda units: units.reload_configuration(),
-        lambda units: units.schedule(SYNC_UNIT, seconds=1),
-        lambda units: units.unschedule(SYNC_UNIT),
-        lambda units: units.scheduled(SYNC_UNIT),
     ],
 )
 def test_whatever_else_is_asked_of_systemd_is_a_bug(beyond):

@@ -53,9 +53,9 @@ class Ran:
 def run(tmp_path):
     node = FakeNet(tmp_path).node("a")
 
-    def run(answer, *argv, root=True, needs_root=True):
+    def run(answer, *argv, root=True, needs_root=True, out=None, err=None):
         node.machine.root = root
-        out, err = io.StringIO(), io.StringIO()
+        out, err = out or io.StringIO(), err or io.StringIO()
         status = main(
             argv or ("group", "act"),
             stdout=out,
@@ -310,31 +310,15 @@ UNTAKEN = {
 
 
 @pytest.mark.parametrize(("argv", "status", "said"), UNTAKEN.values(), ids=UNTAKEN)
-def test_an_answer_that_nothing_takes_is_told_and_no_bug(tmp_path, unwritable, argv, status, said):
-    err = io.StringIO()
-    answer = Report(text="data", document={})
-    found = main(
-        argv,
-        stdout=unwritable,
-        stderr=err,
-        tree=tree(answer, needs_root=False),
-        make_host=lambda chosen, stderr: FakeNet(tmp_path).node("a").host,
-    )
-    assert found == status
-    assert said in err.getvalue()
+def test_an_answer_that_nothing_takes_is_told_and_no_bug(run, unwritable, argv, status, said):
+    ran = run(Report(text="data", document={}), *argv, out=unwritable)
+    assert ran.status == status
+    assert said in ran.stderr
 
 
-def test_remarks_that_nobody_takes_change_no_status(tmp_path, unwritable):
-    out = io.StringIO()
-    answer = Report(text="data", notes=("a note",))
-    status = main(
-        ("group", "act"),
-        stdout=out,
-        stderr=unwritable,
-        tree=tree(answer, needs_root=False),
-        make_host=lambda chosen, stderr: FakeNet(tmp_path).node("a").host,
-    )
-    assert (status, out.getvalue()) == (0, "data\n")
+def test_remarks_that_nobody_takes_change_no_status(run, unwritable):
+    ran = run(Report(text="data", notes=("a note",)), err=unwritable)
+    assert (ran.status, ran.stdout) == (0, "data\n")
 
 
 COLORS = {
@@ -360,12 +344,8 @@ def test_an_unknown_option_names_the_help_of_its_own_command(run):
     assert "see `keel group act --help`" in run(AssertionError("ran"), "group", "act", "--x").stderr
 
 
-@pytest.mark.parametrize("argv", [("--color=always", "group", "act"), ("group", "act", "-v")])
-def test_common_options_stand_before_and_after_the_words(run, argv):
-    assert run(Report(), *argv).status == 0
-
-
-def test_a_common_option_between_the_words_counts():
+def test_common_options_count_before_between_and_after_the_words():
+    assert parse(TREE, ("--color=always", "mesh", "status", "-v")).verbose
     call = parse(TREE, ("-v", "mesh", "--color", "never", "status"))
     assert (call.verbose, call.color, call.options) == (True, "never", {"check": False})
 

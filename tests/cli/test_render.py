@@ -1,6 +1,5 @@
 import io
 import json
-from datetime import UTC, datetime
 
 import pytest
 
@@ -40,11 +39,7 @@ def test_a_tables_columns_line_up_and_no_cell_is_empty():
 
 PLAN = Plan(
     steps=(Step(action="raise", subject="keel0", why="missing"),),
-    waiting=(
-        Waiting(
-            what="birth", waiting_for="b", why="is down", since=datetime(2026, 1, 1, tzinfo=UTC)
-        ),
-    ),
+    waiting=(Waiting(what="birth", waiting_for="b", why="is down"),),
 )
 
 

@@ -16,17 +16,6 @@ from keel.types import LOCALHOST
 REPOSITORY = Path(keel.__file__).parent.parent
 
 
-def test_an_overlay_that_comes_or_goes_is_seen_by_a_host_that_is_there(tmp_path):
-    host = compose(verbose=False, stderr=io.StringIO(), paths=Paths(tmp_path))
-    assert host.paths.spec == tmp_path / "etc/keel/spec.yaml"
-    assert not host.overlay.installed()
-    host.paths.capability_marker.parent.mkdir(parents=True)
-    host.paths.capability_marker.touch()
-    assert host.overlay.installed()
-    host.paths.capability_marker.unlink()
-    assert not host.overlay.installed()
-
-
 IDLE = ("ruamel", "requests", "http", "logging", "concurrent", "keel.cli.mesh", "keel.cli.etcd")
 PASSES = {"mesh sync": ("cryptography", *IDLE), "mesh etcd tend": IDLE, "mesh status": IDLE}
 

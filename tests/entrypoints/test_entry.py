@@ -60,6 +60,12 @@ def test_a_command_seeks_no_garbage():
     assert python(code).stdout.splitlines() == [f"keel {keel.VERSION}", "False True"]
 
 
+def guarded(directory, source, *argv):
+    (directory / "service.py").write_text(source)
+    path = f"import sys; sys.path.insert(0, {str(directory)!r})\n"
+    return python(path + "from keel.__main__ import guarded; guarded('service')", *argv)
+
+
 BUGS = {
     "in-run": "def run():\n    raise ValueError('a secret')\n",
     "at-import": "import no_such_module_a_secret\n",
@@ -69,11 +75,7 @@ BUGS = {
 
 @pytest.mark.parametrize("source", BUGS.values(), ids=BUGS)
 def test_a_bug_is_70_and_shows_no_message(tmp_path, source):
-    (tmp_path / "buggy.py").write_text(source)
-    done = python(
-        f"import sys; sys.path.insert(0, {str(tmp_path)!r})\n"
-        "from keel.__main__ import guarded; guarded('buggy')"
-    )
+    done = guarded(tmp_path, source)
     assert done.returncode == 70
     assert "a bug in keel" in done.stderr
     assert "a secret" not in done.stderr
@@ -96,12 +98,7 @@ def test_what_keeps_a_service_from_starting_is_told_with_its_remedy(tmp_path):
 
 
 def test_with_v_a_bug_shows_where_it_came_from(tmp_path):
-    (tmp_path / "buggy.py").write_text(BUGS["in-run"])
-    done = python(
-        f"import sys; sys.path.insert(0, {str(tmp_path)!r})\n"
-        "from keel.__main__ import guarded; guarded('buggy')",
-        "-v",
-    )
+    done = guarded(tmp_path, BUGS["in-run"], "-v")
     assert done.returncode == 70
     assert "Traceback" in done.stderr
 
@@ -159,11 +156,7 @@ def test_streams_that_take_nothing_are_no_bug(line, status, said):
 
 
 def test_an_interrupt_at_the_import_is_one(tmp_path):
-    (tmp_path / "slow.py").write_text("raise KeyboardInterrupt\n")
-    done = python(
-        f"import sys; sys.path.insert(0, {str(tmp_path)!r})\n"
-        "from keel.__main__ import guarded; guarded('slow')"
-    )
+    done = guarded(tmp_path, "raise KeyboardInterrupt\n")
     assert (done.returncode, done.stderr.splitlines()[0]) == (130, "keel: error: interrupted")
 
 

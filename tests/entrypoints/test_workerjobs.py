@@ -103,20 +103,12 @@ def units_with(real, run):
     return InProcessUnits(real, {TEND_UNIT: Job("here", run)})
 
 
-def test_a_kicked_pass_runs_here_and_systemd_starts_nothing(real):
-    ran: list[str] = []
-    units_with(real, lambda: ran.append("tend")).start(TEND_UNIT, block=False)
-    wait_for_all("here")
-    assert ran == ["tend"]
-    assert not real.unit(TEND_UNIT).starts
-
-
 def test_whoever_waits_for_a_pass_has_systemd_start_it(real):
     units_with(real, lambda: None).start(TEND_UNIT)
     assert real.unit(TEND_UNIT).starts == 1
 
 
-def test_every_other_unit_is_systemds(real):
+def test_a_requested_pass_runs_here_and_every_other_unit_is_systemds(real):
     ran: list[str] = []
     warm = units_with(real, lambda: ran.append("tend"))
     warm.enable(CHANNEL_SOCKET)

@@ -8,7 +8,7 @@ import pytest
 
 from keel.errors import EtcdError, Internal
 from keel.mesh import etcdclient
-from keel.mesh.etcdclient import GatewayClient, Ports, those_with_leader
+from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
 from keel.ports.etcd import DataHash, EtcdMember, EtcdStatus, KeyCount, KeyValue
@@ -81,9 +81,9 @@ def test_keys_are_counted_at_a_revision_and_none_is_sent(gateway):
     answer = '{"header":{"cluster_id":"1", "revision":"2005"}, "count":"2000"}'
     gateway.says(answer.encode())
     assert gateway.client.count_keys() == KeyCount(revision=2005, count=2000)
-    _, _, wish = asked(gateway)
+    _, _, request = asked(gateway)
     every = {"key": "AA==", "range_end": "AA==", "count_only": True}
-    assert wish == every | {"serializable": False, "revision": "0"}
+    assert request == every | {"serializable": False, "revision": "0"}
     gateway.says(answer.encode())
     found = gateway.client.count_keys(revision=7, local=True)
     assert found == KeyCount(revision=7, count=2000)
@@ -97,9 +97,9 @@ def test_keys_are_read_a_page_at_a_time(gateway):
         KeyValue(key=b"a", value=b"\x00\xff", lease=7587),
         KeyValue(key=b"b", value=b""),
     )
-    _, _, wish = asked(gateway)
+    _, _, request = asked(gateway)
     asks = {"key": "YQ==", "range_end": "AA==", "serializable": True}
-    assert wish == asks | {"limit": "2", "revision": "5"}
+    assert request == asks | {"limit": "2", "revision": "5"}
 
 
 def test_keys_are_written_at_once_and_all_of_them(gateway):
@@ -108,8 +108,8 @@ def test_keys_are_written_at_once_and_all_of_them(gateway):
     wanted = KeyValue(key=b"a", value=b"1", lease=7)
     gateway.client.write_keys([wanted], [b"b"])
     put = {"requestPut": {"key": "YQ==", "value": "MQ==", "lease": "7"}}
-    wishes = [put, {"requestDeleteRange": {"key": "Yg=="}}]
-    assert asked(gateway)[2] == {"success": wishes}
+    operations = [put, {"requestDeleteRange": {"key": "Yg=="}}]
+    assert asked(gateway)[2] == {"success": operations}
     with pytest.raises(Internal):
         gateway.client.write_keys([wanted], ())
 
@@ -160,7 +160,9 @@ def test_a_look_asks_for_status_and_linearizable_list_on_one_connection(gateway)
 
 def test_a_look_asks_no_list_of_one_without_a_leader(gateway):
     gateway.says(STATUS_NO_LEADER.encode())
-    assert gateway.client.look().members is None
+    status = gateway.client.look()
+    assert (status.leader, status.learner, status.members) == (0, True, None)
+    assert status.errors == ("etcdserver: no leader",)
     assert len(gateway.requests) == 1
 
 
@@ -176,12 +178,6 @@ def test_a_look_without_its_list_has_the_status(gateway):
 def test_a_look_at_one_that_says_nothing_fails(gateway):
     gateway.says(b"", status=503)
     assert error_of(gateway.client.look).grpc_code == GrpcCode.UNKNOWN
-
-
-def test_what_is_zero_is_left_out(gateway):
-    gateway.says(STATUS_NO_LEADER.encode())
-    found = gateway.client.status()
-    assert (found.leader, found.learner, found.errors) == (0, True, ("etcdserver: no leader",))
 
 
 def test_it_is_asked_as_somebody_else(gateway, tmp_path):
@@ -217,7 +213,7 @@ ID = str(LEARNER.id)
 
 
 @pytest.mark.parametrize(
-    ("call", "path", "wish"),
+    ("call", "path", "sent"),
     [
         (lambda client: client.status(), "maintenance/status", {}),
         (lambda client: client.promote(LEARNER.id), "cluster/member/promote", {"ID": ID}),
@@ -237,11 +233,11 @@ ID = str(LEARNER.id)
     ],
     ids=["status", "promote", "remove", "move leader", "disarm", "compact", "defragment"],
 )
-def test_a_call_in_etcd_s_words_with_a_time_below_the_client_s_own(gateway, call, path, wish):
+def test_a_call_in_etcd_s_words_with_a_time_below_the_client_s_own(gateway, call, path, sent):
     gateway.says(STATUS.encode())
     call(gateway.client)
     first, headers, body = asked(gateway)
-    assert (first, body) == (f"POST /v3/{path} HTTP/1.0", wish)
+    assert (first, body) == (f"POST /v3/{path} HTTP/1.0", sent)
     assert headers["grpc-timeout"] == "15000m"
 
 
@@ -431,6 +427,7 @@ def test_nobody_there_is_no_answer(tmp_path):
         LOCALHOST, files, VirtualClock(), ports=etcdclient.Ports(client=port, peer=port)
     )
     assert error_of(client.status).grpc_code == GrpcCode.UNAVAILABLE
+    assert error_of(client.served).grpc_code == GrpcCode.UNAVAILABLE
     assert cause_of(error_of(client.status)) is Cause.NO_ANSWER
 
 
@@ -445,6 +442,7 @@ class Hurried(VirtualClock):
 def test_the_deadline_covers_the_whole_exchange(gateway):
     gateway.says(STATUS.encode())
     gateway.clock = Hurried()
+    assert error_of(lambda: gateway.client.served(timeout_seconds=5)).grpc_code == GrpcCode.DEADLINE
     assert error_of(lambda: gateway.client.status(timeout_seconds=5)).grpc_code == GrpcCode.DEADLINE
 
 
@@ -491,36 +489,12 @@ def test_members_are_asked_at_once_and_silence_is_no_leader(gateway):
 
 
 def test_the_leaf_that_is_shown_is_read_without_being_trusted(gateway, tmp_path):
-    shown = pem_leaf(gateway.files.member)
+    shown = der(parse_credential(Secret(gateway.files.member.read_bytes())).leaf)
     stranger = write_files(tmp_path, generation=2)
-    client = GatewayClient(
-        LOCALHOST,
-        replace(gateway.files, trust=stranger.trust),
-        gateway.clock,
-        ports=Ports(client=gateway.port, peer=gateway.port),
-    )
-    assert client.served() == (shown, shown)
+    gateway.files = replace(gateway.files, trust=stranger.trust)
+    assert gateway.client.served() == (shown, shown)
 
 
 def test_a_server_that_names_no_root_accepts_none_that_is_known(gateway):
     """Python's names none; etcd's are read in the lab."""
     assert gateway.client.accepts() == frozenset()
-
-
-def test_no_handshake_is_an_error_of_etcd(gateway):
-    client = GatewayClient(
-        LOCALHOST, gateway.files, gateway.clock, ports=Ports(client=1, peer=gateway.port)
-    )
-    with pytest.raises(EtcdError) as caught:
-        client.served()
-    assert caught.value.grpc_code == GrpcCode.UNAVAILABLE
-
-
-def test_a_handshake_has_a_deadline(gateway):
-    with pytest.raises(EtcdError) as caught:
-        gateway.client.served(timeout_seconds=0.0)
-    assert caught.value.grpc_code == GrpcCode.DEADLINE
-
-
-def pem_leaf(path):
-    return der(parse_credential(Secret(path.read_bytes())).leaf)

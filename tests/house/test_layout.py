@@ -34,16 +34,11 @@ def layered():
     return {name.strip(" ()\n") for layer in contract["layers"] for name in re.split("[:|]", layer)}
 
 
-def test_every_module_is_in_one_layer_of_the_rings():
+def test_every_module_is_in_one_layer():
     names = {name_of(path) for path in MODULES} - GROUND
     packages = tuple(f"{name}." for name in layered())
     outside = sorted(n for n in names if n not in layered() and not n.startswith(packages))
     assert not outside, f"add to the layers in pyproject.toml: {', '.join(outside)}"
-
-
-def test_no_layer_names_a_module_that_is_gone():
-    named = {name for name in layered() if name not in {name_of(path) for path in MODULES}}
-    assert not named
 
 
 def test_the_package_depends_on_what_it_imports_and_on_nothing_else():

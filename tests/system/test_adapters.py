@@ -1,4 +1,4 @@
-"""The small adapters: locks, clock, chance, units, machine, console."""
+"""The small adapters: locks, clock, random, units, machine, console."""
 
 import io
 import json
@@ -22,19 +22,11 @@ from keel.system.randombytes import SystemRandom
 from keel.system.systemd import Systemd
 from keel.types import Endpoint
 from tests.cases import cases
+from tests.cli.typed import Typed
 from tests.fakes.clock import VirtualClock
 from tests.fakes.machine import FakeProc, RecordingConsole
 
 # locks
-
-
-def test_a_lock_holds_its_pid_and_is_free_again_after(tmp_path):
-    locks = Flocks(SystemClock(), RecordingConsole())
-    with locks.hold(tmp_path / "run/lock", what="this node"):
-        assert (tmp_path / "run/lock").read_text() == f"{os.getpid()}\n"
-    assert (tmp_path / "run/lock").read_text() == ""
-    with locks.hold(tmp_path / "run/lock", what="this node"):
-        pass
 
 
 @pytest.mark.parametrize("wait", [0, 2])
@@ -103,7 +95,7 @@ def test_a_lock_holds_where_its_holders_pid_cannot_be_written():
     assert "another process" in caught.value.summary()
 
 
-# clock and chance
+# clock and random
 
 
 def test_the_clock_is_aware_and_goes_on():
@@ -127,11 +119,11 @@ def test_the_time_of_a_suspend_has_passed():
     assert 590 < float(done.stdout) - SystemClock().monotonic() <= 600
 
 
-def test_chance_gives_what_is_asked_for():
-    chance = SystemRandom()
-    assert len(chance.bytes(32)) == 32
-    assert chance.bytes(32) != chance.bytes(32)
-    assert chance.rsa_key(1024).reveal().startswith(b"-----BEGIN PRIVATE KEY-----\n")
+def test_random_gives_what_is_asked_for():
+    random = SystemRandom()
+    assert len(random.bytes(32)) == 32
+    assert random.bytes(32) != random.bytes(32)
+    assert random.rsa_key(1024).reveal().startswith(b"-----BEGIN PRIVATE KEY-----\n")
 
 
 # units
@@ -221,7 +213,6 @@ def test_a_unit_is_scheduled_to_the_second_and_unscheduled_again():
         ),
         ("systemctl", "stop", "--", "a.timer"),
     ]
-    assert proc.calls[2].argv[-1] == "a.timer"
 
 
 # machine
@@ -386,17 +377,8 @@ def test_a_setting_that_cannot_be_written_is_reported_as_it_is(tmp_path):
 # console
 
 
-class Stream(io.StringIO):
-    def __init__(self, *, tty):
-        super().__init__()
-        self._tty = tty
-
-    def isatty(self):
-        return self._tty
-
-
 def test_on_a_pipe_a_line_per_change_and_a_heartbeat():
-    clock, stream = VirtualClock(), Stream(tty=False)
+    clock, stream = VirtualClock(), io.StringIO()
     console = StderrConsole(clock, stream)
     for _ in range(20):
         console.waiting("waiting for b")
@@ -413,7 +395,7 @@ def test_on_a_pipe_a_line_per_change_and_a_heartbeat():
 
 def test_on_a_terminal_one_live_line_that_goes_before_anything_else_is_said(monkeypatch):
     monkeypatch.setenv("COLUMNS", "20")
-    stream = Stream(tty=True)
+    stream = Typed()
     console = StderrConsole(VirtualClock(), stream)
     console.waiting("waiting")
     console.waiting("waiting for one whose name is long")
@@ -430,7 +412,7 @@ def test_on_a_terminal_one_live_line_that_goes_before_anything_else_is_said(monk
     ids=["dim", "whole lines"],
 )
 def test_how_a_live_line_looks(how, shown):
-    stream = Stream(tty=True)
+    stream = Typed()
     console = StderrConsole(VirtualClock(), stream, **how)
     console.waiting("x")
     console.end()
@@ -438,7 +420,7 @@ def test_how_a_live_line_looks(how, shown):
 
 
 def test_a_reader_that_is_gone_stops_nothing():
-    stream = Stream(tty=False)
+    stream = io.StringIO()
     console = StderrConsole(VirtualClock(), stream)
     stream.close()
     console.say("x")

@@ -117,19 +117,13 @@ def test_the_kernels_interface_is_made_with_its_key_by_stdin(played):
 def test_one_that_is_up_keeps_its_socket_and_gets_only_its_key(played):
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.changes() == [("wg set keel0 private-key /dev/stdin", PRIVATE_TEXT)]
+    assert len(played.proc.calls) == 3  # a join waits for each: link and device are read once
 
 
 def test_one_that_is_as_wanted_is_left_alone(played):
     played.proc.answers[SHOW_DEVICE] = _dump(key=wg_pair(PRIVATE).public)
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.changes() == []
-
-
-def test_raising_looks_once(played):
-    """A join waits for every look: each is a program's start."""
-    played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
-    looks = [call.argv for call in played.proc.calls if call.argv in (SHOW_LINK, SHOW_DEVICE)]
-    assert looks == [SHOW_LINK, SHOW_DEVICE]
 
 
 @cases(
