@@ -34,7 +34,7 @@ class RemovalView(Struct, frozen=True, kw_only=True):
     is_signer: bool
     answers: bool  # it is pinged only with --lost
     blocked: bool
-    voted: bool  # this node has voted against it already
+    voted: bool  # this node has voted against it, among the present members
     listed: bool  # in the etcd cluster
     admitter: str = ""
 

@@ -25,7 +25,7 @@ from keel.mesh.lifecycle.removalpolicy import Mode, RemovalView
 from keel.mesh.membership import members, recordbuilder
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.recordbuilder import Right
-from keel.mesh.membership.records import Admission, Genesis, Vote
+from keel.mesh.membership.records import Admission, Genesis
 from keel.mesh.membership.truststore import with_block
 from keel.mesh.node import store
 from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange
@@ -150,7 +150,7 @@ def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
         is_signer=signer.signer_of(State(host, node)) == member.key,
         answers=answers,
         blocked=member.key in node.blocked,
-        voted=_own_vote(node, member.key) is not None,
+        voted=recordbuilder.current_vote(node.roster, node.key, member.key) is not None,
         listed=record is not None and member.address in record.members,
         admitter=_admitter_name(node, member.key),
     )
@@ -168,7 +168,7 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     why = VOTED if means is Means.VOTE else BLOCKED
     store.save_trust(host, with_block(node.trust, subject, why=why, now=host.clock.now()))
     node = store.require(host)
-    own = _own_vote(node, subject)
+    own = recordbuilder.current_vote(node.roster, node.key, subject)
     if means is not Means.VOTE or not live:
         return node, ()
     if own is not None:
@@ -224,14 +224,6 @@ def _already_removed(node: Node, text: str) -> Removed | None:
             if text in (name, key, address.compressed):
                 gone = PeerRemoval(subject=key, name=name, address=address, means=Means.REMOVAL)
                 return _result(node, gone)
-    return None
-
-
-def _own_vote(node: Node, subject: SigningKey) -> bytes | None:
-    for entry in node.roster.entries.values():
-        vote = entry.body
-        if isinstance(vote, Vote) and (vote.voter, vote.subject) == (node.key, subject):
-            return entry.raw
     return None
 
 

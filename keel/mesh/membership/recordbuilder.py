@@ -52,18 +52,32 @@ def new_removal(
 def new_vote(
     roster: Roster, pair: SigningPair, subject: SigningKey, *, now: datetime, nonce: Nonce
 ) -> Envelope:
-    resolution = resolve(roster)
-    chains = {entry.record for key in resolution.live for entry in resolution.chain(key)}
     body = Vote(
         mesh=roster.mesh,
         subject=subject,
         standing=_standing_records(roster, subject),
-        electorate=tuple(sorted({roster.founding.record, *chains})),
+        electorate=_electorate(roster),
         voter=pair.public,
         time=now,
         nonce=nonce,
     )
     return dsse.seal(VOTE, body, pair)
+
+
+def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> bytes | None:
+    """The voter's vote among today's members. One from before others left may never suffice."""
+    wanted = (voter, subject, _electorate(roster))
+    for entry in roster.entries.values():
+        vote = entry.body
+        if isinstance(vote, Vote) and (vote.voter, vote.subject, vote.electorate) == wanted:
+            return entry.raw
+    return None
+
+
+def _electorate(roster: Roster) -> tuple[RecordHash, ...]:
+    resolution = resolve(roster)
+    chains = {entry.record for key in resolution.live for entry in resolution.chain(key)}
+    return tuple(sorted({roster.founding.record, *chains}))
 
 
 def _standing_records(roster: Roster, subject: SigningKey) -> tuple[RecordHash, ...]:

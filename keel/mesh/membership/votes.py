@@ -5,7 +5,8 @@
 (V2) Votes on one subject suffice if some set of them comes from more than half of the union of
      their electorates.
 (V3) Such sets are searched within each electorate and within the union of each two. More votes only
-     add sets, so a majority is never lost. One across three different electorates can be missed.
+     add sets, so a majority is never lost. One across three different electorates is missed until
+     the voters vote again.
 (V4) A vote stays valid after its voter was removed, as long as the voter's admission stands.
 """
 
