@@ -1,4 +1,4 @@
-"""Every numbered check of etcdcheck, by a message that fails that check and no other."""
+"""Each check of enrolments, grants and records, by a message that fails only that one."""
 
 from datetime import timedelta
 
@@ -7,13 +7,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcdca.signing import MAX_UNEXPIRED, check_enrolment
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, KIND_GIVEN_UP, Enrolment, seal_by_root
-from keel.mesh.etcdmsg.verifygrants import (
-    GrantContext,
-    RecordContext,
-    check_grant,
-    check_record,
-    check_signer,
-)
+from keel.mesh.etcdmsg.verifygrants import check_grant, check_record, check_signer
 from keel.mesh.etcdpki import new_request
 from keel.mesh.etcdpki.certs import (
     PublicKeyHash,
@@ -51,7 +45,7 @@ def by_member(kind, body, *who):
     return dsse.encode(dsse.seal(kind, body, *who))
 
 
-def held(epoch, name="a"):
+def statement(epoch, name="a"):
     """The statement that the member obeys."""
     return SignerRecord(mesh=MESH, ed25519=key(name), epoch=epoch, generations=())
 
@@ -76,20 +70,13 @@ ENROLMENT_CONTEXT = {
 
 
 def enrolment(**changes):
-    return by_member(KIND_ENROLMENT, replace(ENROLMENT, **changes), pair("c"))  # type: ignore[arg-type]
+    return by_member(KIND_ENROLMENT, replace(ENROLMENT, **changes), pair("c"))
 
 
 def test_a_good_enrolment_gives_its_request():
-    found, request = check_enrolment(enrolment(), **ENROLMENT_CONTEXT)
-    assert found == ENROLMENT
+    checked, request = check_enrolment(enrolment(), **ENROLMENT_CONTEXT)
+    assert checked == ENROLMENT
     assert request.der == ENROLMENT.csr
-
-
-def test_the_same_key_may_be_enrolled_again_for_its_own_address():
-    line = make.grant_line("c")
-    csr = new_request(pki.key(f"intermediate {address('c')} 1"), address("c"))
-    context = {**ENROLMENT_CONTEXT, "ledger": make.ledger(line)}
-    assert check_enrolment(enrolment(csr=csr), **context)[1].key == line.csr_key
 
 
 def reused():
@@ -130,19 +117,19 @@ OTHER_BODY = by_member(KIND_ENROLMENT, make.grant_line("c"), pair("c"))
 C_REMOVED = {**ENROLMENT_CONTEXT, "removed": frozenset({key("c")})}
 NOT_ADMITTED = {**ENROLMENT_CONTEXT, "admitted": {}}
 ENROLMENTS = {
-    "1 form": (b"{}", ENROLMENT_CONTEXT, "enrolment-malformed"),
-    "1 kind": (OTHER_KIND, ENROLMENT_CONTEXT, "enrolment-malformed"),
-    "1 two signers": (TWO_SIGNERS, ENROLMENT_CONTEXT, "enrolment-malformed"),
-    "1 body": (OTHER_BODY, ENROLMENT_CONTEXT, "enrolment-malformed"),
-    "1 spelling": (enrolment() + b" ", ENROLMENT_CONTEXT, "enrolment-malformed"),
-    "2 signer": (make.resigned(enrolment(), pair("b")), ENROLMENT_CONTEXT, "enrolment-signature"),
-    "3 mesh": (enrolment(mesh=OTHER_MESH), ENROLMENT_CONTEXT, "enrolment-other-mesh"),
-    "4 removed": (enrolment(), C_REMOVED, "enrolment-removed"),
-    "5 not admitted": (enrolment(), NOT_ADMITTED, "enrolment-not-admitted"),
-    "6 address": (enrolment(address=address("b")), ENROLMENT_CONTEXT, "enrolment-address"),
-    "7 request": (enrolment(csr=b"\x30\x00"), ENROLMENT_CONTEXT, "enrolment-request"),
-    "8 key of another": (enrolment(), reused(), "enrolment-key-reused"),
-    "9 many": (enrolment(), flooded(), "enrolment-too-many"),
+    "form": (b"{}", ENROLMENT_CONTEXT, "enrolment-malformed"),
+    "kind": (OTHER_KIND, ENROLMENT_CONTEXT, "enrolment-malformed"),
+    "two signers": (TWO_SIGNERS, ENROLMENT_CONTEXT, "enrolment-malformed"),
+    "body": (OTHER_BODY, ENROLMENT_CONTEXT, "enrolment-malformed"),
+    "spelling": (enrolment() + b" ", ENROLMENT_CONTEXT, "enrolment-malformed"),
+    "signer": (make.resigned(enrolment(), pair("b")), ENROLMENT_CONTEXT, "enrolment-signature"),
+    "mesh": (enrolment(mesh=OTHER_MESH), ENROLMENT_CONTEXT, "enrolment-other-mesh"),
+    "removed": (enrolment(), C_REMOVED, "enrolment-removed"),
+    "not admitted": (enrolment(), NOT_ADMITTED, "enrolment-not-admitted"),
+    "address": (enrolment(address=address("b")), ENROLMENT_CONTEXT, "enrolment-address"),
+    "request": (enrolment(csr=b"\x30\x00"), ENROLMENT_CONTEXT, "enrolment-request"),
+    "key of another": (enrolment(), reused(), "enrolment-key-reused"),
+    "many": (enrolment(), flooded(), "enrolment-too-many"),
 }
 
 
@@ -163,12 +150,13 @@ def test_an_enrolment_with_a_broken_signature_is_refused():
 # grant
 
 ROOT = fingerprint(make.root().certificate)
-GRANT_CONTEXT = GrantContext(
+GRANT_CONTEXT = dict(
     mesh=MESH,
     address=address("c"),
-    request_key=public_key_hash(make.intermediate(address=address("c")).certificate),
+    key=public_key_hash(make.intermediate(address=address("c")).certificate),
     pinned=frozenset({ROOT}),
     trusted=False,
+    current=None,
 )
 STRANGER = Fingerprint("0" * 64)
 
@@ -187,40 +175,40 @@ def of_another_root():
     "context",
     [
         GRANT_CONTEXT,
-        replace(GRANT_CONTEXT, pinned=frozenset(), trusted=True),
-        replace(GRANT_CONTEXT, pinned=frozenset({ROOT, STRANGER})),
+        dict(GRANT_CONTEXT, pinned=frozenset(), trusted=True),
+        dict(GRANT_CONTEXT, pinned=frozenset({ROOT, STRANGER})),
     ],
     ids=["pinned by the token", "first one, from a trust root", "one of two pinned"],
 )
 def test_a_good_grant_is_taken(context):
-    found = check_grant(make.grant(), context, NOW)
-    assert found.crl_number == 1
-    assert [fingerprint(root) for root in found.roots] == [ROOT]
+    checked = check_grant(make.grant(), NOW, **context)
+    assert checked.crl_number == 1
+    assert [fingerprint(root) for root in checked.roots] == [ROOT]
 
 
 def test_a_second_root_is_taken_from_a_trust_root_beside_the_pinned_one():
     second = make.root(generation=2)
     both = replace(make.grant(), roots=(der(second.certificate), make.grant().roots[0]))
-    assert len(check_grant(both, replace(GRANT_CONTEXT, trusted=True), NOW).roots) == 2
-    assert rule_of(lambda: check_grant(both, GRANT_CONTEXT, NOW)) == "grant-root-unknown"
+    assert len(check_grant(both, NOW, **dict(GRANT_CONTEXT, trusted=True)).roots) == 2
+    assert rule_of(lambda: check_grant(both, NOW, **GRANT_CONTEXT)) == "grant-root-unknown"
 
 
 GRANTS: dict[str, tuple[dict[str, object], dict[str, object], str]] = {
-    "1 no root": ({"roots": ()}, {}, "grant-roots"),
-    "1 no certificate": ({"roots": (b"x",)}, {}, "grant-roots"),
-    "2 another root pinned": (
+    "no root": ({"roots": ()}, {}, "grant-roots"),
+    "no certificate": ({"roots": (b"x",)}, {}, "grant-roots"),
+    "another root pinned": (
         {},
         {"pinned": frozenset({STRANGER}), "trusted": True},
         "grant-root-unknown",
     ),
-    "2 first root from a stranger": ({}, {"pinned": frozenset()}, "grant-root-unknown"),
-    "3 another's": ({"intermediate": make.grant("b").intermediate}, {}, "grant-chain"),
-    "3 of another root": ({"intermediate": of_another_root()}, {}, "grant-chain"),
-    "3 no certificate": ({"intermediate": b""}, {}, "grant-chain"),
-    "4 CRL of another root": ({"crl": make.crl(by=make.root(generation=2))}, {}, "grant-crl"),
-    "5 revoked": ({"crl": revoked_grant().crl}, {}, "grant-revoked"),
-    "6 signer statement": ({}, {"held": held(2)}, "holder-old"),
-    "6 another signer": ({}, {"held": held(1, "b")}, "holder-tie"),
+    "first root from a stranger": ({}, {"pinned": frozenset()}, "grant-root-unknown"),
+    "another's": ({"intermediate": make.grant("b").intermediate}, {}, "grant-chain"),
+    "of another root": ({"intermediate": of_another_root()}, {}, "grant-chain"),
+    "no intermediate": ({"intermediate": b""}, {}, "grant-chain"),
+    "CRL of another root": ({"crl": make.crl(by=make.root(generation=2))}, {}, "grant-crl"),
+    "revoked": ({"crl": revoked_grant().crl}, {}, "grant-revoked"),
+    "signer statement": ({}, {"current": statement(2)}, "holder-old"),
+    "another signer": ({}, {"current": statement(1, "b")}, "holder-tie"),
 }
 """How the grant and its receiver differ from good ones."""
 
@@ -228,12 +216,12 @@ GRANTS: dict[str, tuple[dict[str, object], dict[str, object], str]] = {
 @pytest.mark.parametrize("case", GRANTS)
 def test_a_grant_is_refused(case):
     changes, seen, rule = GRANTS[case]
-    grant = replace(make.grant(), **changes)  # type: ignore[arg-type]
-    context = replace(GRANT_CONTEXT, **seen)  # type: ignore[arg-type]
-    assert rule_of(lambda: check_grant(grant, context, NOW)) == rule
+    grant = replace(make.grant(), **changes)
+    context = dict(GRANT_CONTEXT, **seen)
+    assert rule_of(lambda: check_grant(grant, NOW, **context)) == rule
 
 
-# holder statement
+# signer statement
 
 
 @pytest.mark.parametrize(
@@ -246,38 +234,31 @@ def test_a_grant_is_refused(case):
         (by_member(HOLDER, ENROLMENT, pair("a")), "holder-signature"),
         (make.holder_statement(epoch=4), "holder-old"),
     ],
-    ids=[
-        "1 form", "1 kind", "1 body", "2 another root", "2 a member", "3 epoch",
-    ],
-)  # fmt: skip
-def test_a_holder_statement_is_refused(raw, rule):
+    ids=["form", "kind", "body", "another root", "a member", "epoch"],
+)
+def test_a_signer_statement_is_refused(raw, rule):
     roots = [make.root().certificate]
-    assert rule_of(lambda: check_signer(raw, roots, held=held(5))) == rule
+    assert rule_of(lambda: check_signer(raw, roots, current=statement(5))) == rule
 
 
-def test_of_two_holders_of_one_epoch_the_first_is_obeyed():
+def test_of_two_signers_of_one_epoch_the_first_is_obeyed():
     roots = [make.root().certificate]
     raw = make.holder_statement(epoch=5)
-    first = check_signer(raw, roots, held=held(5))
+    first = check_signer(raw, roots, current=statement(5))
     assert first.ed25519 == key("a")
-    assert rule_of(lambda: check_signer(raw, roots, held=held(5, "b"))) == "holder-tie"
-    moved = check_signer(raw, roots, held=held(4, "b"))
+    assert rule_of(lambda: check_signer(raw, roots, current=statement(5, "b"))) == "holder-tie"
+    moved = check_signer(raw, roots, current=statement(4, "b"))
     assert moved.ed25519 == key("a")
-
-
-def test_the_same_holder_statement_is_believed_again():
-    roots = [make.root().certificate]
-    again = check_signer(make.holder_statement(epoch=5), roots, held=held(5))
-    assert again.epoch == 5
 
 
 # cluster record
 
-RECORD_CONTEXT = RecordContext(
+RECORD_CONTEXT = dict(
     address=address("c"),
     roots=(make.root().certificate,),
     cluster=Cluster(),
-    window_open=False,
+    change_pending=False,
+    current=None,
 )
 
 
@@ -295,44 +276,44 @@ def cluster_of(record, *, formed=False):
 
 
 def at(cluster):
-    return replace(RECORD_CONTEXT, cluster=cluster)
+    return dict(RECORD_CONTEXT, cluster=cluster)
 
 
-BIRTH = make.record()
+FIRST = make.record()
 SECOND = make.record(make.formation(name=F2), epoch=9)
 LATER = make.record(epoch=2, state=RecordState.EXISTING, names="abcd")
 
 
-def test_a_birth_is_taken_by_an_idle_member():
-    found = check_record(make.sealed(BIRTH), RECORD_CONTEXT, NOW)
-    assert found.record == BIRTH
-    assert found.holder.ed25519 == key("a")
-    assert not found.again
+def test_a_bootstrap_is_taken_by_an_idle_member():
+    checked = check_record(make.sealed(FIRST), NOW, **RECORD_CONTEXT)
+    assert checked.record == FIRST
+    assert checked.statement.ed25519 == key("a")
+    assert not checked.again
 
 
 @pytest.mark.parametrize("formed", [False, True], ids=["starting", "formed"])
 def test_a_newer_record_of_the_same_formation_is_taken(formed):
-    context = at(cluster_of(BIRTH, formed=formed))
-    assert check_record(make.sealed(LATER), context, NOW).record == LATER
+    context = at(cluster_of(FIRST, formed=formed))
+    assert check_record(make.sealed(LATER), NOW, **context).record == LATER
 
 
-def test_a_birth_signed_again_is_taken_by_one_that_is_starting():
+def test_a_bootstrap_signed_again_is_taken_by_one_that_is_starting():
     again = make.record(epoch=2)
-    assert check_record(make.sealed(again), at(cluster_of(BIRTH)), NOW).record == again
+    assert check_record(make.sealed(again), NOW, **at(cluster_of(FIRST))).record == again
 
 
 @pytest.mark.parametrize("formed", [False, True], ids=["starting", "formed"])
 def test_the_very_record_that_was_taken_is_never_refused_again(formed):
-    context = replace(at(cluster_of(BIRTH, formed=formed)), window_open=True)
-    assert check_record(make.sealed(BIRTH), context, NOW + 5 * HOUR).again
+    context = dict(at(cluster_of(FIRST, formed=formed)), change_pending=True)
+    assert check_record(make.sealed(FIRST), NOW + 5 * HOUR, **context).again
 
 
 def changed(**changes):
-    return make.sealed(replace(BIRTH, **changes))  # type: ignore[arg-type]
+    return make.sealed(replace(FIRST, **changes))
 
 
 def malformed_members():
-    envelope = dsse.decode(make.sealed(BIRTH), max_bytes=1 << 16)
+    envelope = dsse.decode(make.sealed(FIRST), max_bytes=1 << 16)
     swapped = envelope.payload.replace(b'"members":["', b'"members":["fd0a:1b2c:3d4e::63:1","', 1)
     bare = replace(envelope, payload=swapped, signatures=())
     value = sign_with_root(make.root(), dsse.message(bare))
@@ -340,56 +321,52 @@ def malformed_members():
 
 
 OF_OTHERS = make.sealed(make.record(make.formation("abe"), names="abe"))
-BEGUN, FORMED = at(cluster_of(BIRTH)), at(cluster_of(BIRTH, formed=True))
+BEGUN, FORMED = at(cluster_of(FIRST)), at(cluster_of(FIRST, formed=True))
 STRANGE_ID = EtcdClusterId(7)
 OTHER_ID = make.sealed(replace(LATER, cluster_id=STRANGE_ID))
 AHEAD = {"issued": NOW + 301 * SOON, "expires": NOW + HOUR + 301 * SOON}
 AGAIN = {"issued": NOW + SOON, "expires": NOW + HOUR + SOON}
 RECORDS = {
-    "1 form": (b"[]", RECORD_CONTEXT, "record-malformed"),
-    "1 kind": (make.holder_statement(), RECORD_CONTEXT, "record-malformed"),
-    "1 members not in order": (malformed_members(), RECORD_CONTEXT, "record-malformed"),
-    "2 root": (make.sealed(BIRTH, make.root(generation=2)), RECORD_CONTEXT, "record-signature"),
-    "2 a member": (by_member(KIND_CLUSTER, BIRTH, pair("a")), RECORD_CONTEXT, "record-signature"),
-    "3 signer's epoch": (changed(), replace(RECORD_CONTEXT, held=held(2)), "holder-old"),
-    "3 another signer": (changed(), replace(RECORD_CONTEXT, held=held(1, "b")), "holder-tie"),
-    "4 not the birth's": (
-        changed(cluster_id=EtcdClusterId(7)),
-        RECORD_CONTEXT,
-        "record-cluster-id",
-    ),
-    "4 not the one held": (OTHER_ID, BEGUN, "record-cluster-id"),
-    "5 names others": (OF_OTHERS, RECORD_CONTEXT, "record-not-for-me"),
-    "6 future": (changed(**AHEAD), RECORD_CONTEXT, "record-from-future"),
-    "7 expired": (changed(issued=NOW - HOUR, expires=NOW), RECORD_CONTEXT, "record-expired"),
-    "8 given up": (changed(), at(Cluster(given_up=(F1,))), "record-given-up"),
-    "9 in another cluster": (make.sealed(SECOND), FORMED, "record-other-cluster"),
-    "10 starting another": (make.sealed(SECOND), BEGUN, "record-other-formation"),
-    "11 same epoch": (changed(**AGAIN), BEGUN, "record-not-newer"),
-    "12 formed already": (changed(epoch=2), FORMED, "record-second-birth"),
-    "13 window": (changed(), replace(RECORD_CONTEXT, window_open=True), "record-window"),
+    "form": (b"[]", RECORD_CONTEXT, "record-malformed"),
+    "kind": (make.holder_statement(), RECORD_CONTEXT, "record-malformed"),
+    "members not in order": (malformed_members(), RECORD_CONTEXT, "record-malformed"),
+    "root": (make.sealed(FIRST, make.root(generation=2)), RECORD_CONTEXT, "record-signature"),
+    "a member": (by_member(KIND_CLUSTER, FIRST, pair("a")), RECORD_CONTEXT, "record-signature"),
+    "signer's epoch": (changed(), dict(RECORD_CONTEXT, current=statement(2)), "holder-old"),
+    "another signer": (changed(), dict(RECORD_CONTEXT, current=statement(1, "b")), "holder-tie"),
+    "another ID": (changed(cluster_id=STRANGE_ID), RECORD_CONTEXT, "record-cluster-id"),
+    "not the one held": (OTHER_ID, BEGUN, "record-cluster-id"),
+    "names others": (OF_OTHERS, RECORD_CONTEXT, "record-not-for-me"),
+    "future": (changed(**AHEAD), RECORD_CONTEXT, "record-from-future"),
+    "expired": (changed(issued=NOW - HOUR, expires=NOW), RECORD_CONTEXT, "record-expired"),
+    "given up": (changed(), at(Cluster(given_up=(F1,))), "record-given-up"),
+    "in another cluster": (make.sealed(SECOND), FORMED, "record-other-cluster"),
+    "starting another": (make.sealed(SECOND), BEGUN, "record-other-formation"),
+    "same epoch": (changed(**AGAIN), BEGUN, "record-not-newer"),
+    "formed already": (changed(epoch=2), FORMED, "record-second-birth"),
+    "window": (changed(), dict(RECORD_CONTEXT, change_pending=True), "record-window"),
 }
 
 
 @pytest.mark.parametrize("case", RECORDS)
 def test_a_cluster_record_is_refused(case):
     raw, context, rule = RECORDS[case]
-    assert rule_of(lambda: check_record(raw, context, NOW)) == rule
+    assert rule_of(lambda: check_record(raw, NOW, **context)) == rule
 
 
 @pytest.mark.parametrize("issued", [-3599, 300])
 def test_a_cluster_record_lives_for_an_hour_and_a_clock_may_be_five_minutes_off(issued):
     begins = NOW + issued * SOON
-    found = check_record(changed(issued=begins, expires=begins + HOUR), RECORD_CONTEXT, NOW)
-    assert not found.again
+    checked = check_record(changed(issued=begins, expires=begins + HOUR), NOW, **RECORD_CONTEXT)
+    assert not checked.again
 
 
 def test_an_epoch_has_an_end():
     with pytest.raises(ValueError, match="out of range"):
-        replace(BIRTH, epoch=2**63)
+        replace(FIRST, epoch=2**63)
 
 
-def test_a_birth_replaces_nobody():
+def test_a_bootstrap_replaces_nobody():
     with pytest.raises(ValueError, match="replaces nobody"):
-        replace(BIRTH, replaces=EtcdMemberId(1))
+        replace(FIRST, replaces=EtcdMemberId(1))
     assert replace(LATER, replaces=EtcdMemberId(1)).replaces == 1

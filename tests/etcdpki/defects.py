@@ -8,7 +8,7 @@ so whatever a linter says about a chain, it says because of the one wrong certif
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, ip_network
 from typing import Any
 
 from cryptography import x509
@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.profile import Kind, only
+from keel.mesh.etcdpki.profile import Kind
 from keel.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes
@@ -130,7 +130,7 @@ _P384 = ec.derive_private_key(0x1234567890ABCDEF << 200 | 1, ec.SECP384R1())
 _SKI = x509.SubjectKeyIdentifier
 _AKI = x509.AuthorityKeyIdentifier
 _ROOT_SKI = _SKI.from_public_key(make.root().certificate.public_key()).digest
-_PERMITTED = [only(make.ADDRESS), only(LOCALHOST)]
+_PERMITTED = [x509.IPAddress(ip_network(address)) for address in (make.ADDRESS, LOCALHOST)]
 _ALL_DNS = [x509.DNSName("")]
 _UNKNOWN = x509.UnrecognizedExtension(ObjectIdentifier("1.3.6.1.4.1.55555.1"), b"\x05\x00")
 

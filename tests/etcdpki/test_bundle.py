@@ -1,4 +1,4 @@
-"""The trust bundle (rules B1 to B3): one byte form, and never fewer roots by damage."""
+"""The trust file has one encoding, and damage never leaves it with fewer roots."""
 
 from itertools import permutations
 

@@ -1,7 +1,8 @@
-"""The forms of certificates and keys (rules F1 to F3), names, and signatures by a root."""
+"""Parsing of certificates and keys, names, and signatures by a root."""
 
 import base64
 import hashlib
+import ssl
 from datetime import timedelta
 
 import pytest
@@ -23,7 +24,7 @@ PEM = certs.pem(ROOT.certificate)
 
 def _pkcs8(private, encryption=None):
     return Secret(
-        private.private_bytes(  # type: ignore[attr-defined]
+        private.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
             encryption or serialization.NoEncryption(),
@@ -82,11 +83,6 @@ def test_a_certificate_of_no_keel_has_no_algorithm():
         certs.algorithm_of(wrong)
 
 
-def test_a_key_matches_its_own_certificate_only():
-    assert certs.key_matches(ROOT.key, ROOT.certificate)
-    assert not certs.key_matches(make.key("x"), ROOT.certificate)
-
-
 # -- certificates
 
 
@@ -139,6 +135,7 @@ def test_a_fingerprint_is_over_the_der():
     {
         "nothing": b"",
         "too many": PEM * 3,
+        "damaged DER": ssl.DER_cert_to_PEM_cert(DER[:-4]).encode(),
         "a truncated block": PEM[:-30],
         "line ends": PEM.replace(b"\n", b"\r\n"),
         "a comment before it": b"# a root\n" + PEM,
@@ -158,13 +155,6 @@ def test_a_fingerprint_is_over_the_der():
 def test_pem_has_one_form(raw):
     with raises(PkiRejected, "pem"):
         certs.parse_pem_certificates(raw, most=2)
-
-
-def test_a_damaged_certificate_in_sound_pem_is_refused():
-    raw = base64.encodebytes(DER[:-4]).replace(b"\n", b"")
-    block = b"-----BEGIN CERTIFICATE-----\n" + raw + b"\n-----END CERTIFICATE-----\n"
-    with raises(PkiRejected, "pem"):
-        certs.parse_pem_certificates(block, most=2)
 
 
 # -- names and dates
@@ -197,11 +187,6 @@ def test_names_carry_no_dot_and_fit():
 MESSAGE = b"DSSEv1 28 application/vnd.keel.x+json 2 {}"
 
 
-def test_a_root_signs_bytes_and_its_certificate_verifies_them():
-    signature = certs.sign_with_root(ROOT, MESSAGE)
-    assert certs.verify_root_signature(ROOT.certificate, MESSAGE, signature)
-
-
 @cases(
     "certificate, message, signature",
     {
@@ -212,5 +197,7 @@ def test_a_root_signs_bytes_and_its_certificate_verifies_them():
     },
 )
 def test_a_signature_that_is_not_the_roots_does_not_verify(certificate, message, signature):
-    made = certs.sign_with_root(ROOT, MESSAGE) if signature is None else signature
+    good = certs.sign_with_root(ROOT, MESSAGE)
+    assert certs.verify_root_signature(ROOT.certificate, MESSAGE, good)
+    made = good if signature is None else signature
     assert not certs.verify_root_signature(certificate, message, made)

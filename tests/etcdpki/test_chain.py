@@ -1,4 +1,4 @@
-"""What is received and what is about to be laid: rules V1 to V4."""
+"""Chains are verified before they are stored or installed."""
 
 from contextlib import nullcontext
 from datetime import timedelta
@@ -34,7 +34,7 @@ def _intermediate(**changes):
 
 
 @pytest.mark.parametrize("kind", GOOD)
-def test_a_good_credential_may_be_laid(kind):
+def test_a_good_credential_may_be_installed(kind):
     trusted = [make.root(generation=2).certificate, ROOT.certificate]
     check_credential(GOOD[kind], trusted, kind=kind, now=make.NOW, address=make.ADDRESS)
 
@@ -64,7 +64,7 @@ def test_a_good_credential_may_be_laid(kind):
         ),
     },
 )
-def test_a_bad_credential_is_not_laid(credential, kind, check):
+def test_a_bad_credential_is_not_installed(credential, kind, check):
     with raises(PkiRejected, check):
         check_credential(
             credential, [ROOT.certificate], kind=kind, now=make.NOW, address=make.ADDRESS

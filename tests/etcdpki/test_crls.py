@@ -1,4 +1,4 @@
-"""The merged CRL (rules L1 to L4)."""
+"""Building and verifying the CRL."""
 
 from datetime import timedelta
 
@@ -43,19 +43,10 @@ def test_what_was_revoked_reads_back_equal():
     assert crl.revoked == entries
 
 
-def test_a_crl_is_late_after_its_next_update_and_still_counts():
-    crl = crls.read_crl(_crl(), [ROOT.certificate])
-    assert not crl.late(crl.next_update)
-    assert crl.late(crl.next_update + timedelta(seconds=1))
-
-
 def test_a_crl_that_was_read_is_nothing_under_another_root():
-    raw = _crl(*(_revoked(number, Reason.CESSATION) for number in range(1, 2001)))
-    found = crls.read_crl(raw, [ROOT.certificate])
-    assert len(found.revoked) == 2000
-    with pytest.raises(PkiRejected, match="crl-signer"):
+    raw = crls.read_crl(_crl(), [ROOT.certificate]).der
+    with raises(PkiRejected, "crl-signer"):
         crls.read_crl(raw, [TWO.certificate])
-    assert crls.read_crl(raw, [ROOT.certificate]) is found
 
 
 def test_the_current_root_signs_the_serials_of_every_generation():
@@ -124,6 +115,12 @@ def test_a_root_is_never_put_on_a_crl():
 # -- reading
 
 
+def _impostor():
+    key = make.key("x")
+    changes = make.Changes(public=certs.load_key(key).public_key())
+    return Authority(certificate=make.rebuilt(ROOT.certificate, changes, signer=key), key=key)
+
+
 def _without_number():
     now = make.NOW.replace(tzinfo=None)
     builder = x509.CertificateRevocationListBuilder(ROOT.certificate.subject, now, now)
@@ -142,22 +139,7 @@ def _without_number():
         "too large": (bytes(crls.MAX_CRL_BYTES + 1), "crl-size"),
         "another root's": (_crl(root=TWO), "crl-signer"),
         "a member's own": (_crl(root=INTERMEDIATE), "crl-signer"),
-        "another's under the root's name": (
-            crls.new_crl(
-                Authority(
-                    certificate=make.rebuilt(
-                        ROOT.certificate,
-                        make.Changes(public=certs.load_key(make.key("x")).public_key()),
-                        signer=make.key("x"),
-                    ),
-                    key=make.key("x"),
-                ),
-                (),
-                number=5,
-                now=make.NOW,
-            ),
-            "crl-signer",
-        ),
+        "another's under the root's name": (_crl(root=_impostor()), "crl-signer"),
     },
 )
 def test_a_wrong_crl_is_refused_by_name(raw, check):

@@ -1,4 +1,4 @@
-"""What etcdpki issues, and what it refuses to (rules P1 to P3)."""
+"""What etcdpki issues, and what it refuses to issue."""
 
 from datetime import timedelta
 from ipaddress import ip_network
@@ -20,16 +20,14 @@ from tests.raises import raises
 HOUR = timedelta(hours=1)
 
 
-def _value(certificate, kind):
-    return certificate.extensions.get_extension_for_class(kind).value
-
-
 def test_an_intermediate_is_bound_to_its_member_and_can_make_no_other():
     made = make.intermediate(number=3).certificate
     assert made.subject.rfc4514_string() == f"CN=keel-{make.ADDRESS.packed.hex()} int g1-3"
     assert made.not_valid_after_utc == make.NOW + timedelta(days=365)
-    assert _value(made, x509.BasicConstraints) == x509.BasicConstraints(ca=True, path_length=0)
-    constraints = _value(made, x509.NameConstraints)
+    assert certs.find_extension(made, x509.BasicConstraints) == x509.BasicConstraints(
+        ca=True, path_length=0
+    )
+    constraints = certs.find_extension(made, x509.NameConstraints)
     assert [each.value for each in constraints.permitted_subtrees] == [
         ip_network((make.ADDRESS, 128)),
         ip_network((LOCALHOST, 128)),
@@ -109,7 +107,7 @@ def test_the_longest_serial_still_has_twenty_octets():
 
 def _request(private, algorithm):
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
-    made = builder.sign(private, algorithm)  # type: ignore[arg-type]
+    made = builder.sign(private, algorithm)
     return made.public_bytes(serialization.Encoding.DER)
 
 
@@ -145,17 +143,16 @@ def test_a_bad_request_is_refused_by_name(raw, check):
         etcdpki.check_request(raw)
 
 
+def _signed(request):
+    return etcdpki.sign_intermediate(
+        make.root(), request, address=make.ADDRESS, number=1, serial=make.serial("x"), now=make.NOW
+    )
+
+
 def test_a_good_request_tells_its_key():
     checked = etcdpki.check_request(GOOD_REQUEST)
     assert checked.der == GOOD_REQUEST
-    made = etcdpki.sign_intermediate(
-        make.root(),
-        GOOD_REQUEST,
-        address=make.ADDRESS,
-        number=1,
-        serial=make.serial("x"),
-        now=make.NOW,
-    )
+    made = _signed(GOOD_REQUEST)
     assert certs.public_key_hash(made) == checked.key
 
 
@@ -170,17 +167,7 @@ def test_nothing_that_a_request_asks_for_is_honoured():
         .public_bytes(serialization.Encoding.DER)
     )
     plain = etcdpki.new_request(make.key("greedy"), make.ADDRESS)
-    tbs = {
-        etcdpki.sign_intermediate(
-            make.root(),
-            request,
-            address=make.ADDRESS,
-            number=1,
-            serial=make.serial("x"),
-            now=make.NOW,
-        ).tbs_certificate_bytes
-        for request in (greedy, plain)
-    }
+    tbs = {_signed(request).tbs_certificate_bytes for request in (greedy, plain)}
     assert len(tbs) == 1
 
 

@@ -1,4 +1,4 @@
-"""The signer's ledger: rules L1 to L4."""
+"""The signer's ledger."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -7,7 +7,6 @@ import pytest
 
 from keel import codec
 from keel.errors import StateCorrupt
-from keel.mesh.etcdpki import ledger as etcdgrants
 from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.mesh.etcdpki.ledger import (
     Event,
@@ -18,6 +17,7 @@ from keel.mesh.etcdpki.ledger import (
     live_grant,
     owner_of,
     read_ledger,
+    unended_credentials,
 )
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, grant_line, key, ledger
@@ -47,21 +47,12 @@ def test_lines_read_back_in_order():
     assert read_ledger(WHERE, None) == read_ledger(WHERE, b"") == Ledger()
 
 
-@pytest.mark.parametrize("lines", [1, 2000], ids=["remembered", "too large"])
-def test_a_ledger_is_read_by_its_bytes(lines):
-    one, other = raw(*[C1] * lines, B1), raw(*[C1] * lines, C2)
-    for _ in range(2):
-        assert [read_ledger(WHERE, found).lines[-1] for found in (one, other)] == [B1, C2]
-    same = read_ledger(WHERE, one) is read_ledger(WHERE, one)
-    assert same == (len(one) <= etcdgrants.REMEMBERED_BYTES) == (lines == 1)
-
-
 @pytest.mark.parametrize(
     "torn",
     [b"", b"{", codec.dumps(B1)[:-1], codec.dumps(B1)],
     ids=["none", "one byte", "all but one byte", "all but the line break"],
 )
-def test_a_torn_last_line_never_left_the_holder(torn):
+def test_a_torn_last_line_never_left_the_signer(torn):
     assert read_ledger(WHERE, raw(C1) + torn) == ledger(C1)
 
 
@@ -90,9 +81,9 @@ def test_a_client_port_s_certificate_is_no_grant_and_is_revoked_with_its_member(
     port = replace(grant, intermediate=None, **own)
     with pytest.raises(ValueError, match="a line of credential has"):
         replace(port, credential=None)
-    book = ledger(grant, port)
-    assert etcdgrants.live_grant(book, key("b")) == grant
-    assert etcdgrants.unended_credentials(book, NOW) == (port,)
+    log = ledger(grant, port)
+    assert live_grant(log, key("b")) == grant
+    assert unended_credentials(log, NOW) == (port,)
     gone = ledger(grant, port, revoked("b", seconds=9))
     assert set(gone.revoked) == {grant.serial, port.serial}
 
@@ -107,7 +98,7 @@ def test_the_newest_grant_lives_until_its_pair_is_revoked():
     assert granted_to(ledger(C1, B1, revoked("c", seconds=6), C2), c) == (C1, C2)
 
 
-def test_the_order_of_birth_is_that_of_the_first_grant_since_the_last_revocation():
+def test_the_order_of_a_bootstrap_is_that_of_the_first_grant_since_the_last_revocation():
     c = key("c")
     assert first_granted(ledger(B1), c) is None
     assert first_granted(ledger(C1, B1, C2), c) == C1.time
@@ -125,11 +116,11 @@ def test_a_key_belongs_to_the_first_address_it_was_granted_for():
 def test_what_was_superseded_is_revoked_alone():
     c = key("c")
     one = replace(revoked("c", seconds=20, reason=Reason.SUPERSEDED), serial=C1.serial)
-    book = ledger(C1, B1, C2, one)
-    assert list(book.revoked) == [C1.serial]
-    assert next(iter(book.revoked.values())).reason is Reason.SUPERSEDED
-    assert live_grant(book, c) == C2
-    assert first_granted(book, c) == C1.time
+    log = ledger(C1, B1, C2, one)
+    assert list(log.revoked) == [C1.serial]
+    assert next(iter(log.revoked.values())).reason is Reason.SUPERSEDED
+    assert live_grant(log, c) == C2
+    assert first_granted(log, c) == C1.time
     newest = replace(one, serial=C2.serial)
     assert live_grant(ledger(C1, C2, newest), c) is None
     assert live_grant(ledger(newest, C1), c) == C1
@@ -140,8 +131,8 @@ def test_what_was_superseded_is_revoked_alone():
 def test_a_revocation_covers_every_grant_before_it_and_none_after():
     assert C1.serial is not None
     first = revoked("c", seconds=3, reason=None)
-    book = ledger(B1, C1, first, C2)
-    assert book.revoked == {
+    log = ledger(B1, C1, first, C2)
+    assert log.revoked == {
         C1.serial: Revoked(serial=C1.serial, reason=Reason.UNSPECIFIED, at=first.time)
     }
     both = ledger(C1, first, C2, revoked("c", seconds=30))

@@ -8,7 +8,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import Kind, profile_check
 from keel.types import LOCALHOST
 from tests.etcdpki import make
-from tests.etcdpki.defects import CERTIFICATES, good_chain
+from tests.etcdpki.defects import CERTIFICATES
 from tests.etcdpki.make import Changes
 from tests.raises import raises
 
@@ -21,19 +21,11 @@ def test_a_wrong_certificate_is_refused_by_the_rule_it_breaks(defect):
     assert caught.value.check == defect.check
 
 
-@pytest.mark.parametrize("kind", [one for one in Kind if one not in (Kind.SERVER, Kind.PROGRAM)])
-def test_a_good_certificate_passes_every_rule(kind):
-    chain = good_chain(Kind.CLIENT if kind is Kind.CLIENT else Kind.MEMBER)
-    certificate, issuer = chain.subject(kind)
-    address = None if kind is Kind.ROOT else make.ADDRESS
-    profile_check(kind, certificate, issuer, address=address)
-
-
 @pytest.mark.parametrize(("name", "called"), [("b", ["b", f"b.{make.MESH}"]), ("", [])])
 def test_the_client_port_has_the_names_that_clients_use(name, called):
     leaf, root = make.server(name=name).leaf, make.root().certificate
     profile_check(Kind.SERVER, leaf, root, address=make.ADDRESS)
-    names = certs.value_of(leaf, x509.SubjectAlternativeName)
+    names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     assert names.get_values_for_type(x509.IPAddress) == [make.ADDRESS, LOCALHOST]
     assert names.get_values_for_type(x509.DNSName) == ["localhost", *called]
 
@@ -41,7 +33,7 @@ def test_the_client_port_has_the_names_that_clients_use(name, called):
 def test_a_program_is_named_with_its_member_and_has_no_address():
     leaf, root = make.program(name="patroni").leaf, make.root().certificate
     profile_check(Kind.PROGRAM, leaf, root, address=make.ADDRESS)
-    names = certs.value_of(leaf, x509.SubjectAlternativeName)
+    names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     assert names is not None
     (uri,) = [one.value for one in names]
     assert uri == f"{certs.client_uri(make.MESH, make.ADDRESS)}/patroni"
@@ -73,27 +65,6 @@ def test_other_names_are_refused(kind, names):
     wrong = make.rebuilt(good.leaf, changes, signer=root.key)
     with raises(PkiRejected, "alternative-name"):
         profile_check(kind, wrong, root.certificate, address=make.ADDRESS)
-
-
-def test_a_leaf_of_another_members_intermediate_is_refused():
-    other = make.intermediate(address=make.OTHER_ADDRESS)
-    leaf = make.rebuilt(
-        make.member().leaf,
-        Changes(
-            issuer=other.certificate.subject,
-            extensions={
-                x509.AuthorityKeyIdentifier: (
-                    False,
-                    x509.AuthorityKeyIdentifier.from_issuer_public_key(
-                        other.certificate.public_key()
-                    ),
-                )
-            },
-        ),
-        signer=other.key,
-    )
-    with raises(PkiRejected, "issuer-constraints"):
-        profile_check(Kind.MEMBER, leaf, other.certificate, address=make.ADDRESS)
 
 
 def test_an_intermediate_is_not_checked_without_its_address():

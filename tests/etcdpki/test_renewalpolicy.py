@@ -1,4 +1,4 @@
-"""When a certificate is renewed: rules W1 to W7."""
+"""When a certificate is renewed."""
 
 from datetime import timedelta
 from ipaddress import IPv6Address
@@ -72,10 +72,10 @@ DAY, LONG_AGO = timedelta(days=1), -timedelta(days=20000)
         "nothing is due": (VIEW, DAY, (False, False)),
         "the leaves are due": (VIEW, 22 * DAY, (False, True)),
         "the intermediate as well": (VIEW, 262 * DAY, (True, True)),
-        "no leaf of the newest intermediate": (replace(VIEW, leaves_anew=True), DAY, (False, True)),
-        "a key waits for its grant": (replace(VIEW, anew=True), DAY, (True, False)),
+        "leaves of an old intermediate": (replace(VIEW, leaves_outdated=True), DAY, (False, True)),
+        "a key waits for its grant": (replace(VIEW, outdated=True), DAY, (True, False)),
         "nobody accepts a leaf of a revoked one, due or not": (
-            replace(VIEW, revoked=True, leaves_anew=True),
+            replace(VIEW, revoked=True, leaves_outdated=True),
             22 * DAY,
             (True, False),
         ),

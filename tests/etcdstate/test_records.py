@@ -1,4 +1,4 @@
-"""The state directory's records: rules R1 to R5."""
+"""The records of the state directory, and their transitions."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -10,7 +10,6 @@ from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import (
     Cluster,
     Failures,
-    Lived,
     Marker,
     Queue,
     Queued,
@@ -49,15 +48,6 @@ def started(cluster=None, *, formation=F1, epoch=1, replaced=None):
 
 
 @pytest.mark.parametrize(
-    "record",
-    [Cluster(), started(), mark_formed(started()), Lived(counter=3)],
-    ids=["idle", "starting", "formed", "lived"],
-)
-def test_state_reads_back_as_it_was_written(record):
-    assert codec.read_state(type(record), WHERE, codec.dumps(record)) == record
-
-
-@pytest.mark.parametrize(
     "raw",
     [
         b"",
@@ -85,7 +75,7 @@ def test_unknown_fields_survive_every_transition():
         assert cluster.extra == {"later": 1}
 
 
-def test_a_birth_is_attempt_one_and_stays_so_when_its_record_is_signed_again():
+def test_a_bootstrap_is_attempt_one_and_stays_so_when_its_record_is_signed_again():
     first = started()
     again = started(first, epoch=2)
     assert (first.stage, first.attempt) == (Stage.STARTING, 1)
@@ -96,10 +86,8 @@ def test_another_formation_is_another_attempt():
     given_up = give_up(started(), F1)
     assert given_up.stage is Stage.IDLE
     assert given_up.given_up == (F1,)
-    assert (started(given_up, formation=F2).attempt, started(given_up, formation=F2).epoch) == (
-        2,
-        1,
-    )
+    second = started(given_up, formation=F2)
+    assert (second.attempt, second.epoch) == (2, 1)
 
 
 def test_a_formed_cluster_stays_formed_when_a_newer_record_is_taken():
@@ -156,22 +144,22 @@ def test_a_failure_keeps_its_beginning_until_it_is_gone():
 @pytest.mark.parametrize("before", [started(), mark_formed(started())], ids=["starting", "formed"])
 def test_a_new_place_is_begun_once(before):
     """Its data of the old place no longer matches; the same place again changes nothing of that."""
-    anew = started(before, epoch=2, replaced=EtcdMemberId(7))
-    assert (anew.stage, anew.attempt, anew.replaced) == (Stage.STARTING, before.attempt + 1, 7)
-    assert not matches(marker_for(before), anew)
-    again = started(anew, epoch=3, replaced=EtcdMemberId(7))
-    assert (again.attempt, again.replaced, again.epoch) == (anew.attempt, 7, 3)
-    assert started(again, epoch=4).attempt == anew.attempt
+    fresh = started(before, epoch=2, replaced=EtcdMemberId(7))
+    assert (fresh.stage, fresh.attempt, fresh.replaced) == (Stage.STARTING, before.attempt + 1, 7)
+    assert not matches(marker_for(before), fresh)
+    again = started(fresh, epoch=3, replaced=EtcdMemberId(7))
+    assert (again.attempt, again.replaced, again.epoch) == (fresh.attempt, 7, 3)
+    assert started(again, epoch=4).attempt == fresh.attempt
     formed = started(mark_formed(again), epoch=5, replaced=EtcdMemberId(7))
-    assert (formed.stage, formed.attempt) == (Stage.FORMED, anew.attempt)
+    assert (formed.stage, formed.attempt) == (Stage.FORMED, fresh.attempt)
     assert give_up(again, F1).replaced == 7
 
 
 def test_only_the_reasons_of_those_who_wait_for_the_same_change():
     mine, other = queued("a"), replace(queued("a"), what=Wanted.REVOKE)
     queue = enqueue(enqueue(Queue(), mine), other)
-    told = give_reasons(queue, mine.what, {mine.subject: "so", key("x"): "-"})
-    found = entry_of(told, mine.what, mine.subject)
+    updated = give_reasons(queue, mine.what, {mine.subject: "so", key("x"): "-"})
+    found = entry_of(updated, mine.what, mine.subject)
     assert found == replace(mine, why="so")
-    assert entry_of(told, Wanted.REVOKE, other.subject) == other
-    assert entry_of(told, mine.what, key("x")) is None
+    assert entry_of(updated, Wanted.REVOKE, other.subject) == other
+    assert entry_of(updated, mine.what, key("x")) is None

@@ -1,1 +1,1 @@
-"""The certificate authority of etcd's PKI: enrolment, renewal, revocation, and the CRL's way."""
+"""etcd's certificate authority: enrolment, renewal, revocation, and moving the signer."""

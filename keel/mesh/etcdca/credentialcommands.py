@@ -1,7 +1,4 @@
-"""`keel mesh etcd credentials`: what an operator asks for, on whichever member.
-
-(O1) A directory for use elsewhere appears whole or not at all, and never replaces anything.
-"""
+"""`keel mesh etcd credentials`: lists, provides, exports and revokes programs' certificates."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
 
-from msgspec import Struct, structs
+from msgspec import Struct
 from msgspec.structs import replace
 
 from keel.errors import EtcdError, Refused
@@ -20,7 +17,7 @@ from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
-from keel.mesh.etcdstate.credentialnotes import CredentialNote, certificate_of
+from keel.mesh.etcdstate.credentialnotes import CredentialNote
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
 from keel.mesh.node import store
@@ -31,8 +28,7 @@ from keel.types import LOCALHOST
 
 
 class ListedProgram(Struct, frozen=True, kw_only=True):
-    """One program's newest certificate. `owner`: of one for whom keel keeps the files there; `path`
-    and `run` are known on its member alone. `untried`: why no etcd was asked with new files."""
+    """A program's newest certificate. `path` and `run` are known only on its own member."""
 
     member: str
     name: str
@@ -41,118 +37,101 @@ class ListedProgram(Struct, frozen=True, kw_only=True):
     owner: str | None = None
     path: Path | None = None
     run: str = ""
-    untried: str = ""
+    untried: str = ""  # why exported files could not be tried with etcd
 
 
 def listing(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
-    """This member's own, by its disk, and the others' by the signer's and their own word; why those
-    are missing, if they are."""
-    own = {
-        name: _own(host, node, name)
-        for name, note in files.load_credentials(host).items()
-        if not note.revoked
-    }
-    issued, why = _issued(host, node)
-    others = [one for one in issued if one.member != node.key or one.name not in own]
-    said = credentials.programs_of(host, node, {one.member for one in others} - {node.key})
-    found = [
-        ListedProgram(
-            member=name_of(node.roster, one.member),
-            name=one.name,
-            not_after=one.not_after,
-            serial=one.serial,
-            owner=held.owner if (held := said.get(one.member, {}).get(one.name)) else None,
+    """The programs of all members. Without the signer only this member's, and the reason."""
+    notes = files.load_credentials(host)
+    own = [name for name, note in notes.items() if not note.revoked]
+    rows = [_local_row(host, node, name) for name in own]
+    issued, why = _ask_list(host, node)
+    others = [entry for entry in issued if entry.member != node.key or entry.name not in own]
+    programs = credentials.programs_of(host, node, {entry.member for entry in others} - {node.key})
+    for entry in others:
+        program = programs.get(entry.member, {}).get(entry.name)
+        row = ListedProgram(
+            member=name_of(node.roster, entry.member),
+            name=entry.name,
+            not_after=entry.not_after,
+            serial=entry.serial,
+            owner=program.owner if program else None,
         )
-        for one in others
-    ]
-    found += own.values()
-    return sorted(found, key=lambda one: (one.member, one.name)), why
+        rows.append(row)
+    return sorted(rows, key=lambda row: (row.member, row.name)), why
 
 
 def provide(
     host: Host, node: Node, name: str, owner: str, run: str | None
 ) -> ListedProgram | Waiting:
-    """A program of that user's gets its files, and keeps them for ever; already so is fine. `run`:
-    the command after each renewal; None leaves it as it was."""
+    """Install and keep renewing a certificate for a local user. `run` is the command to run after
+    each renewal; None keeps the current one."""
     with store.between_passes(host):
-        held = _held(host, name)
-        credentials.refuse_no_user(host, name, owner)
-        if held.certificate is not None and held.owner is None:
+        note = _load_note(host, name)
+        credentials.require_user(host, name, owner)
+        if note.certificate is not None and note.owner is None:
             raise Refused(
                 "credential-elsewhere",
                 f"{name} is used elsewhere, by `--out`",
                 "choose another name, or `--revoke` it first",
             )
-        wanted = replace(held, owner=owner)
-        place, before = host.paths.laid_credential(name), credentials.command_of(host, name)
-        run = before if run is None else run
-        signs, whose = held.certificate is None, f"for {owner} alone"
-        left = localetcd.held_up(host, node, credentials.what_of(name)) if signs else None
+        directory, old_run = host.paths.laid_credential(name), credentials.load_command(host, name)
+        run = old_run if run is None else run
+        is_new, changes = note.certificate is None, (note.owner, old_run) != (owner, run)
+        waiting = localetcd.held_up(host, node, credentials.describe(name)) if is_new else None
         plan = Plan.of(
-            (signs, "sign", name, "a certificate for a year, renewed every month"),
-            (
-                (held, before) != (wanted, run),
-                "write",
-                str(place),
-                f"certificate, key and roots, {whose}",
-            ),
+            (is_new, "sign", name, "a certificate for a year, renewed every month"),
+            (changes, "write", str(directory), f"certificate, key and roots, for {owner} alone"),
         )
-        host.begin(replace(plan, waiting=() if left is None else (left,)))
-        if run != before:
-            for directory in (place.parent, place):
-                host.files.make_dir(directory, mode=0o755)
-            host.files.write(place / credentials.COMMAND, run.encode(), mode=credentials.MODE)
-        if held != wanted:
-            files.save_credential(host, name, wanted)
-        return credentials.settle(host, node, name) or _own(host, node, name)
+        host.begin(replace(plan, waiting=(waiting,) if waiting else ()))
+        if run != old_run:
+            credentials.make_directory(host, name)
+            host.files.write(directory / credentials.COMMAND, run.encode(), mode=credentials.MODE)
+        if note.owner != owner:
+            files.save_credential(host, name, replace(note, owner=owner))
+        return credentials.reconcile(host, node, name) or _local_row(host, node, name)
 
 
 def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
-    """The files of a program or a person elsewhere, in a new directory (O1); their key is nowhere
-    else. Refused (file-taken, credential-here, credential-not-now): nothing was written."""
+    """Write a certificate for use elsewhere to a new directory. keel keeps no copy of its key."""
     with store.between_passes(host):
-        held = _held(host, name)
-        if held.owner is not None:
+        note = _load_note(host, name)
+        if note.owner is not None:
             raise Refused(
                 "credential-here",
                 f"{name} is a program's on this member, which has its own key",
                 "choose another name for what is used elsewhere",
             )
-        refuse_taken(host, to)
-        left = localetcd.held_up(host, node, credentials.what_of(name))
-        if left is not None:
-            raise _not_now(left)
-        files_there = "a new directory with certificate, key and roots, root's alone"
-        host.begin(
-            Plan.of(
-                (True, "sign", name, "a certificate for a year"),
-                (True, "write", str(to), files_there),
-            )
+        refuse_existing(host, to)
+        if waiting := localetcd.held_up(host, node, credentials.describe(name)):
+            raise _not_now(waiting)
+        what = "a new directory with certificate, key and roots, root's alone"
+        plan = Plan.of(
+            (True, "sign", name, "a certificate for a year"),
+            (True, "write", str(to), what),
         )
+        host.begin(plan)
         key = files.new_key(host, signer.algorithm(State(host), programs=True))
-        certificate = credentials.certified(host, node, name, key)
-        if isinstance(certificate, Waiting):
-            raise _not_now(certificate)
-        made = certs.parse_certificate(certificate)
-        contents = credentials.contents(files.load_roots(host), made, key)
-        whole = written_aside(host, to, contents)
-        untried = _try(host, whole / "tried.pem", contents)
-        before = certificate_of(held)
-        stays = held.acknowledged and before is not None and before.issuer == made.issuer
-        note = replace(held, certificate=certificate, acknowledged=stays)
-        files.save_credential(host, name, note)
-        host.files.rename(whole, to)
-    return structs.replace(_own(host, node, name), path=to, untried=untried)
+        leaf = credentials.request_certificate(host, node, name, key)
+        if isinstance(leaf, Waiting):
+            raise _not_now(leaf)
+        contents = credentials.render_files(files.load_roots(host), leaf, key)
+        staged = stage_directory(host, to, contents)
+        untried = _try_with_etcd(host, staged / "tried.pem", contents)
+        if note.leaf is None or note.leaf.issuer != leaf.issuer:
+            note = replace(note, acknowledged=False)
+        files.save_credential(host, name, replace(note, certificate=certs.der(leaf)))
+        host.files.rename(staged, to)
+    return replace(_local_row(host, node, name), path=to, untried=untried)
 
 
-def _not_now(left: Waiting) -> Refused:
+def _not_now(waiting: Waiting) -> Refused:
     remedy = "nothing was written; type the same again once that is over"
-    return Refused("credential-not-now", left.text, remedy)
+    return Refused("credential-not-now", waiting.text, remedy)
 
 
-def _try(host: Host, file: Path, contents: Mapping[str, bytes]) -> str:
-    """Why this member's etcd could not be asked with new files; Refused where it answers keel, and
-    not them."""
+def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str:
+    """Refuse new files that the local etcd rejects. If it is down, return the reason instead."""
     etcd = host.etcd_at(LOCALHOST)
     try:
         etcd.status(timeout_seconds=HANDSHAKE_SECONDS)
@@ -172,18 +151,17 @@ def _try(host: Host, file: Path, contents: Mapping[str, bytes]) -> str:
     return ""
 
 
-def written_aside(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path:
-    """A directory with these files, root's alone, which is to be renamed to that name (O1)."""
-    whole = to.with_name(f".{to.name}.keel")
-    host.files.remove(whole)
-    host.files.make_dir(whole, owner="root")
+def stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path:
+    """Write the files beside `to`, so that one rename makes them all appear."""
+    staged = to.with_name(f".{to.name}.keel")
+    host.files.remove(staged)
+    host.files.make_dir(staged, owner="root")
     for file, raw in contents.items():
-        host.files.write(whole / file, raw)
-    return whole
+        host.files.write(staged / file, raw)
+    return staged
 
 
-def refuse_taken(host: Host, to: Path) -> None:
-    """Nothing is replaced (O1)."""
+def refuse_existing(host: Host, to: Path) -> None:
     if host.files.exists(to):
         raise Refused(
             "file-taken",
@@ -193,71 +171,63 @@ def refuse_taken(host: Host, to: Path) -> None:
 
 
 def revoke(host: Host, node: Node, name: str) -> Waiting | None:
-    """End all certificates of that name that this member got: its files here at once, the rest once
-    the signer hears of it. Refused (credential-unknown)."""
+    """Remove the program's files now, and have the signer revoke all its certificates."""
     with store.between_passes(host):
-        held = files.load_credential(host, name)
-        if held is None:
-            _refuse_unknown(host, node, name)
-        place = host.paths.laid_credential(name)
-        host.begin(
-            Plan.of(
-                (True, "revoke", name, "etcd takes none of its certificates any more"),
-                (host.files.exists(place), "remove", str(place), "certificate, key and roots"),
-            )
+        note = files.load_credential(host, name)
+        if note is None:  # the signer may know a certificate that this disk lost
+            issued, why = _ask_list(host, node)
+            if not any((entry.member, entry.name) == (node.key, name) for entry in issued):
+                raise unknown_program(name, why and f", as far as it knows: {why}")
+            note = CredentialNote(since=host.clock.now())
+        directory = host.paths.laid_credential(name)
+        plan = Plan.of(
+            (True, "revoke", name, "etcd takes none of its certificates any more"),
+            (host.files.exists(directory), "remove", str(directory), "certificate, key and roots"),
         )
-        held = held or CredentialNote(since=host.clock.now())
-        files.save_credential(host, name, replace(held, revoked=True))
-        return credentials.settle(host, node, name)
+        host.begin(plan)
+        files.save_credential(host, name, replace(note, revoked=True))
+        return credentials.reconcile(host, node, name)
 
 
-def _held(host: Host, name: str) -> CredentialNote:
-    """What is known of the last one, or the first note. Refused while that is being revoked, and on
-    a node without a root."""
+def _load_note(host: Host, name: str) -> CredentialNote:
     if files.load_intermediate(host) is None:
         raise Refused(
             "no-certificate",
             "this node is no member of the etcd cluster, and knows no root",
             "run it on a member: `keel mesh etcd status` names them",
         )
-    held = files.load_credential(host, name) or CredentialNote(since=host.clock.now())
-    if held.revoked:
+    note = files.load_credential(host, name) or CredentialNote(since=host.clock.now())
+    if note.revoked:
         raise Refused(
             "credential-not-now",
             f"the signer has not revoked the last certificate of {name} yet",
             "nothing was changed; `keel mesh etcd tend` asks again, or says what it waits for",
         )
-    return held
+    return note
 
 
-def _refuse_unknown(host: Host, node: Node, name: str) -> None:
-    """The signer may know of one that this disk forgot."""
-    issued, why = _issued(host, node)
-    if not any((one.member, one.name) == (node.key, name) for one in issued):
-        raise Refused(
-            "credential-unknown",
-            f"this member got no certificate for {name}"
-            + (f", as far as it knows: {why}" if why else ""),
-            "`keel mesh etcd credentials` lists them, each with the member to type this on",
-        )
+def unknown_program(name: str, detail: str = "") -> Refused:
+    return Refused(
+        "credential-unknown",
+        f"this member got no certificate for {name}{detail}",
+        "`keel mesh etcd credentials` lists them, each with the member to type this on",
+    )
 
 
-def _issued(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
-    """What the signer knows of, or why it does not say."""
-    said = credentials.ask_signer(host, node, "the list", LIST, Ask(), CredentialsAnswer)
-    return ((), said.text) if isinstance(said, Waiting) else (said.credentials, "")
+def _ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
+    """The signer's list of certificates, or why there is none."""
+    answer = credentials.ask_signer(host, node, "the list", LIST, Ask(), CredentialsAnswer)
+    return ((), answer.text) if isinstance(answer, Waiting) else (answer.credentials, "")
 
 
-def _own(host: Host, node: Node, name: str) -> ListedProgram:
-    """By the note on this disk; without one a name that nobody promised anything for."""
+def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
     note = files.load_credential(host, name) or CredentialNote(since=host.clock.now())
-    held = certificate_of(note)
     return ListedProgram(
         member=node.name,
         name=name,
-        not_after=held.not_valid_after_utc if held else None,
-        serial=certs.serial_of(held) if held else None,
+        not_after=note.leaf.not_valid_after_utc if note.leaf else None,
+        serial=certs.serial_of(note.leaf) if note.leaf else None,
         owner=note.owner,
         path=host.paths.laid_credential(name) if note.owner else None,
-        run=credentials.command_of(host, name),
+        run=credentials.load_command(host, name),
     )

@@ -1,11 +1,7 @@
-"""For which programs' certificates a rotation of etcd's root waits.
+"""Makes a root rotation wait until every program uses a certificate of the remaining root.
 
-Rules:
-(H1) A program that was given a certificate of the root that goes is waited for until its member
-     says that files of the root that stays are in use, or until all that it was given is revoked.
-(H2) Where keel keeps the files, they are in use once the program's command ended well. Elsewhere a
-     person says so, by the fingerprint of the root among the files in place. The member remembers
-     that beside the certificate, so no loss of the signer forgets it.
+Installed files count as in use once the program's command has succeeded; exported files, once the
+operator acknowledges them. The member stores both facts, so they survive a lost signer.
 """
 
 from __future__ import annotations
@@ -16,10 +12,11 @@ from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdca import credentials
+from keel.mesh.etcdca.credentialcommands import unknown_program
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import credentials_of
 from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.credentialnotes import CredentialNote, certificate_of
+from keel.mesh.etcdstate.credentialnotes import CredentialNote
 from keel.mesh.etcdstate.signer import roots, signing_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
@@ -32,78 +29,68 @@ from keel.ports import Host
 COMMAND = "keel mesh etcd credentials"
 
 
-def awaited(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
-    """By the signer's ledger and the members' word; `remedy` is what a person types there."""
-    root = _root_that_stays(record)
-    stays = certs.generation_of(root)
-    goes = {certs.generation_of(one) for one in roots(record)} - {stays}
+def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
+    root = _remaining_root(record)
+    target = certs.generation_of(root)
+    leaving = set(map(certs.generation_of, roots(record))) - {target}
     live = credentials_of(files.load_ledger(host), host.clock.now())
-    held = sorted({(one.ed25519, one.name or "") for one in live if one.generation in goes})
-    members = {one.key: one for one in node.view.members}
-    said = credentials.programs_of(host, node, {key for key, _ in held})
-    found = []
-    for key, name in held:
-        granted = [one for one in live if (one.ed25519, one.name) == (key, name)]
-        # On the way back there may be older ones of the root that stays.
-        newest = granted[-1].generation
-        newer = {one.credential for one in granted if newest == one.generation == stays}
-        member, used = members.get(key), said.get(key, {}).get(name)
-        if used is not None and used.in_use and used.certificate in newer:
+    affected = {(line.ed25519, line.name or "") for line in live if line.generation in leaving}
+    reports = credentials.programs_of(host, node, {key for key, _ in affected})
+    waiting = []
+    for key, name in sorted(affected):
+        lines = [line for line in live if (line.ed25519, line.name) == (key, name)]
+        # In a rollback, certificates from before the rotation do not count as new.
+        newest = lines[-1].generation
+        newer = {line.credential for line in lines if newest == line.generation == target}
+        member, program, remedy = node.view.by_key(key), reports.get(key, {}).get(name), ""
+        if program is not None and program.in_use and program.certificate in newer:
             continue
-        if used is not None and used.owner is not None:
-            why, remedy = "it is renewed there, and then the program's command has to end well", ""
-        elif key not in said:
+        if program is not None and program.owner is not None:
+            why = "it is renewed there, and then the program's command has to end well"
+        elif key not in reports:
             why = (
                 "it does not say which files are in use; of a program elsewhere"
                 f" `{COMMAND} {name} --out DIR` there makes new ones"
             )
-            remedy = ""
         elif newer:
             why = "nobody has said that its new files are in place"
             shown = root.fingerprint(hashes.SHA256()).hex(":").upper()  # as openssl prints it
             remedy = f"{COMMAND} {name} --acknowledge {shown}"
         else:
-            why, remedy = f"it has none of root g{stays} yet", f"{COMMAND} {name} --out DIR"
+            why, remedy = f"it has none of root g{target} yet", f"{COMMAND} {name} --out DIR"
         whom = name_of(node.roster, key) if member is None else member.display
-        found.append(
-            Waiting(what=f"the certificate of {name}", waiting_for=whom, why=why, remedy=remedy)
-        )
-    return tuple(found)
+        what = credentials.describe(name)
+        waiting.append(Waiting(what=what, waiting_for=whom, why=why, remedy=remedy))
+    return tuple(waiting)
 
 
 def acknowledge(host: Host, name: str, fingerprint: str) -> None:
-    """The files of a program elsewhere are in place, whose `ca.pem` begins with this root. Refused
-    (credential-unknown, credential-here, rotation-none, credential-old, credential-root)."""
+    """Record that exported files are in use. `fingerprint` is of the first root in their ca.pem."""
     with store.between_passes(host):
-        held = _acknowledged(host, name, fingerprint)
-        said = "its new files are in place"
-        host.begin(Plan.of((not held.acknowledged, "acknowledge", name, said)))
-        files.save_credential(host, name, replace(held, acknowledged=True))
+        note = _check_acknowledgement(host, name, fingerprint)
+        why = "its new files are in place"
+        host.begin(Plan.of((not note.acknowledged, "acknowledge", name, why)))
+        files.save_credential(host, name, replace(note, acknowledged=True))
 
 
-def _acknowledged(host: Host, name: str, fingerprint: str) -> CredentialNote:
-    """What is known of the program whose files that root's fingerprint is of."""
-    held, record = files.load_credential(host, name), files.load_signing_record(host)
-    if held is None or held.revoked:
-        raise Refused(
-            "credential-unknown",
-            f"this member got no certificate for {name}",
-            f"`{COMMAND}` lists them, each with the member to type this on",
-        )
-    if held.owner is not None:
+def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> CredentialNote:
+    note, record = files.load_credential(host, name), files.load_signing_record(host)
+    if note is None or note.revoked:
+        raise unknown_program(name)
+    if note.owner is not None:
         raise Refused(
             "credential-here",
             f"keel keeps the files of {name} on this member, and knows when they are in use",
             "`keel mesh etcd rotate-ca` on the signer shows what it waits for",
         )
-    root = None if record is None or len(record.roots) == 1 else _root_that_stays(record)
+    root = None if record is None or len(record.roots) == 1 else _remaining_root(record)
     if root is None or signing_root(State(host), programs=True) != root:
         raise Refused(
             "rotation-none",
             "no rotation waits for programs' certificates now, as far as this member knows",
             "`keel mesh etcd rotate-ca` on the signer shows where it stands",
         )
-    certificate, number = certificate_of(held), certs.generation_of(root)
+    certificate, number = note.leaf, certs.generation_of(root)
     if certificate is None or not certs.issued(certificate, root):
         raise Refused(
             "credential-old",
@@ -117,10 +104,8 @@ def _acknowledged(host: Host, name: str, fingerprint: str) -> CredentialNote:
             "put the new files in place; `openssl x509 -noout -fingerprint -sha256 -in ca.pem`"
             " there prints the right one then",
         )
-    return held
+    return note
 
 
-def _root_that_stays(record: SigningRecord) -> x509.Certificate:
-    """Of the two that are trusted."""
-    newest, oldest = roots(record)[0], roots(record)[-1]
-    return oldest if record.direction is Direction.BACK else newest
+def _remaining_root(record: SigningRecord) -> x509.Certificate:
+    return roots(record)[-1 if record.direction is Direction.BACK else 0]

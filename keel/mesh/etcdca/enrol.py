@@ -1,35 +1,22 @@
-"""How a member's request comes to the signer: by itself, and through its inviter.
+"""Gets a member's intermediate from the signer: directly, or relayed by its inviter.
 
-(Q1) A joiner's enrolment is in its inviter's queue before the invite is spent, and leaves it when
-     the joiner has a grant, is no member, or the signer or the joiner said no for good.
-(Q2) Both ways lead to one grant: the signer gives the same one again for the same key.
-(Q3) What is queued is shown with whom it waits for, and tried every few seconds (the fast timer)
-     for a day, by the slow one after it.
+Both ways may run at once, because the signer answers the same key with the same grant.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import timedelta
-from functools import partial
 
 from msgspec.structs import replace
 
 from keel.errors import PeerError, Refused
+from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, savereceived
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import (
-    Queued,
-    Wanted,
-    dequeue,
-    enqueue,
-    entry_of,
-    files,
-    reservationfile,
-    tried,
-)
+from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservationfile
 from keel.mesh.etcdstate.signer import candidates, is_told, signer_member, why_none
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invitestate import Claim
@@ -47,34 +34,73 @@ GRANT = "grant"
 RELAY = "relay"
 CREDENTIALS = "credentials"
 
-FINAL = ("enrolment-", "grant-")
-"""What begins so says no to this very request; only an admission may still come to the signer."""
-NOT_YET = "enrolment-not-admitted"
-HASTE = timedelta(days=1)
-"""A pass every few seconds costs; who is gone for longer may wait five minutes when it is back."""
+FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
+
+
+def get_certificate(state: State) -> StepResult:
+    """The tend's step that gets this member's first intermediate."""
+    host, node, what = state.host, state.node, "a certificate"
+    if state.intermediate is not None and state.roots:
+        forget_request(state, Wanted.ENROL, node.key)
+        return nothing(CREDENTIALS, "this node has its intermediate")
+    forming = State(host).authority is not None and reservationfile.load(host) is not None
+    if forming and not is_told(host, node):
+        why = "`keel mesh etcd form` was cut off: type it again"
+        return waits(CREDENTIALS, Waiting(what=what, waiting_for="the operator", why=why))
+    pending = enrol(host, node, what)
+    if pending is None:
+        forget_request(State(host), Wanted.ENROL, node.key)
+        return done(CREDENTIALS, "the signer granted this node's intermediate certificate")
+    if candidates(State(host, node)):
+        pending = _queue_retry(host, Wanted.ENROL, node.key, pending)
+    return waits(CREDENTIALS, pending, is_open=is_open(State(host, node)))
+
+
+def enrol(host: Host, node: Node, what: str) -> Waiting | None:
+    """Get and store an intermediate for this member's newest key."""
+    state = State(host, node)
+    if state.authority is not None:
+        grant_oneself(host, node)
+        return None
+    if not candidates(state):
+        return Waiting(what=what, waiting_for="a signer", why=why_none(state))
+
+    def save(signer: Member, grant: Grant) -> None:
+        with store.locked(host, "the mesh"):
+            savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, signer.key))
+
+    errors = _ask_candidates(state, node.key, enrolment(host, node), save)
+    return Waiting(what=what, waiting_for=errors[0].member, why=errors[0].text) if errors else None
+
+
+def enrolment(host: Host, node: Node) -> bytes:
+    _, key = files.request_key(host)
+    return savereceived.enrolment(host, node.mesh, node.identity.signing, key)
+
+
+def grant_oneself(host: Host, node: Node) -> None:
+    with store.locked(host, "the mesh"):
+        granted = signing.grant(host, node, enrolment(host, node))
+        savereceived.store_grant(host, node, granted, trusted=True)
 
 
 def relay(state: State) -> StepResult:
-    """An inviter that is not the signer asks it for those that it let in, and hands each its grant.
-    So a joiner gets one that the signer does not know or that it cannot reach itself."""
-    entries = _entries(state, Wanted.RELAY)
+    """Fetch grants for the nodes that this member invited: the signer may not know them yet."""
+    entries = [entry for entry in state.queue.entries if entry.what is Wanted.RELAY]
     if not entries:
         return nothing(RELAY, "nobody's request is to be relayed")
     if not candidates(state):
         return nothing(RELAY, why_none(state))
-    came_of = [_relay_one(state.host, state.node, entry) for entry in entries]
-    left = tuple(one for one in came_of if isinstance(one, Waiting))
-    if left:
-        return waits(RELAY, *left, is_open=is_open(State(state.host, state.node)))
-    return done(RELAY, "; ".join(one for one in came_of if isinstance(one, str)))
+    results = [_relay_one(state.host, state.node, entry) for entry in entries]
+    if pending := [result for result in results if isinstance(result, Waiting)]:
+        return waits(RELAY, *pending, is_open=is_open(State(state.host, state.node)))
+    return done(RELAY, "; ".join(map(str, results)))
 
 
 def to_relay(host: Host, claim: Claim) -> None:
-    """Queue a joiner's enrolment before its confirmation counts (Q1); nothing for a joiner without
-    one or one that was granted in the answer. Hold the lock."""
-    if claim.enrolment is None or claim.etcd.grant is not None:
-        return
-    if State(host).authority is not None:
+    """Queue a joiner's enrolment, if it needs relaying, before its invite is spent. Hold the
+    lock."""
+    if claim.enrolment is None or claim.etcd.grant is not None or State(host).authority:
         return
     entry = Queued(
         what=Wanted.RELAY,
@@ -83,183 +109,105 @@ def to_relay(host: Host, claim: Claim) -> None:
         why="it was not asked yet",
         envelope=claim.enrolment,
     )
-    files.save_queue(host, enqueue(files.load_queue(host), entry))
+    files.save_queue(host, etcdstate.enqueue(files.load_queue(host), entry))
 
 
 def waiting(state: State) -> tuple[Waiting, ...]:
-    """What is queued here and for whom it waits; nothing while no signer is known."""
-    entries = _entries(state, Wanted.ENROL, Wanted.RELAY)
-    holder = signer_member(state) if entries else None
-    found = []
+    """The queued requests for grants. Empty while no signer is known."""
+    entries = [entry for entry in state.queue.entries if entry.what in (Wanted.ENROL, Wanted.RELAY)]
+    signer = signer_member(state) if entries else None
+    pending = []
     for entry in entries:
-        subject = state.node.view.by_key(entry.subject)
-        if subject is None or holder is None:
-            continue
-        what = (
-            "a certificate"
-            if entry.what is Wanted.ENROL
-            else f"the certificate of {subject.display}"
-        )
-        found.append(
-            Waiting(what=what, waiting_for=holder.display, why=entry.why, since=entry.since)
-        )
-    return tuple(found)
+        if signer and (member := state.node.view.by_key(entry.subject)):
+            own = entry.what is Wanted.ENROL
+            what = "a certificate" if own else f"the certificate of {member.display}"
+            item = Waiting(what=what, waiting_for=signer.display, why=entry.why, since=entry.since)
+            pending.append(item)
+    return tuple(pending)
 
 
 def is_open(state: State) -> bool:
-    """Whether a request that somebody could serve was queued here within a day (Q3)."""
+    """Whether a queued request is recent enough for fast retries."""
     now = state.host.clock.now()
-    return any(one.since and now - one.since < HASTE for one in waiting(state))
+    return any(item.since and now - item.since < FAST_RETRY_FOR for item in waiting(state))
 
 
-def take(host: Host, node: Node, grant: Grant, giver: SigningKey) -> TakeGrantAnswer:
-    """A grant that another member brings, unless this node has one already."""
+def take(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
+    """Store a grant that another member delivers, unless this node has one."""
     with store.locked(host, "the mesh"):
-        held = files.load_intermediate(host)
-        if held is not None:
-            return TakeGrantAnswer(intermediate=certs.serial_of(held[1].certificate))
+        if existing := files.load_intermediate(host):
+            return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))
         reserved = reservationfile.held(host)
-        if reserved is not None and reserved.by != giver and not files.load_roots(host):
+        if reserved is not None and reserved.by != sender and not files.load_roots(host):
             raise Refused(
                 "reserved-for-another",
                 "this member is reserved for a node that forms the cluster, and takes no other"
                 " first root",
                 "nothing: the timer tries again once that is through",
             )
-        trusted = may_ask(node.trust, giver)
-        checked = savereceived.store_grant(host, node, grant, trusted=trusted)
+        checked = savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))
     return TakeGrantAnswer(intermediate=certs.serial_of(checked.intermediate))
 
 
-def ask(host: Host, node: Node, holder: Member, request: bytes, subject: SigningKey) -> Grant:
-    """The signer's grant for a member's request; PeerError by its reason."""
+def ask(host: Host, node: Node, signer: Member, request: bytes, subject: SigningKey) -> Grant:
     body = Enroll(enrolment=request, admissions=members.chain(node.roster, subject))
-    return rpc.call(host, node, holder, ENROLL, body, EnrollAnswer).body.grant
+    return rpc.call(host, node, signer, ENROLL, body, EnrollAnswer).body.grant
 
 
-def _not_yet(host: Host, what: Wanted, subject: SigningKey, left: Waiting) -> Waiting:
-    """Queue it, or note one more try that came to nothing; since when it waits."""
+def _queue_retry(host: Host, what: Wanted, subject: SigningKey, pending: Waiting) -> Waiting:
     now = host.clock.now()
     with store.locked(host, "the mesh"):
         queue = files.load_queue(host)
         entry = entry_of(queue, what, subject)
         if entry is None:
-            entry = Queued(what=what, subject=subject, since=now, why=left.why)
-            queue = enqueue(queue, entry)
-        files.save_queue(host, tried(queue, entry, now, left.why))
-    return replace(left, since=entry.since)
+            entry = Queued(what=what, subject=subject, since=now, why=pending.why)
+            queue = etcdstate.enqueue(queue, entry)
+        files.save_queue(host, etcdstate.tried(queue, entry, now, pending.why))
+    return replace(pending, since=entry.since)
 
 
 def forget_request(state: State, what: Wanted, subject: SigningKey) -> None:
-    """It is done with; absent is fine."""
-    host = state.host
-    if entry_of(state.queue, what, subject) is None:
-        return
-    with store.locked(host, "the mesh"):
-        files.save_queue(host, dequeue(files.load_queue(host), what, subject))
+    if entry_of(state.queue, what, subject) is not None:
+        with state.locked() as current:
+            files.save_queue(state.host, etcdstate.dequeue(current.queue, what, subject))
 
 
-def _granted(
-    host: Host,
-    node: Node,
-    subject: SigningKey,
-    request: bytes,
-    take: Callable[[Member, Grant], object],
+def _ask_candidates(
+    state: State, subject: SigningKey, request: bytes, deliver: Callable[[Member, Grant], None]
 ) -> list[PeerError]:
-    """Nothing once one granted what was then taken; else what came of each. Of several that claim
-    to hold the root one that grants what is not believed says nothing for the others; alone it is
-    Refused."""
-    said = []
-    holders = candidates(State(host, node))
-    for holder in holders:
+    """Try each possible signer until a grant is delivered. Returns the errors if none was."""
+    errors, signers = [], candidates(state)
+    for signer in signers:
         try:
-            take(holder, ask(host, node, holder, request, subject))
-        except PeerError as error:
-            said.append(error)
-        except Refused as error:
-            if len(holders) == 1:
-                raise
-            said.append(PeerError(holder.display, error.rule, error.summary()))
-        else:
+            deliver(signer, ask(state.host, state.node, signer, request, subject))
             return []
-    return said
-
-
-def _until(what: str, error: PeerError) -> Waiting:
-    return Waiting(what=what, waiting_for=error.member, why=error.text)
+        except PeerError as error:
+            errors.append(error)
+        except Refused as error:
+            if len(signers) == 1:  # of several, an impostor must not block the real one
+                raise
+            errors.append(PeerError(signer.display, error.rule, error.summary()))
+    return errors
 
 
 def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
-    """What one request came to: what it waits for still, or how it ended."""
+    """Returns what the request still waits for, or a text on how it ended."""
     joiner = node.view.by_key(entry.subject)
     if joiner is None:
         forget_request(State(host), Wanted.RELAY, entry.subject)
         return "who asked is no member any more"
 
-    def hand_on(_holder: Member, grant: Grant) -> None:
+    def forward(_signer: Member, grant: Grant) -> None:
         rpc.call(host, node, joiner, GRANT, TakeGrant(grant=grant), TakeGrantAnswer)
 
-    said = _granted(host, node, joiner.key, entry.envelope or b"", hand_on)
-    for one in said:
-        if one.reason == NOT_YET or not one.reason.startswith(FINAL):
+    errors = _ask_candidates(State(host, node), joiner.key, entry.envelope or b"", forward)
+    for error in errors:
+        refused = error.reason.startswith(("enrolment-", "grant-"))
+        if not refused or error.reason == "enrolment-not-admitted":  # the admission may yet arrive
             what = f"the certificate of {joiner.display}"
-            return _not_yet(host, Wanted.RELAY, joiner.key, _until(what, one))
+            pending = Waiting(what=what, waiting_for=error.member, why=error.text)
+            return _queue_retry(host, Wanted.RELAY, joiner.key, pending)
     forget_request(State(host), Wanted.RELAY, joiner.key)
-    if said:
-        return f"{said[-1].member} refused the request of {joiner.display}: {said[-1].text}"
+    if errors:
+        return f"{errors[-1].member} refused the request of {joiner.display}: {errors[-1].text}"
     return f"relayed the request of {joiner.display}"
-
-
-def _entries(state: State, *what: Wanted) -> tuple[Queued, ...]:
-    return tuple(one for one in state.queue.entries if one.what in what)
-
-
-def get_certificate(state: State) -> StepResult:
-    """A capable member without a grant asks the signer for one; the signer grants itself."""
-    host, node = state.host, state.node
-    if state.intermediate is not None and state.roots:
-        forget_request(state, Wanted.ENROL, node.key)
-        return nothing(CREDENTIALS, "this node has its intermediate")
-    forming = State(host).authority is not None and reservationfile.load(host) is not None
-    if forming and not is_told(host, node):
-        why = "`keel mesh etcd form` was cut off: type it again"
-        return waits(
-            CREDENTIALS, Waiting(what="a certificate", waiting_for="the operator", why=why)
-        )
-    left = enrol(host, node, "a certificate")
-    if left is None:
-        forget_request(State(host), Wanted.ENROL, node.key)
-        return done(CREDENTIALS, "the signer granted this node's intermediate certificate")
-    if candidates(State(host, node)):
-        left = _not_yet(host, Wanted.ENROL, node.key, left)
-    return waits(CREDENTIALS, left, is_open=is_open(State(host, node)))
-
-
-def enrol(host: Host, node: Node, what: str) -> Waiting | None:
-    """This member's intermediate for its newest key from the signer, which may be itself; or for
-    whom that waits. Refused when it is not believed."""
-    if State(host).authority is not None:
-        grant_oneself(host, node)
-        return None
-    if not candidates(State(host, node)):
-        return Waiting(what=what, waiting_for="a signer", why=why_none(State(host, node)))
-    said = _granted(host, node, node.key, enrolment(host, node), partial(_take_own, host, node))
-    return _until(what, said[0]) if said else None
-
-
-def _take_own(host: Host, node: Node, giver: Member, grant: Grant) -> None:
-    with store.locked(host, "the mesh"):
-        savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, giver.key))
-
-
-def enrolment(host: Host, node: Node) -> bytes:
-    """This member's own request."""
-    _, key = files.request_key(host)
-    return savereceived.enrolment(host, node.mesh, node.identity.signing, key)
-
-
-def grant_oneself(host: Host, node: Node) -> None:
-    """The signer's own grant, by the same way as everybody's."""
-    with store.locked(host, "the mesh"):
-        granted = signing.grant(host, node, enrolment(host, node))
-        savereceived.store_grant(host, node, granted, trusted=True)

@@ -1,4 +1,4 @@
-"""How the capable members and their etcds are: asked of all of them at once, in signed answers."""
+"""Asks members, in parallel, for the state of their etcd."""
 
 from __future__ import annotations
 
@@ -19,32 +19,23 @@ Answers = Mapping[Member, ProbeAnswer]
 
 
 def capable_others(node: Node) -> tuple[Member, ...]:
-    """The others who say that they can run etcd."""
-    return tuple(m for m in others(node) if m.capability is Capability.ETCD)
+    return tuple(member for member in others(node) if member.capability is Capability.ETCD)
 
 
 def probe_capable(state: State) -> Answers:
-    """The signed answers of every capable member that answers now."""
     return probe(state, capable_others(state.node))
 
 
 def probe(state: State, members: Collection[Member]) -> Answers:
-    """The signed answers of those of the members that answer now; on the signer they also show
-    whether it remembers less than they do."""
-    said = rpc.bodies(ask(state.host, state.node, members))
-    stalesigner.notice(state, said)
-    return said
+    """The answers that arrive. The signer also checks them for signs that its disk is stale."""
+    answers = rpc.bodies(ask(state.host, state.node, members))
+    stalesigner.notice(state, answers)
+    return answers
 
 
 def ask(
     host: Host, node: Node, members: Iterable[Member]
 ) -> Mapping[Member, Answered[ProbeAnswer] | KeelError]:
-    """The same, with what came of those that do not answer."""
-    return rpc.call_all(
-        host,
-        node,
-        dict.fromkeys(members, Probe()),
-        PROBE,
-        ProbeAnswer,
-        timeout_seconds=PROBE_SECONDS,
-    )
+    """An answer or an error for each member."""
+    probes = dict.fromkeys(members, Probe())
+    return rpc.call_all(host, node, probes, PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS)

@@ -1,8 +1,6 @@
-"""`keel mesh etcd credentials NAME --bundle FILE`: a certificate from an export of the signer, with
-no member to ask.
+"""`keel mesh etcd credentials NAME --bundle FILE`: issues a certificate from a signer's export.
 
-For the day on which nothing of the mesh answers, on any machine. No signer knows of such a
-certificate, so it lives for a week, and its name says where it comes from.
+It works on any machine, without the mesh. No ledger lists the certificate, so it is short-lived.
 """
 
 from __future__ import annotations
@@ -31,13 +29,9 @@ from keel.ports import Host
 from keel.types import Fingerprint, Secret
 
 LIFE = timedelta(days=7)
-MARK = ".offline"
-"""No other program's name has a dot."""
 
 
 class Offline(Struct, frozen=True, kw_only=True):
-    """What was made, and of which export."""
-
     not_after: datetime
     generation: int
     root: Fingerprint
@@ -45,51 +39,50 @@ class Offline(Struct, frozen=True, kw_only=True):
 
 
 def make(host: Host, name: str, source: Path, ask: Callable[[], Secret], to: Path) -> Offline:
-    """Certificate, key and roots in a new directory. `ask`: for the passphrase. Refused
-    (bundle-old) where this machine knows a newer root than the export has."""
-    credentialcommands.refuse_taken(host, to)
+    """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase."""
+    credentialcommands.refuse_existing(host, to)
     host.begin(Plan.of((True, "write", str(to), "certificate for a week, key and roots")))
     refuse_wrong_clock(host)
-    state = signerexport.opened(host, source, ask())
-    root, trusted = _root(host, source, state)
+    export = signerexport.decrypt(host, source, ask())
+    root, trusted = _choose_root(host, source, export)
     key, now = files.new_key(host, certs.algorithm_of(root.certificate)), host.clock.now()
-    address = address_of(state.mesh, state.signer)
-    made = etcdpki.sign_leaf(
+    address = address_of(export.mesh, export.signer)
+    leaf = etcdpki.sign_leaf(
         root,
         Kind.PROGRAM,
         etcdpki.new_request(key, address),
         address=address,
-        name=f"{name}{MARK}",
+        name=f"{name}.offline",  # no other program's name has a dot
         serial=host.random.bytes(etcdpki.SERIAL_BYTES),
         now=now,
         life=LIFE,
     )
-    contents = credentials.contents(trusted, made, key)
-    host.files.rename(credentialcommands.written_aside(host, to, contents), to)
+    contents = credentials.render_files(trusted, leaf, key)
+    host.files.rename(credentialcommands.stage_directory(host, to, contents), to)
     return Offline(
-        not_after=made.not_valid_after_utc,
+        not_after=leaf.not_valid_after_utc,
         generation=certs.generation_of(root.certificate),
         root=certs.fingerprint(root.certificate),
-        exported=state.time,
+        exported=export.time,
     )
 
 
-def _root(
-    host: Host, source: Path, state: SignerState
+def _choose_root(
+    host: Host, source: Path, export: SignerState
 ) -> tuple[Authority, tuple[x509.Certificate, ...]]:
-    """The root to sign with, and all that are to be trusted: by what this machine knows, else the
-    newest in the export."""
-    own = signerstate.authorities(state)
-    known = tuple(one for one in files.load_roots(host) if certs.mesh_of(one) == state.mesh)
+    """The root to sign with and the roots to trust: as this machine knows them, else as
+    exported."""
+    exported = signerstate.authorities(export)
+    known = tuple(root for root in files.load_roots(host) if certs.mesh_of(root) == export.mesh)
     if not known:
-        return own[0], tuple(one.certificate for one in own)
+        return exported[0], tuple(authority.certificate for authority in exported)
     signs = signing_root(State(host), programs=True) or known[0]
-    for one in own:
-        if one.certificate == signs:
-            return one, known
+    for authority in exported:
+        if authority.certificate == signs:
+            return authority, known
     raise Refused(
         "bundle-old",
-        f"{source} has the key of root g{certs.generation_of(own[0].certificate)}, and root"
+        f"{source} has the key of root g{certs.generation_of(exported[0].certificate)}, and root"
         f" g{certs.generation_of(signs)} signs now, as this machine knows",
         "look for a newer export; or `keel mesh etcd credentials NAME --out DIR`, with the signer",
     )

@@ -1,17 +1,8 @@
-"""Renewal: this member's leaves, intermediate and client port, and what etcd then really shows.
+"""Renews this member's certificates, and checks that etcd serves the new ones.
 
-New leaves are laid by the step that lays everything (keel.mesh.etcdconf.localetcd); etcd reads them
-at its next handshake and is not restarted.
-
-(N1) A new key is on disk before its certificate is asked for, and a certificate before it is used:
-     a renewal that was cut off goes on with the same key.
-(N2) Nothing is issued or asked for while this node's clock differs from most members', nor by the
-     clock of a boot for which nobody has vouched yet.
-(N3) What is renewed on disk counts only once a handshake on both of etcd's ports showed it.
-(N4) Old keys go only once the new ones were seen in use.
-(N5) The client port's certificate is the root's own: clients on gRPC's own core refuse a chain with
-     an intermediate's name constraints. While there is none that is good etcd shows the member's
-     leaf, so a signer that is away or older, or says no, stops nothing.
+keel.mesh.etcdconf.localetcd installs them, and etcd reads them at its next handshake. A replaced
+intermediate is not revoked: whoever stole its key has the member's other keys too, and removing the
+member revokes them all.
 """
 
 from __future__ import annotations
@@ -26,82 +17,72 @@ from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
 from keel.mesh.etcdstate import Stage, files, numbered
-from keel.mesh.etcdstate.signer import algorithm, lost, root_of, signer_member, signing_root
+from keel.mesh.etcdstate.signer import algorithm, lost, signer_member, signing_issuer, signing_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
-from keel.mesh.node import store
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 
 RENEWAL = "renewal"
 SERVED = "served"
 CLIENT_PORT = "client-port"
-KEPT = 2
-"""Of leaves and intermediates the one in use and the one before, for who reads a path just now."""
+WHAT = "the renewal of this member's certificates"
+KEPT = 2  # the previous certificate stays, because another process may be about to read it
 HANDSHAKE_SECONDS = 8.0
 
 
 def renew(state: State) -> StepResult:
-    """Renew what is due of this member's own chain; Refused `renewal-late` once what is due could
-    not be renewed for a day."""
+    """Renew the intermediate and the leaves when they are due."""
     host, node = state.host, state.node
-    view = observe(state)
+    view = _view_chain(state)
     if view is None:
         return nothing(RENEWAL, "there is nothing to renew yet")
     now = host.clock.now()
     intermediate = view.needs_intermediate(now)
     if not intermediate and not view.needs_leaves(now):
-        due = min((one.due for one in view.terms if one.due), default=None)
+        due = min((term.due for term in view.terms if term.due), default=None)
         when = "never before its issuer ends" if due is None else codec.time_text(due)
         return nothing(RENEWAL, f"the next certificate is due {when}")
-    left = localetcd.held_up(host, node, WHAT)
-    if left is not None:
-        return _not_yet(view, left, now)
+    if waiting := localetcd.held_up(host, node, WHAT):
+        return _wait_or_fail(view, waiting, now)
     if intermediate:
-        with store.locked(host, "the mesh"):
-            files.begin_next(host, "intermediate", algorithm(State(host)))  # N1
-        left = enrol.enrol(host, node, WHAT)
-    # a signer that is away keeps no leaf from its renewal; those of the intermediate before go, too
-    if left is None or view.needs_leaves(now):
-        with store.locked(host, "the mesh"):
+        with state.locked() as current:
+            files.begin_next(host, "intermediate", algorithm(current))
+        waiting = enrol.enrol(host, node, WHAT)
+    # Leaves follow a new intermediate, and are renewed when due even if the signer is away.
+    if waiting is None or view.needs_leaves(now):
+        with state.locked():
             localetcd.issue_leaves(host, node)
-    if left is None:
+    if waiting is None:
         what = "the signer renewed its intermediate, and then " if intermediate else ""
         return done(RENEWAL, f"{what}this node renewed its own certificates")
     if lost(State(host, node)) is not None:
-        return waits(RENEWAL, left)  # no failure that goes: status tells of the date at once
-    return _not_yet(observe(State(host, node)) or view, left, now)
+        return waits(RENEWAL, waiting)  # status has its own warning for a lost signer
+    return _wait_or_fail(_view_chain(State(host, node)) or view, waiting, now)
 
 
-WHAT = "the renewal of this member's certificates"
-
-
-def observe(state: State) -> ChainView | None:
-    """This member's chain as it is on disk; None before its first grant."""
-    granted = state.intermediate
-    if granted is None:
+def _view_chain(state: State) -> ChainView | None:
+    """None before the first grant."""
+    if state.intermediate is None:
         return None
-    number, own = granted[0], granted[1].certificate
-    leaves = state.leaves
-    roots = state.roots
-    issuer, signs = own.issuer, signing_root(state)
+    number, own = state.intermediate[0], state.intermediate[1].certificate
+    leaves, signs = state.leaves, signing_root(state)
+    # A node that joined without knowing the root's key type may have another.
     wanted = None if signs is None else (signs.subject, algorithm(state))
-    waits_for_grant = numbered.newest(state.host, state.host.paths.etcd / "intermediate") > number
+    interrupted = numbered.newest(state.host, "intermediate") > number
     term = partial(Term, address=state.node.address)
-    root = next((one for one in roots if one.subject == issuer), None)
+    root = next((root for root in state.roots if root.subject == own.issuer), None)
     pair = () if leaves is None else (leaves.member.leaf, leaves.client.leaf)
     return ChainView(
         intermediate=term(certificate=own, issuer=root),
-        leaves=tuple(term(certificate=one, issuer=own) for one in pair),
-        anew=waits_for_grant or wanted not in (None, (issuer, certs.algorithm_of(own))),
-        leaves_anew=leaves is None or leaves.member.chain[0] != own,
-        # what etcd shows may be of a newer intermediate that this disk lost
+        leaves=tuple(term(certificate=leaf, issuer=own) for leaf in pair),
+        outdated=interrupted or wanted not in (None, (own.issuer, certs.algorithm_of(own))),
+        leaves_outdated=leaves is None or leaves.member.chain[0] != own,
         revoked=localetcd.is_superseded(state, own),
     )
 
 
-def _not_yet(view: ChainView, waiting: Waiting, now: datetime) -> StepResult:
-    """Wait in silence for a day, then tell."""
-    late = [one.certificate.not_valid_after_utc for one in view.terms if one.is_late(now)]
+def _wait_or_fail(view: ChainView, waiting: Waiting, now: datetime) -> StepResult:
+    late = [term.certificate.not_valid_after_utc for term in view.terms if term.is_late(now)]
     if not late:
         return waits(RENEWAL, waiting)
     ends = codec.format_time(min(late))
@@ -114,48 +95,46 @@ def _not_yet(view: ChainView, waiting: Waiting, now: datetime) -> StepResult:
 
 
 def renew_client_port(state: State) -> StepResult:
-    """Have the signer sign the next one when there is none, or when a third of its life is left
-    (N5)."""
+    """A failure here only waits: without this certificate, etcd serves the member's leaf."""
     host = state.host
     signer = signer_member(state)
     if state.cluster.stage is not Stage.FORMED or signer is None:
         return nothing(CLIENT_PORT, "no etcd of keel's serves here, or there is no signer")
     if f"{CREDENTIALS}.v1" not in signer.versions:
         return nothing(CLIENT_PORT, f"{signer.display} runs a keel that does not sign it yet")
-    held = state.server
-    if held is not None:
-        leaf = held[1].leaf
-        term = Term(certificate=leaf, issuer=root_of(state, leaf), address=state.node.address)
-        if term.issuer is not None and not term.is_due(host.clock.now()):
+    if state.server is not None:
+        leaf = state.server[1].leaf
+        root = signing_issuer(state, leaf)
+        term = Term(certificate=leaf, issuer=root, address=state.node.address)
+        if root is not None and not term.is_due(host.clock.now()):
             ends = codec.format_time(leaf.not_valid_after_utc)
             return nothing(CLIENT_PORT, f"the newest certificate ends {ends}")
-    with store.locked(host, "the mesh"):
-        number, key = files.begin_next(host, "server", algorithm(State(host)))
+    with state.locked() as current:
+        number, key = files.begin_next(host, "server", algorithm(current))
     try:
-        found = credentials.certified(host, state.node, None, key)
+        result = credentials.request_certificate(host, state.node, None, key)
     except Refused as error:
-        found = Waiting(what=WHAT, waiting_for=signer.display, why=error.summary())
-    if isinstance(found, Waiting):
-        return waits(CLIENT_PORT, found)
-    with store.locked(host, "the mesh"):
-        files.save_server(host, number, certs.parse_certificate(found))
+        result = Waiting(what=WHAT, waiting_for=signer.display, why=error.summary())
+    if isinstance(result, Waiting):
+        return waits(CLIENT_PORT, result)
+    with state.locked():
+        files.save_server(host, number, result)
     return done(CLIENT_PORT, f"{signer.display} signed the certificate of etcd's client port")
 
 
 def check_served(state: State) -> StepResult:
-    """Whether etcd shows the newest leaf on both its ports (N3); Refused `renewal-not-served`."""
-    host = state.host
-    leaves = state.leaves
+    """Check both of etcd's ports by a handshake. Only then are old keys removed."""
+    host, leaves = state.host, state.leaves
     if leaves is None or state.cluster.stage is Stage.IDLE:
         return nothing(SERVED, "no etcd of keel's runs here")
     try:
-        shown = host.etcd_at(state.node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
+        served = host.etcd_at(state.node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
     except EtcdError:
         return nothing(SERVED, "etcd answers no handshake now")
     member, server = certs.der(leaves.member.leaf), state.server
-    # an etcd that an older keel let start shows the member's leaf on both until it is restarted
+    # An etcd that an older keel started serves the member's leaf on both ports until it restarts.
     of_client_port = {member} if server is None else {member, certs.der(server[1].leaf)}
-    if shown[0] not in of_client_port or shown[1] != member:
+    if served[0] not in of_client_port or served[1] != member:
         raise Refused(
             "renewal-not-served",
             "etcd still shows another certificate than the newest one on disk",
@@ -164,7 +143,7 @@ def check_served(state: State) -> StepResult:
     old = numbered.outdated(host, KEPT)
     if not old:
         return nothing(SERVED, "etcd shows the newest certificate")
-    with store.locked(host, "the mesh"):
+    with state.locked():
         for path in old:
             host.files.remove(path)
     return done(SERVED, "etcd shows the newest certificate; older keys are gone")

@@ -1,19 +1,7 @@
-"""`keel mesh etcd signer export` and `replace`: the keys on paper, so to speak, and the way back,
-also where nobody has them any more.
+"""`keel mesh etcd signer export` and `replace`: backs up the signer, and replaces a lost one.
 
-A new root is a replacement of the old one like any other (keel.mesh.rotation), but without a way
-back.
-
-(X1) The file is encrypted with a passphrase that keel never keeps; it is of use in this mesh alone.
-(X2) Nobody takes over from a signer that answers: it moves by its own word.
-(X3) The same root signs on, under the next epoch. A record known here that has newer roots stays,
-     as far as the file has a key of theirs.
-(X4) Only the operators vouch for a new root: a member follows it from one of its trust roots, and
-     once the signer that it obeyed was removed (keel.mesh.etcdca.signerrecord, R2). So it is made
-     when every other member that can run etcd says that it will follow.
-(X5) A new root signs nothing before each running etcd has loaded it
-     (keel.mesh.etcdcluster.signercatchup, U4). Its number is that of the record which names it
-     first: no root had that before.
+With an export or the old disk, the same root goes on signing. Without either, a new root replaces
+it as in a rotation (keel.mesh.rotation), but with no rollback.
 """
 
 from __future__ import annotations
@@ -43,23 +31,21 @@ from keel.outcome import Plan
 from keel.ports import Host
 from keel.types import Fingerprint, MeshId, Secret, parse_hex
 
-MAGIC = b"keel signer 1 "
-"""Then the mesh's ID to the end of the line, and what is encrypted."""
+MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
 MIN_PASSPHRASE = 12
-CLAIMED_SECONDS = 10.0
+PING_SECONDS = 10.0
 EXPORTED_WITHIN = timedelta(days=7)
 
 
 class Exported(Struct, frozen=True, kw_only=True):
-    """exported.json: when the last file was written, and of which signing root."""
+    """exported.json."""
 
     time: datetime
     root: Fingerprint
 
 
 def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> None:
-    """The signer's files in a new one, which `replace` takes. `ask`: for the passphrase, once
-    nothing else is in the way. Refused on another member."""
+    """Write the signer's files, encrypted, to a new file. `ask` prompts for the passphrase."""
     authority = signing.require_authority(host)
     if host.files.exists(file):
         raise Refused("file-taken", f"{file} is there already", "name a new file")
@@ -74,57 +60,55 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
         )
     with store.locked(host, "the mesh"):
         state = signerstate.collect(host, node)
-    sealed = seal(_pair(node.mesh, passphrase).public, codec.dumps(state))
+    sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
-    made = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
-    host.files.write(host.paths.signer_exported, codec.dumps(made))
+    exported = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
+    host.files.write(host.paths.signer_exported, codec.dumps(exported))
 
 
 def last_export(host: Host) -> Exported | None:
-    """Of the root that signs now; None when there is none."""
+    """The last export, if it is of the root that signs now."""
     path = host.paths.signer_exported
-    found = codec.read_state(Exported, path, host.files.read(path))
-    authority = State(host).authority if found else None
-    signs = authority and certs.fingerprint(authority.certificate)
-    return found if found and found.root == signs else None
+    last = codec.read_state(Exported, path, host.files.read(path))
+    root = State(host).authority if last else None
+    return last if last and root and last.root == certs.fingerprint(root.certificate) else None
 
 
 def is_missing(state: State) -> bool:
-    """Whether this node signs, and there was time enough to export its keys."""
-    found = state.authority
-    if found is None or last_export(state.host) is not None:
+    """Whether this node is the signer and an export is overdue."""
+    root = state.authority
+    if root is None or last_export(state.host) is not None:
         return False
-    return state.host.clock.now() - found.certificate.not_valid_before_utc > EXPORTED_WITHIN
+    return state.host.clock.now() - root.certificate.not_valid_before_utc > EXPORTED_WITHIN
 
 
 def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:
-    """This node signs from now on, with what is in an export, or in the directory of a signer's
-    disk (no passphrase). The name of the one before. Refused while that one answers."""
-    gone = _refuse_answering(host, node)
+    """Become the signer, from an export or (without `ask`) from a copy of the old signer's
+    /var/lib/keel/etcd. Returns the old signer's name."""
+    gone = _require_signer_gone(host, node)
     instead = f"with the same root, instead of {gone}; nothing restarts"
     host.begin(Plan.of((True, "sign", "this node", instead)))
-    state = opened(host, source, ask()) if ask else signerstate.collect(host, node, source)
+    state = decrypt(host, source, ask()) if ask else signerstate.collect(host, node, source)
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        raw = signerrecord.sign_on(host, node, state)
-        now, before = host.clock.now(), signer.obeyed(State(host)) or state.signer
-        files.save_restored(host, Restored(since=now, heard=(before,)))  # it says no more
-        signerstate.keep(host, structs.replace(state, time=now))
+        raw = signerrecord.draft_takeover(host, node, state)
+        now, previous = host.clock.now(), signer.obeyed(State(host)) or state.signer
+        files.save_restored(host, Restored(since=now, heard=(previous,)))  # not to be waited for
+        signerstate.stage(host, structs.replace(state, time=now))
         files.save_signing_record(host, raw)
-    _begun(host)
+    _announce(host)
     return gone
 
 
-def _begun(host: Host) -> None:
-    """This node's record is on its disk, and counts: everybody hears it."""
+def _announce(host: Host) -> None:
     signerrecord.follow(host)
-    kick_tend(host)  # it asks the members what was signed since
+    kick_tend(host)  # to ask the members what was signed meanwhile
     node, raw = store.require(host), files.load_signing_envelope(host) or b""
     broadcast.push_records(host, node, store.others(node), (raw,))
 
 
-def _refuse_answering(host: Host, node: Node) -> str:
-    """What the signer is called that is gone; Refused when it is not, or is unknown here."""
+def _require_signer_gone(host: Host, node: Node) -> str:
+    """Refuse unless another member is the signer and does not answer. Returns its name."""
     key = signer.obeyed(State(host))
     if key is None or not files.load_roots(host):
         raise Refused(
@@ -138,8 +122,8 @@ def _refuse_answering(host: Host, node: Node) -> str:
     name = members.name_of(node.roster, key) if member is None else member.display
     if member is not None:
         host.console.waiting(f"asking {name} whether it still signs")
-        heard = broadcast.ping(host, node, (member,), timeout_seconds=CLAIMED_SECONDS)
-        if broadcast.answered(heard):
+        answers = broadcast.ping(host, node, (member,), timeout_seconds=PING_SECONDS)
+        if broadcast.answered(answers):
             raise Refused(
                 "signer-answers",
                 f"{name} is the signer, and it answers",
@@ -149,9 +133,8 @@ def _refuse_answering(host: Host, node: Node) -> str:
 
 
 def begin_new_root(host: Host, node: Node) -> None:
-    """The same with a root of its own, where nobody has a copy of the keys. Refused until every
-    member wants it so."""
-    gone = _refuse_answering(host, node)
+    """Become the signer with a new root, because the old root's key is lost."""
+    gone = _require_signer_gone(host, node)
     _refuse_unwanted(host, node, gone)
     root = f"g{signerrecord.next_epoch(host, node)}"
     loads = "each loads both roots; one at a time, the leader last"
@@ -166,77 +149,70 @@ def begin_new_root(host: Host, node: Node) -> None:
     with store.locked(host, "the mesh"):
         node = store.require(host)
         old = signer.signing_root(State(host)) or files.load_roots(host)[0]
-        number = signerrecord.next_epoch(host, node)
-        stalesigner.ask_first(host)  # X5
+        number = signerrecord.next_epoch(host, node)  # above the number of any earlier root
+        stalesigner.ask_first(host)  # sign nothing until every running etcd has loaded the new root
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signerrecord.decide(host, node, signs=number, roots=(new.certificate, old))
-    _begun(host)
+    _announce(host)
 
 
 def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
-    """X4; `name`: of the signer that is gone."""
+    """Refuse until every capable member would follow a new root: the old signer, `name`, must be
+    removed, and this node must be a trust root of each."""
     refuse_removed(host, node)
     gone = signer.obeyed(State(host))
-    others = [one for one in healthprobe.capable_others(node) if one.key != gone]
-    said = healthprobe.probe(State(host, node), others)
-    newer = [one.display for one in said if said[one].holder_epoch > signer.held_epoch(State(host))]
-    if newer:
+    others = [member for member in healthprobe.capable_others(node) if member.key != gone]
+    answers = healthprobe.probe(State(host, node), others)
+    epoch = signer.held_epoch(State(host))
+    if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
         raise Refused(
             "signer-newer",
             f"{newer[0]} has heard of a newer signer than this node",
             "`keel mesh etcd signer` there names it; `keel mesh trust add --root` here, with that"
             " name, has this node follow it",
         )
-    silent = [one.display for one in others if one not in said]
-    open_ones = [one.display for one in others if one in said and not said[one].trusts_you]
-    if gone in node.view.removed and not silent and not open_ones:
+    silent = [member.display for member in others if member not in answers]
+    untrusting = [member.display for member in answers if not answers[member].trusts_you]
+    if gone in node.view.removed and not silent and not untrusting:
         return
     remove = f"keel mesh remove --lost {name} --confirm {name}"
     trust = f"keel mesh trust add --root {node.name}"
-    left = []
+    steps = []
     if gone not in node.view.removed:
         voted = gone in node.blocked
-        left.append(f"{'on more than half of the members' if voted else 'here'} `{remove}`")
-    if open_ones:
-        left.append(f"on {' and on '.join(open_ones)} `{remove} && {trust}`")
+        steps.append(f"{'on more than half of the members' if voted else 'here'} `{remove}`")
+    if untrusting:
+        steps.append(f"on {' and on '.join(untrusting)} `{remove} && {trust}`")
     if silent:
-        left.append(f"bring back {', '.join(silent)}, or remove it as well")
+        steps.append(f"bring back {', '.join(silent)}, or remove it as well")
     raise Refused(
         "signer-not-wanted",
         f"without a copy of {name}'s keys this node needs a new root, and every member has to want"
         " that",
-        f"{'; '.join(left)}; then this again. With a copy of the keys: `--from PATH`",
+        f"{'; '.join(steps)}; then this again. With a copy of the keys: `--from PATH`",
     )
 
 
-def opened(host: Host, file: Path, passphrase: Secret) -> SignerState:
-    """What is in an export; Refused (signer-state, passphrase-wrong)."""
-    raw = _read(host, file)
+def decrypt(host: Host, file: Path, passphrase: Secret) -> SignerState:
+    try:
+        raw = host.files.read(file, max_bytes=signerstate.MAX_BYTES)
+    except StateCorrupt as error:  # whose remedy fits only keel's own files
+        raise _no_export(error.summary()) from error
+    if raw is None:
+        raise _no_export(f"{file} is not there")
     first, _, sealed = raw.partition(b"\n")
     try:
-        mesh = first.removeprefix(MAGIC).decode("ascii")
-        parse_hex(mesh, size=16)
+        mesh = MeshId(parse_hex(first.removeprefix(MAGIC).decode("ascii"), size=16))
     except ValueError as error:
         raise _no_export(f"{file} is no export of a signer") from error
     try:
-        return signerstate.parse(unseal(_pair(MeshId(mesh), passphrase).private, sealed))
+        return signerstate.parse(unseal(_derive_key(mesh, passphrase).private, sealed))
     except (BadSignature, BadValue) as error:
         raise Refused(
             "passphrase-wrong",
             f"the passphrase does not open {file}, or that is damaged",
             "type it again; `sha256sum` tells a damaged copy from a good one",
         ) from error
-
-
-def _read(host: Host, file: Path) -> bytes:
-    """What an operator named is none of keel's own state: nothing has to be put back."""
-    try:
-        raw = host.files.read(file, max_bytes=signerstate.MAX_BYTES)
-    except StateCorrupt as error:
-        raise _no_export(error.summary()) from error
-    if raw is None:
-        raise _no_export(f"{file} is not there")
-    return raw
 
 
 def _no_export(why: str) -> Refused:
@@ -248,7 +224,6 @@ def _no_export(why: str) -> Refused:
     )
 
 
-def _pair(mesh: MeshId, passphrase: Secret) -> WgPair:
-    """X1: another one in each mesh."""
+def _derive_key(mesh: MeshId, passphrase: Secret) -> WgPair:
     salt = hashlib.sha256(f"keel signer {mesh}".encode()).digest()[:SALT_BYTES]
     return passphrase_pair(passphrase, salt)

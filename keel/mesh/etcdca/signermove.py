@@ -1,11 +1,7 @@
-"""`keel mesh etcd signer move`: another member signs, with the same root and without a restart.
+"""`keel mesh etcd signer move`: makes another member the signer, with the same root.
 
-(M1) The next signer keeps the files and signs a record that binds nobody. It counts from when the
-     old signer has it on its disk: then that one signs no more, and nobody else can have two.
-(M2) What was signed while the files were on their way the next signer hears of from the members, as
-     one does whose disk was put back (keel.mesh.etcdca.signerstate, T2).
-(M3) The keys here are destroyed only once the next signer has said that it signs. One that heard of
-     it so late that it had dropped the files is sent them again.
+The new signer stages the files and drafts a signing record. That takes effect when the old signer
+stores it, so there are never two. The old keys are removed once the new signer confirms.
 """
 
 from __future__ import annotations
@@ -35,14 +31,12 @@ from keel.types import Capability
 HAND_OVER = "hand-over"
 SIGN_ON = "sign-on"
 
-PIECE_BYTES = 96 << 10
-"""Base64 twice and the envelope around it stay below 256 KiB."""
+PIECE_BYTES = 96 << 10  # twice in base64, it still fits in a message of 256 KiB
 MAX_PIECES = 1024
 
 
 class HandOver(Struct, frozen=True, kw_only=True):
-    """Keep this for me: a piece of a signer's files, encrypted to the receiver's WireGuard key.
-    `of`: how many there are."""
+    """One piece of the signer's files, encrypted to the receiver's WireGuard key."""
 
     number: int
     of: int
@@ -54,36 +48,37 @@ class HandOver(Struct, frozen=True, kw_only=True):
 
 
 class HandOverAnswer(Struct, frozen=True, kw_only=True):
-    """`record`: after the last piece, the signed record by which the receiver would sign."""
-
-    record: bytes | None = None
+    record: bytes | None = None  # the receiver's draft, after the last piece
 
 
 class SignOn(Struct, frozen=True, kw_only=True):
-    """You are the signer now: `record` is your own, and counts."""
+    """Tells the new signer that its record is in force."""
 
     record: bytes
 
 
 def move(host: Host, node: Node, to: Member) -> Waiting | None:
-    """That member signs from now on, or for what its last step waits; typed again it goes on where
-    it was cut off. Refused while this node may not sign."""
-    record, goes_on = files.load_signing_envelope(host), _refuse(host, node, to)
+    """Move the signer to that member, or resume an interrupted move."""
+    record = files.load_signing_envelope(host)
+    resumes = to.key == signer.obeyed(State(host)) != node.key
+    if not resumes:
+        _check_move(host, node, to)
+    has_keys = bool(host.files.names(host.paths.roots))
     keys = "the roots' keys, and what was signed with them"
     host.begin(
         Plan.of(
-            (not goes_on, "hand-over", to.display, keys),
-            (not goes_on, "sign-over", to.display, "it signs from then on, for all members"),
-            (_has_keys(host), "destroy", str(host.paths.roots), "the copy that is left here"),
+            (not resumes, "hand-over", to.display, keys),
+            (not resumes, "sign-over", to.display, "it signs from then on, for all members"),
+            (has_keys, "destroy", str(host.paths.roots), "the copy that is left here"),
         )
     )
-    if not goes_on:
+    if not resumes:
         record = _hand_over(host, node, to)
-    if record is None or not _has_keys(host):
+    if record is None or not has_keys:
         return None
     node = store.require(host)
     try:
-        _have_it_sign(host, node, to, record)
+        _activate(host, node, to, record)
     except PeerError as error:
         return Waiting(
             what=f"the end of the keys at {host.paths.roots}",
@@ -92,21 +87,20 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
             remedy=f"`keel mesh etcd signer move {to.display}` again",
         )
     host.files.remove(host.paths.roots)
-    others = [one for one in store.others(node) if one.key != to.key]
+    others = [member for member in store.others(node) if member.key != to.key]
     broadcast.push_records(host, node, others, (record,))
     return None
 
 
-def take(asked: Request) -> HandOverAnswer:
-    """The channel's kind `hand-over`: keep the files, and sign the record that would name this
-    node (M1). Refused unless the signer asks, or this node is it and lacks the keys (M3), or when
-    they are none of this mesh."""
-    host, node, body = asked.host, asked.node, asked.body
-    lacks = signer.obeyed(State(host)) == node.key and State(host).authority is None
-    if signer.obeyed(State(host)) != asked.member.key and not lacks:
+def take(request: Request) -> HandOverAnswer:
+    """Handle `hand-over`: store a piece. After the last, stage the files and draft the record."""
+    host, node, body = request.host, request.node, request.body
+    current = State(host, node)
+    lacks_keys = signer.obeyed(current) == node.key and current.authority is None
+    if signer.obeyed(current) != request.member.key and not lacks_keys:
         raise Refused(
             "handover-not-signer",
-            f"{asked.member.display} is not the signer that this node knows",
+            f"{request.member.display} is not the signer that this node knows",
             "`keel mesh sync` on both, then try again",
         )
     parts = host.paths.signer_parts
@@ -116,30 +110,30 @@ def take(asked: Request) -> HandOverAnswer:
         return HandOverAnswer()
     pieces = [host.files.read(parts / f"{number}") or b"" for number in range(body.of)]
     host.files.remove(parts)
-    state = _opened(node, b"".join(pieces))
-    if not lacks:
-        signerrecord.follow(host)  # what was decided last goes on
+    try:
+        state = signerstate.parse(unseal(node.identity.wireguard.private, b"".join(pieces)))
+    except (BadSignature, BadValue) as error:
+        raise Refused("signer-state", error.summary(), "type the same again") from error
+    if not lacks_keys:
+        signerrecord.follow(host)  # the draft must build on the newest record
     with store.locked(host, "the mesh"):
-        raw = signerrecord.sign_on(host, store.require(host), state)
-        signerstate.keep(host, state)
+        raw = signerrecord.draft_takeover(host, store.require(host), state)
+        signerstate.stage(host, state)
     return HandOverAnswer(record=raw)
 
 
-def sign_on(asked: Request) -> RotationAnswer:
-    """The channel's kind `sign-on`: the record that this node signed counts, and it signs by it."""
-    host = asked.host
+def sign_on(request: Request) -> RotationAnswer:
+    """Handle `sign-on`: install the staged files and start signing."""
+    host = request.host
     with store.locked(host, "the mesh"):
-        store.merge_held(host, store.require(host), (asked.body.record,))
+        store.merge_held(host, store.require(host), (request.body.record,))
     signerrecord.follow(host)
     signing.require_authority(host)
-    kick_tend(host)  # it asks the members what was signed since
+    kick_tend(host)  # to ask the members what was signed meanwhile
     return RotationAnswer(epoch=signer.held_epoch(State(host)))
 
 
-def _refuse(host: Host, node: Node, to: Member) -> bool:
-    """Whether it signs already, so that only what comes after that is left."""
-    if to.key == signer.obeyed(State(host)) != node.key:
-        return True
+def _check_move(host: Host, node: Node, to: Member) -> None:
     signing.require_signer(host)
     if to.key == node.key:
         raise Refused("signer-here", "this node signs already", "name another member")
@@ -149,54 +143,39 @@ def _refuse(host: Host, node: Node, to: Member) -> bool:
             f"{to.display} runs no etcd, or an older keel that cannot take over",
             "`keel mesh status` shows both; name another member, or upgrade keel there",
         )
-    return False
 
 
-def _has_keys(host: Host) -> bool:
-    return bool(host.files.names(host.paths.roots))
-
-
-def _have_it_sign(host: Host, node: Node, to: Member, record: bytes) -> None:
-    """Tell it that its record counts; it has the keys after that (M3)."""
+def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:
     body = SignOn(record=record)
     try:
         rpc.call(host, node, to, SIGN_ON, body, RotationAnswer)
     except PeerError as error:
         if error.reason != "signer-key-missing":
             raise
-        _send(host, node, to, seal(to.claimed, codec.dumps(signerstate.collect(host, node))))
+        _send(host, node, to, signerstate.collect(host, node))  # the staged files expired
         rpc.call(host, node, to, SIGN_ON, body, RotationAnswer)
 
 
 def _hand_over(host: Host, node: Node, to: Member) -> bytes:
-    """The next signer's record, which counts: it is on this disk."""
+    """Send the files, and put the new signer's record in force."""
     with store.locked(host, "the mesh"):
         state = signerstate.collect(host, node)
-    raw = _send(host, node, to, seal(to.claimed, codec.dumps(state)))
+    raw = _send(host, node, to, state)
     with store.locked(host, "the mesh"):
         node = store.require(host)
-        told = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
-        if signerrecord.newer(State(host, told)) != raw:
+        merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
+        if signerrecord.find_newer(State(host, merged)) != raw:
             raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
         files.save_signing_record(host, raw)
         store.merge_held(host, node, (raw,))
     return raw
 
 
-def _send(host: Host, node: Node, to: Member, whole: bytes) -> bytes:
-    pieces = [whole[at : at + PIECE_BYTES] for at in range(0, len(whole), PIECE_BYTES)]
-    answer = HandOverAnswer()
+def _send(host: Host, node: Node, to: Member, state: SignerState) -> bytes:
+    sealed = seal(to.claimed, codec.dumps(state))
+    pieces = [sealed[at : at + PIECE_BYTES] for at in range(0, len(sealed), PIECE_BYTES)]
     for number, piece in enumerate(pieces):
         host.console.waiting(f"{to.display} takes part {number + 1} of {len(pieces)}")
         body = HandOver(number=number, of=len(pieces), piece=piece)
         answer = rpc.call(host, node, to, HAND_OVER, body, HandOverAnswer).body
     return answer.record or b""
-
-
-def _opened(node: Node, sealed: bytes) -> SignerState:
-    """What was encrypted to this node; Refused when it is no signer's."""
-    try:
-        state = signerstate.parse(unseal(node.identity.wireguard.private, sealed))
-    except (BadSignature, BadValue) as error:
-        raise Refused("signer-state", error.summary(), "type the same again") from error
-    return state

@@ -1,23 +1,19 @@
-"""Whether the signer remembers less than its members do: its disk was put back.
+"""Detects a signer that was restored from a backup: its members hold more than it has on disk.
 
-The note of it, restored.json, forbids every signature until keel.mesh.etcdcluster.signercatchup has
-united what the members hold with what is left here.
-
-(M1) Whatever the signer signs is on its disk before it leaves. So a member that says that it holds
-     a higher epoch, a higher CRL number or an intermediate that the ledger lacks is asked first.
-(M2) A claim is no proof: only what this root signed is taken. Who claims more even after that is
-     not believed for an hour, so a member that lies stops the signer for a pass an hour at most.
+It then signs nothing until keel.mesh.etcdcluster.signercatchup has recovered the difference. A
+member that cannot prove its claim is ignored for an hour, so a liar costs one pass an hour.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
 from keel import codec
 from keel.mesh.etcdmsg import ProbeAnswer
-from keel.mesh.etcdpki import bundle, crls
+from keel.mesh.etcdpki import bundle
 from keel.mesh.etcdstate import Restored, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
@@ -27,19 +23,17 @@ from keel.types import SigningKey
 
 TELL = "tell"
 TELL_SECONDS = 8.0
-"""As long as the probe before it."""
 DOUBTED_SECONDS = 3600.0
 
 
 class UnprovenClaims(Struct, frozen=True, kw_only=True):
-    """/run/keel/doubted.json: whose claim was not proven, and this node's monotonic clock then. It
-    goes with the boot."""
+    """/run/keel/doubted.json. The times are monotonic."""
 
     since: Mapping[SigningKey, float]
 
 
 def notice(state: State, answers: Mapping[Member, ProbeAnswer]) -> None:
-    """Stop signing once a member claims to hold more than this signer. Do not hold the lock."""
+    """Stop signing if a member claims to hold more than this signer. Takes the lock."""
     if not claimants(state, answers):
         return
     with state.locked() as current:  # it may have signed that since `state` was read
@@ -48,40 +42,38 @@ def notice(state: State, answers: Mapping[Member, ProbeAnswer]) -> None:
             ask_first(state.host)
 
 
-def claimants(state: State, said: Mapping[Member, ProbeAnswer]) -> list[Member]:
-    """Who says that it holds more than this signer ever signed; nobody on any other node."""
+def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Member]:
+    """The members that report something this signer does not remember signing."""
     authority = state.authority
     if authority is None:
         return []
     roots = bundle.fingerprints(state.roots or (authority.certificate,))
     epoch, crl = state.bootstrap_log.epoch, state.crl
-    number = crls.MAX_NUMBER if crl is None else crl.number  # without one nothing can be compared
+    number = math.inf if crl is None else crl.number  # a missing CRL proves nothing
     serials = {None, *(line.serial for line in state.ledger.lines)}
     return [
         member
-        for member, one in said.items()
-        if one.root in roots
-        and (one.epoch > epoch or one.crl_number > number or one.intermediate not in serials)
+        for member, reply in answers.items()
+        if reply.root in roots
+        and (reply.epoch > epoch or reply.crl_number > number or reply.intermediate not in serials)
     ]
 
 
 def ask_first(host: Host) -> None:
-    """Some of what this signer signed was lost here: it signs nothing before its members showed it.
-    Hold the lock."""
+    """Stop signing until the members were asked. Hold the lock."""
     if files.load_restored(host) is None:
         files.save_restored(host, Restored(since=host.clock.now()))
 
 
 def load_claims(host: Host) -> dict[SigningKey, float]:
-    """Whose claims are not believed now, and since when."""
-    found, now = store.load_hint(host, UnprovenClaims, host.paths.doubted), host.clock.monotonic()
-    since = found.since if found else {}
+    """The members whose claims are ignored now, and since when."""
+    hint, now = store.load_hint(host, UnprovenClaims, host.paths.doubted), host.clock.monotonic()
+    since = hint.since if hint else {}
     return {key: then for key, then in since.items() if 0 <= now - then < DOUBTED_SECONDS}
 
 
 def doubt(host: Host, members: Iterable[Member]) -> None:
-    """Believe no claim of these for an hour."""
-    claims = {one.key: host.clock.monotonic() for one in members}
-    if claims:
-        found = UnprovenClaims(since=load_claims(host) | claims)
-        store.keep_hint(host, host.paths.doubted, codec.dumps(found))
+    """Ignore the claims of these members for an hour."""
+    if claims := {member.key: host.clock.monotonic() for member in members}:
+        hint = UnprovenClaims(since=load_claims(host) | claims)
+        store.keep_hint(host, host.paths.doubted, codec.dumps(hint))

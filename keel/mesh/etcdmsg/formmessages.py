@@ -1,4 +1,4 @@
-"""What `keel mesh etcd form` and its members say to each other: bodies of /v1/etcd."""
+"""Requests and answers of /v1/etcd for `keel mesh etcd form`."""
 
 from __future__ import annotations
 
@@ -10,40 +10,36 @@ from msgspec import Struct
 from keel.ports.etcd import ForeignEtcd
 from keel.types import Capability, Fingerprint, Mode
 
+REPORT = "report"
+RESERVE = "reserve"
+ENROLMENT = "enrolment"
+ENROLLED = "enrolled"
+
 MAX_PEERS = 32
-"""So many paths a member measures for another at once."""
-PADDING_BYTES = 4096
-"""More than one packet of any MTU that keel sets: an answer shows that full ones pass."""
+PADDING_BYTES = 4096  # above any MTU, so an answer proves that full packets pass
 
 
 class Reserve(Struct, frozen=True, kw_only=True):
-    """Promise, for ten minutes, to take etcd's first root from nobody but me; or forget it."""
+    """Asks a member to accept etcd's first root only from the sender, for ten minutes."""
 
     release: bool = False
 
 
 class ReserveAnswer(Struct, frozen=True, kw_only=True):
-    """Until when, by the answering member's clock; None after a release."""
-
-    until: datetime | None = None
+    until: datetime | None = None  # None after a release
 
 
 class EnrolmentAnswer(Struct, frozen=True, kw_only=True):
-    """The member's request for an intermediate, for the asker to grant, and its newest self record
-    (encoded envelopes)."""
-
     enrolment: bytes
-    record: bytes
+    record: bytes  # the member's newest self record
 
 
 class EnrolledAnswer(Struct, frozen=True, kw_only=True):
-    """The root that this member trusts now."""
-
     root: Fingerprint
 
 
 class Measure(Struct, frozen=True, kw_only=True):
-    """What can your machine do, and how do you reach these? `padding` fills whole packets."""
+    """Asks a member to measure its machine and its links to these peers."""
 
     peers: tuple[IPv6Address, ...]
     padding: bytes = b""
@@ -54,20 +50,16 @@ class Measure(Struct, frozen=True, kw_only=True):
 
 
 class Link(Struct, frozen=True, kw_only=True):
-    """How one member reached another: connections tried and answered, those among them that a lost
-    packet held up, and the median round trip of the others in seconds."""
+    """Counts of test connections to one peer."""
 
     peer: IPv6Address
     tried: int
     answered: int
-    held_up: int
-    seconds: float | None = None
+    held_up: int  # delayed by a lost packet
+    seconds: float | None = None  # the median round trip of the others
 
 
 class Measured(Struct, frozen=True, kw_only=True):
-    """A member's numbers. `sync_seconds`: the median of a small write made durable where etcd's
-    data would be; None where it cannot be measured. `links`: () for whoever may not ask."""
-
     mode: Mode
     capability: Capability
     keel: str
@@ -75,12 +67,6 @@ class Measured(Struct, frozen=True, kw_only=True):
     free_bytes: int
     mtu: int | None
     foreign: ForeignEtcd
-    links: tuple[Link, ...] = ()
-    sync_seconds: float | None = None
+    links: tuple[Link, ...] = ()  # empty if the sender may not ask for them
+    sync_seconds: float | None = None  # the median fsync on the disk for etcd's data
     padding: bytes = b""
-
-
-REPORT = "report"
-RESERVE = "reserve"
-ENROLMENT = "enrolment"
-ENROLLED = "enrolled"

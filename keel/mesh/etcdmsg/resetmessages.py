@@ -1,5 +1,4 @@
-"""What members say to each other about a reset: bodies of /v1/etcd, asked only of members whose
-self record says that they know resets."""
+"""Requests and answers of /v1/etcd for `keel mesh etcd reset`."""
 
 from __future__ import annotations
 
@@ -10,15 +9,12 @@ from msgspec import Struct
 from keel.mesh.membership.records import RESET
 from keel.types import FormationId
 
-KNOWN = f"{RESET}.v1"
-"""What a self record lists when its member knows all of these."""
+KNOWN = f"{RESET}.v1"  # in the self record of a member that understands these messages
 LOG = "log"
 
 
 class LogAnswer(Struct, frozen=True, kw_only=True):
-    """How far the data of the member's etcd goes. `term`, `index`: of the newest entry that it can
-    bring back; `member`, `voters`: by its log. `revision` and `records` are the database's, which
-    may be behind; `written`: when the log was last."""
+    """The end of a member's Raft log. `revision` and `records` are the database's, and may lag."""
 
     term: int
     index: int
@@ -30,12 +26,10 @@ class LogAnswer(Struct, frozen=True, kw_only=True):
 
 
 class AskReset(Struct, frozen=True, kw_only=True):
-    """Let the cluster begin anew with me, as this formation; my data is ready."""
+    """Asks the signer for a new cluster, made from the sender's data."""
 
     formation: FormationId
 
 
 class ResetAnswer(Struct, frozen=True, kw_only=True):
-    """The cluster record (encoded envelope) that names the sender alone."""
-
-    record: bytes
+    record: bytes  # a cluster record that names only the sender

@@ -1,9 +1,4 @@
-"""What the signer gave this member: asks for its grant, takes grants and cluster records.
-
-(M1) What is taken is on disk in the order trust, CRL, holder, certificate: an interrupted taking is
-     done again from the start.
-(M2) A record is on disk before the cluster's stage names it.
-"""
+"""Stores the grants and cluster records that this member receives from the signer."""
 
 from __future__ import annotations
 
@@ -22,25 +17,9 @@ from keel.mesh.etcdmsg import (
     GivenUp,
     Grant,
 )
-from keel.mesh.etcdmsg.verifygrants import (
-    CheckedGrant,
-    CheckedRecord,
-    GrantContext,
-    RecordContext,
-    check_grant,
-    check_record,
-)
+from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_grant, check_record
 from keel.mesh.etcdpki import bundle
-from keel.mesh.etcdstate import (
-    Cluster,
-    Marker,
-    Stage,
-    Wanted,
-    files,
-    is_behind,
-    signer,
-    state_older,
-)
+from keel.mesh.etcdstate import Cluster, Marker, Stage, Wanted, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.addressing import address_of
@@ -52,8 +31,7 @@ from keel.types import EtcdMemberId, FormationId, MeshId, Nonce, Secret, Signing
 
 
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:
-    """This node's request for an intermediate for `key`, signed by its own; the same key every
-    time until it was granted."""
+    """This node's signed request for an intermediate for `key`."""
     address = address_of(mesh, pair.public)
     body = Enrolment(
         mesh=mesh,
@@ -66,73 +44,63 @@ def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes
 
 
 def store_grant(host: Host, node: Node, grant: Grant, *, trusted: bool) -> CheckedGrant:
-    """The grant on disk, once it is believed; Refused by verifygrants's rules. Hold the lock."""
-    pinned = files.load_pinned(host)
+    """Verify and store a grant. Hold the lock."""
+    state, pinned = State(host), files.load_pinned(host)
     number, key = files.request_key(host)
-    request = etcdpki.check_request(etcdpki.new_request(key, node.address))
-    held = frozenset(bundle.fingerprints(files.load_roots(host)))
     checked = check_grant(
         grant,
-        GrantContext(
-            mesh=node.mesh,
-            address=node.address,
-            request_key=request.key,
-            pinned=held or pinned,
-            trusted=trusted,
-            held=signer.obeyed_statement(State(host)),
-        ),
         host.clock.now(),
+        mesh=node.mesh,
+        address=node.address,
+        key=etcdpki.check_request(etcdpki.new_request(key, node.address)).key,
+        pinned=bundle.fingerprints(state.roots) or pinned,
+        trusted=trusted,
+        current=signer.current_statement(state),
     )
-    if not held:  # later the record that decides changes them, and nothing else
+    if not state.roots:  # from then on only the signing record changes them
         files.save_roots(host, checked.roots)
-    crl = State(host).crl
+    crl = State(host).crl  # verified under the roots just written
     if crl is None or crl.number < checked.crl_number:
         files.save_crl(host, grant.crl)
     files.save_signer_statement(host, grant.holder)
-    files.save_intermediate(host, number, checked.intermediate)
+    files.save_intermediate(host, number, checked.intermediate)  # last: without it, all is redone
     return checked
 
 
 def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
-    """The record on disk and the stage `starting`, once it is believed; else Refused.
-    Hold the lock."""
-    cluster = files.load_cluster(host)
-    checked = _checked(host, node, cluster, raw)
+    """Verify and store a cluster record, then update cluster.json. Hold the lock."""
+    state = State(host, node)
+    cluster = state.cluster
+    checked = _check(state, cluster, raw)
     if checked.again:
-        if files.load_record(host) != raw:  # an older copy was put back since
+        if state.raw_record != raw:  # an older copy was restored
             files.save_record(host, raw)
         return checked
-    marker, wished = files.load_marker(host), wants_replacement(host, node.key)
-    if cluster.stage is not Stage.FORMED and not wished and is_behind(cluster, marker):
-        raise state_older()  # begun anew it would forget what its data has acknowledged
-    if checked.holder.epoch > signer.held_epoch(State(host)):
+    marker, replacing = files.load_marker(host), wants_replacement(host, node.key)
+    formed = cluster.stage is Stage.FORMED
+    if not formed and not replacing and etcdstate.is_behind(cluster, marker):
+        raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
+    if checked.statement.epoch > signer.held_epoch(state):
         files.save_signer_statement(host, checked.record.holder)
     files.save_record(host, raw)
-    record = checked.record
-    # a place that never served is given up by itself; one that did, by its operator's word only
-    gives_up = cluster.stage is not Stage.FORMED or wished
-    replaced = record.replaces if gives_up else None
-    files.save_cluster(host, _started(cluster, raw, replaced=replaced, marker=marker))
+    # A member ID that has served is given up only at the operator's request.
+    replaced = checked.record.replaces if replacing or not formed else None
+    files.save_cluster(host, _apply(cluster, raw, replaced, marker))
     return checked
 
 
 def check_reset(host: Host, node: Node, raw: bytes) -> None:
-    """Whether the signer's record lets this member leave its cluster for a new one; else
-    Refused."""
-    _checked(host, node, _without_cluster(files.load_cluster(host)), raw)
+    """Verify the record of a cluster that is to replace this member's current one."""
+    _check(State(host, node), _without_cluster(files.load_cluster(host)), raw)
 
 
 def begun_anew(cluster: Cluster, raw: bytes) -> Cluster:
-    """cluster.json once the new cluster's data is here, by a record that was believed."""
-    return _started(_without_cluster(cluster), raw)
+    """cluster.json after a reset, whose record check_reset has accepted."""
+    return _apply(_without_cluster(cluster), raw)
 
 
-def _started(
-    cluster: Cluster,
-    raw: bytes,
-    *,
-    replaced: EtcdMemberId | None = None,
-    marker: Marker | None = None,
+def _apply(
+    cluster: Cluster, raw: bytes, replaced: EtcdMemberId | None = None, marker: Marker | None = None
 ) -> Cluster:
     record = parse_record(raw)
     return etcdstate.start(
@@ -151,25 +119,26 @@ def _without_cluster(cluster: Cluster) -> Cluster:
     return cluster if cluster.formation is None else etcdstate.give_up(cluster, cluster.formation)
 
 
-def _checked(host: Host, node: Node, cluster: Cluster, raw: bytes) -> CheckedRecord:
-    context = RecordContext(
-        address=node.address,
-        roots=files.load_roots(host),
+def _check(state: State, cluster: Cluster, raw: bytes) -> CheckedRecord:
+    return check_record(
+        raw,
+        state.host.clock.now(),
+        address=state.node.address,
+        roots=state.roots,
         cluster=cluster,
-        held=signer.obeyed_statement(State(host)),
-        window_open=store.change_is_pending(host),
+        current=signer.current_statement(state),
+        change_pending=store.change_is_pending(state.host),
     )
-    return check_record(raw, context, host.clock.now())
 
 
 def wants_replacement(host: Host, key: SigningKey) -> bool:
-    """Whether this node's operator asked for a new place in the cluster."""
+    """Whether the operator asked for a new member ID for this node."""
     return etcdstate.entry_of(files.load_queue(host), Wanted.REPLACE, key) is not None
 
 
 def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
-    """This node's signed word that it shall never start a formation whose leader it never saw, on
-    disk before it is signed; Refused `formation-alive` when it saw one."""
+    """Abandon a formation on disk, then sign the promise never to start it. The worker refuses
+    (`formation-alive`) if this member saw a leader."""
     with store.locked(host, "the mesh"):
         cluster = files.load_cluster(host)
         if cluster.formation == formation:
@@ -186,11 +155,8 @@ def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
 
 
 def current_record(state: State) -> ClusterRecord | None:
-    """The newest record that was taken; it was believed then and may have expired since."""
-    raw = state.raw_record
-    if raw is None:
-        return None
-    return parse_record(raw)
+    """The newest accepted cluster record. It may have expired since."""
+    return None if state.raw_record is None else parse_record(state.raw_record)
 
 
 def record_is_newest(host: Host, cluster: Cluster) -> bool:
@@ -202,7 +168,7 @@ def record_is_newest(host: Host, cluster: Cluster) -> bool:
 
 
 def is_of_old_root(raw: bytes, roots: Iterable[x509.Certificate]) -> bool:
-    """Whether a record was signed by a root that is trusted no more: the signer sends another."""
+    """Whether the record's root is no longer trusted."""
     try:
         return parse_record(raw).root not in bundle.fingerprints(roots)
     except BadValue:
@@ -210,5 +176,5 @@ def is_of_old_root(raw: bytes, roots: Iterable[x509.Certificate]) -> bool:
 
 
 def parse_record(raw: bytes) -> ClusterRecord:
-    """A record that was believed before, or that this node signed."""
+    """Parse without verifying: for records that this node accepted or signed."""
     return dsse.reopen(ClusterRecord, raw)

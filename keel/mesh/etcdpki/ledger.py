@@ -1,17 +1,11 @@
-"""The signer's ledger of grants (grants.jsonl): every intermediate that was ever signed, and every
-certificate of a client port or of a program.
+"""grants.jsonl: the signer's log of every certificate that a root signed, and of revocations.
 
-(L1) A line is durable before the grant leaves the signer.
-(L2) Nothing is ever taken out; a revocation is a line of its own.
-(L3) A CSR key belongs to the first address it was granted for, for good.
-(L4) A revocation covers every grant of a member in every generation; one that names a serial covers
-     that certificate alone. A member is its key, from which its address follows.
+A line is on disk before its certificate is sent, and is never removed.
 """
 
 from __future__ import annotations
 
 import contextlib
-import functools
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
@@ -31,25 +25,17 @@ from keel.publicrecord import StateRecord
 from keel.types import SigningKey
 
 MAX_LINE_BYTES = 64 * 1024
-REMEMBERED = 2
-"""Ledgers that are remembered by their exact bytes: a pass reads the one ledger seven times."""
-REMEMBERED_BYTES = 256 << 10
-"""Of such a ledger, in which some two hundred grants have room."""
 
 
 class Event(StrEnum):
-    GRANTED = "granted"
+    GRANTED = "granted"  # an intermediate
+    CREDENTIAL = "credential"  # a certificate for a program or for etcd's client port
     REVOKED = "revoked"
-    CREDENTIAL = "credential"
-    """A program's certificate was signed, or a client port's
-    (keel.mesh.etcdca.credentialsigning): it is in the CRL with its member's others, and is no grant
-    in any other way."""
 
 
 class GrantLine(StateRecord, frozen=True, kw_only=True):
-    """One certificate that was signed, or one revocation. `csr_key`: the certificate's own; `name`:
-    a program's, None for a client port; a revocation with a serial is of that certificate alone
-    (L4)."""
+    """`name` is a program's. A revocation without `serial` covers all earlier certificates of the
+    member."""
 
     event: Event
     address: IPv6Address
@@ -80,7 +66,6 @@ def line_of(
     time: datetime,
     name: str | None = None,
 ) -> GrantLine:
-    """The line of a certificate that was signed for this member."""
     raw = certs.der(certificate)
     return GrantLine(
         event=event,
@@ -102,43 +87,43 @@ class Ledger(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def revoked(self) -> Mapping[Serial, Revoked]:
-        """What the CRL has to hold, by serial (L4); of several revocations the first counts."""
-        found: dict[Serial, Revoked] = {}
-        for place, line in enumerate(self.lines):
+        """The entries for the CRL. The first revocation of a serial wins."""
+        revoked: dict[Serial, Revoked] = {}
+        for index, line in enumerate(self.lines):
             if line.event is not Event.REVOKED:
                 continue
-            theirs = [one.serial for one in self.lines[:place] if one.ed25519 == line.ed25519]
+            earlier = [old.serial for old in self.lines[:index] if old.ed25519 == line.ed25519]
             reason = line.reason or Reason.UNSPECIFIED
-            for serial in theirs if line.serial is None else [line.serial]:
-                if serial is not None:
-                    found.setdefault(serial, Revoked(serial=serial, reason=reason, at=line.time))
-        return found
+            for serial in [line.serial] if line.serial else filter(None, earlier):
+                revoked.setdefault(serial, Revoked(serial=serial, reason=reason, at=line.time))
+        return revoked
+
+    @cached_property
+    def withdrawn(self) -> frozenset[Serial]:
+        """The serials that were revoked and not merely superseded."""
+        entries = self.revoked.values()
+        return frozenset(entry.serial for entry in entries if entry.reason is not Reason.SUPERSEDED)
 
 
 def read_ledger(path: Path, raw: bytes | None) -> Ledger:
-    """Every line; StateCorrupt names the first bad one. A torn last line is not an error: its
-    grant never left (L1)."""
-    raw = raw or b""
-    return (_remembered if len(raw) <= REMEMBERED_BYTES else _read)(path, raw)
-
-
-def _read(path: Path, raw: bytes) -> Ledger:
-    whole, _, _torn = raw.rpartition(b"\n")
-    lines = whole.split(b"\n") if whole else []
-    return Ledger(lines=tuple(_line(path, number, line) for number, line in enumerate(lines, 1)))
-
-
-_remembered = functools.lru_cache(maxsize=REMEMBERED)(_read)
+    """A torn last line is ignored: its certificate was never sent."""
+    lines = []
+    for number, line in enumerate((raw or b"").split(b"\n")[:-1], 1):
+        try:
+            lines.append(_parse(line))
+        except BadValue as error:
+            raise StateCorrupt(path, f"line {number}: {error.summary()}") from error
+    return Ledger(lines=tuple(lines))
 
 
 def whole_lines(raw: bytes) -> bytes:
-    """Of a damaged file the lines that can be read."""
-    found = []
+    """The readable lines of a damaged ledger."""
+    readable = []
     for line in raw.split(b"\n"):
         with contextlib.suppress(BadValue):
             _parse(line)
-            found.append(line + b"\n")
-    return b"".join(found)
+            readable.append(line + b"\n")
+    return b"".join(readable)
 
 
 def granted_to(ledger: Ledger, key: SigningKey) -> tuple[GrantLine, ...]:
@@ -155,17 +140,15 @@ def live_grant(ledger: Ledger, key: SigningKey) -> GrantLine | None:
 
 
 def first_granted(ledger: Ledger, key: SigningKey) -> datetime | None:
-    """When the unrevoked run of grants began: the order of a bootstrap and of the queue. What was
-    only superseded goes on in the next one."""
-    ended = {one.serial for one in ledger.revoked.values() if one.reason is not Reason.SUPERSEDED}
-    return next((one.time for one in granted_to(ledger, key) if one.serial not in ended), None)
+    """Since when the member has had a grant. This orders a bootstrap and the queue of learners."""
+    grants = granted_to(ledger, key)
+    return next((line.time for line in grants if line.serial not in ledger.withdrawn), None)
 
 
 def unended_credentials(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
-    """Every certificate of a program or a client port that the CRL has to hold if it is revoked,
-    oldest first: all, or one member's."""
+    """Unexpired certificates of programs and client ports, revoked ones included."""
     return tuple(
         line
         for line in ledger.lines
@@ -179,18 +162,17 @@ def unended_credentials(
 def credentials_of(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
-    """Those of programs that are accepted now."""
-    unended = unended_credentials(ledger, now, address)
-    return tuple(one for one in unended if one.name and one.serial not in ledger.revoked)
+    """The certificates of programs that are neither expired nor revoked."""
+    unexpired = unended_credentials(ledger, now, address)
+    return tuple(line for line in unexpired if line.name and line.serial not in ledger.revoked)
 
 
 def owner_of(ledger: Ledger, csr_key: PublicKeyHash) -> IPv6Address | None:
-    """The address that a CSR key was first granted for (L3)."""
+    """A key belongs for good to the first address that it was certified for."""
     return next((line.address for line in ledger.lines if line.csr_key == csr_key), None)
 
 
-def ended(ledger: Ledger, by: datetime) -> frozenset[Serial]:
-    """What was granted and has ended by that time: nobody accepts it any more, revoked or not."""
+def expired_serials(ledger: Ledger, by: datetime) -> frozenset[Serial]:
     return frozenset(
         line.serial
         for line in ledger.lines
@@ -200,10 +182,3 @@ def ended(ledger: Ledger, by: datetime) -> frozenset[Serial]:
 
 def _parse(raw: bytes) -> GrantLine:
     return codec.loads(GrantLine, raw, max_bytes=MAX_LINE_BYTES, strict=False)
-
-
-def _line(path: Path, number: int, raw: bytes) -> GrantLine:
-    try:
-        return _parse(raw)
-    except BadValue as error:
-        raise StateCorrupt(path, f"line {number}: {error.summary()}") from error

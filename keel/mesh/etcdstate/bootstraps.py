@@ -1,4 +1,4 @@
-"""The log of bootstrap attempts: its records, and how each may change. Pure."""
+"""formation.json: the signer's log of bootstrap attempts. None is ever removed from it."""
 
 from __future__ import annotations
 
@@ -15,42 +15,34 @@ from keel.types import EtcdClusterId, FormationId, Nonce, SigningKey
 
 RECORD_LIFE = timedelta(hours=1)
 BOOTSTRAP_SIZE = 3
-"""Two are never formed by keel; a fourth comes as a learner."""
 
 
 class BootstrapMember(Struct, frozen=True, kw_only=True):
-    """A member of a formation: its address, and the key that signs for it."""
-
     address: IPv6Address
     key: SigningKey
 
 
 class BootstrapAttempt(StateRecord, frozen=True, kw_only=True):
-    """One attempt to bootstrap. `joiner` is whose confirmation ends the reservation; None when all
-    its members were confirmed ones already."""
-
     formation: FormationId
     nonce: Nonce
     members: tuple[BootstrapMember, ...]
     cluster_id: EtcdClusterId
     reserved: datetime
     expires: datetime
-    joiner: SigningKey | None = None
+    joiner: SigningKey | None = None  # the node that has yet to confirm its join
     confirmed: bool = False
     given_up: frozenset[SigningKey] = frozenset()
     over: bool = False
 
 
 class BootstrapLog(StateRecord, frozen=True, kw_only=True):
-    """formation.json: the epochs that were used and every formation, oldest first."""
-
-    epoch: int = 0
+    epoch: int = 0  # of the last cluster record that was signed
     formations: tuple[BootstrapAttempt, ...] = ()
     formed: FormationId | None = None
 
 
 def standing_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:
-    """The formation that may exist somewhere: confirmed, or reserved and not expired."""
+    """The newest attempt, if it is confirmed or its reservation has not expired."""
     newest = _newest(log)
     if newest is None or not (newest.confirmed or now < newest.expires):
         return None
@@ -58,7 +50,7 @@ def standing_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | Non
 
 
 def under_way(log: BootstrapLog, removed: frozenset[SigningKey]) -> BootstrapAttempt | None:
-    """The confirmed formation whose members are to start, if there is one that was not given up."""
+    """The newest attempt, if it is confirmed and not given up."""
     newest = _newest(log)
     if newest is None or not newest.confirmed or is_given_up(newest, removed):
         return None
@@ -66,63 +58,61 @@ def under_way(log: BootstrapLog, removed: frozenset[SigningKey]) -> BootstrapAtt
 
 
 def confirm(log: BootstrapLog, *joiners: SigningKey) -> BootstrapLog:
-    """The confirmation of these arrived; already so is fine, and so is a joiner of no bootstrap.
-    Whoever is in the roster has confirmed, also where the signer died before it noted that.
-
-    One that comes after the expiry still counts unless another formation was begun meanwhile.
-    """
-    return _with(log, lambda one: one.joiner in joiners and not one.over, confirmed=True)
+    """Confirm the attempts of these joiners, even expired ones, unless another has begun since."""
+    return _update(
+        log, lambda attempt: attempt.joiner in joiners and not attempt.over, confirmed=True
+    )
 
 
 def cancel(log: BootstrapLog, joiner: SigningKey) -> BootstrapLog:
-    """The joiner's claim lapsed or was cancelled before it confirmed: its reservation is over."""
-    return _with(log, lambda one: one.joiner == joiner and not one.confirmed, over=True)
+    """End the reservation of a joiner that never confirmed."""
+    return _update(
+        log, lambda attempt: attempt.joiner == joiner and not attempt.confirmed, over=True
+    )
 
 
 def note_given_up(log: BootstrapLog, formation: FormationId, key: SigningKey) -> BootstrapLog:
-    """A member's signed statement that it saw no leader of it and shall never start it."""
     given_up = attempt_of(log, formation).given_up | {key}
-    return _with(log, lambda one: one.formation == formation, given_up=given_up)
+    return _update(log, lambda attempt: attempt.formation == formation, given_up=given_up)
 
 
-def _with(
-    log: BootstrapLog, wanted: Callable[[BootstrapAttempt], bool], **changes: object
+def _update(
+    log: BootstrapLog, where: Callable[[BootstrapAttempt], bool], **changes: object
 ) -> BootstrapLog:
-    """The log with these changes to these attempts."""
-    attempts = tuple(replace(one, **changes) if wanted(one) else one for one in log.formations)
+    attempts = tuple(
+        replace(attempt, **changes) if where(attempt) else attempt for attempt in log.formations
+    )
     return replace(log, formations=attempts)
 
 
 def note_leader(log: BootstrapLog, formation: BootstrapAttempt) -> BootstrapLog:
-    """A leader of that formation was seen; an older copy of the log knows it again."""
-    if any(one.formation == formation.formation for one in log.formations):
+    """Record that a formation elected a leader. Adds it to a log that is too old to list it."""
+    if any(attempt.formation == formation.formation for attempt in log.formations):
         return replace(log, formed=formation.formation)
-    past = _with(log, lambda _: True, over=True).formations
+    past = _update(log, lambda _: True, over=True).formations
     return replace(log, formed=formation.formation, formations=(*past, formation))
 
 
 def next_epoch(log: BootstrapLog) -> BootstrapLog:
-    """The log with one more epoch used, for a record signed again."""
     return replace(log, epoch=log.epoch + 1)
 
 
 def attempt_of(log: BootstrapLog, formation: FormationId | None) -> BootstrapAttempt:
-    """The formation of this name; Internal when the log has none, for no line of it ever goes."""
-    for one in log.formations:
-        if one.formation == formation:
-            return one
+    for attempt in log.formations:
+        if attempt.formation == formation:
+            return attempt
     raise Internal(f"formation {formation} is not in the signer's log")
 
 
 def _newest(log: BootstrapLog) -> BootstrapAttempt | None:
-    return next((one for one in reversed(log.formations) if not one.over), None)
+    return next((attempt for attempt in reversed(log.formations) if not attempt.over), None)
 
 
 def still_members(
     formation: BootstrapAttempt, removed: frozenset[SigningKey]
 ) -> tuple[BootstrapMember, ...]:
-    return tuple(one for one in formation.members if one.key not in removed)
+    return tuple(member for member in formation.members if member.key not in removed)
 
 
 def is_given_up(formation: BootstrapAttempt, removed: frozenset[SigningKey]) -> bool:
-    return all(one.key in formation.given_up for one in still_members(formation, removed))
+    return all(member.key in formation.given_up for member in still_members(formation, removed))

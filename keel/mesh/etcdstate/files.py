@@ -1,13 +1,13 @@
-"""The etcd cluster's state on disk: loads and writes the pieces of /var/lib/keel/etcd.
+"""Reads and writes the files in /var/lib/keel/etcd.
 
-(D1) A file that is there and does not parse is StateCorrupt with its path; absence means what the
-     record's type says it means, and nothing else.
-(D2) A key is created, never overwritten; a certificate is written beside it once it is granted.
-Rule D3, of numbered directories, is keel.mesh.etcdstate.numbered's.
+A damaged file raises StateCorrupt and is never taken for an empty one. No key is overwritten.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -25,7 +25,7 @@ from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Reset, 
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.etcdstate.credentialnotes import CredentialNote
 from keel.mesh.etcdstate.learnerlog import LearnerLog
-from keel.mesh.etcdstate.numbered import newest, newest_whole, whole_leaves
+from keel.mesh.etcdstate.numbered import newest, newest_complete, whole_leaves
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
@@ -35,28 +35,24 @@ from keel.types import Fingerprint, NodeName, Secret, parse_hex
 T = TypeVar("T")
 
 MAX_LEDGER_BYTES = 64 << 20
-MAX_CRL_BYTES = 1 << 20
+MAX_CRL_BYTES = crls.MAX_CRL_BYTES
 
 
 class Leaves(Struct, frozen=True, kw_only=True):
-    """A member's two certificates, of one number."""
-
     number: int
     member: Credential
     client: Credential
 
 
 def prepare(host: Host) -> None:
-    """The state directory, before anything is written into it."""
     host.files.make_dir(host.paths.etcd)
 
 
 def load_cluster(host: Host) -> Cluster:
-    """cluster.json; a node that never took a record has none and is idle."""
-    found = _load(host, Cluster, host.paths.etcd_cluster)
-    if found is None and host.files.exists(host.paths.lived):
+    cluster = _load(host, Cluster, host.paths.etcd_cluster)
+    if cluster is None and host.files.exists(host.paths.lived):
         raise StateCorrupt(host.paths.etcd_cluster, "missing, though etcd served here")
-    return found or Cluster()
+    return cluster or Cluster()
 
 
 def save_cluster(host: Host, cluster: Cluster) -> None:
@@ -64,7 +60,6 @@ def save_cluster(host: Host, cluster: Cluster) -> None:
 
 
 def load_reset(host: Host) -> Reset | None:
-    """A new cluster that takes the old one's place on this node just now."""
     return _load(host, Reset, host.paths.etcd_reset)
 
 
@@ -73,7 +68,7 @@ def save_reset(host: Host, reset: Reset) -> None:
 
 
 def load_record(host: Host) -> bytes | None:
-    """The envelope of the newest cluster record that was taken."""
+    """The envelope of the newest cluster record."""
     return _load_envelope(host, host.paths.etcd_record)
 
 
@@ -82,18 +77,12 @@ def save_record(host: Host, raw: bytes) -> None:
 
 
 def load_roots(host: Host) -> tuple[x509.Certificate, ...]:
-    """The roots that this node trusts; () before its first grant."""
-    raw = host.files.read(host.paths.etcd_trust)
-    if raw is None:
-        return ()
-    try:
-        return bundle.parse_bundle(raw)
-    except PkiRejected as error:
-        raise StateCorrupt(host.paths.etcd_trust, error.summary()) from error
+    """The trusted roots. There are none before the first grant."""
+    return _parse(host, host.paths.etcd_trust, bundle.parse_bundle) or ()
 
 
 def load_pinned(host: Host) -> frozenset[Fingerprint]:
-    """The root that the token named, for the first grant; empty when it named none."""
+    """The root that the invite's token named, if any."""
     raw = host.files.read(host.paths.etcd_pinned)
     if raw is None:
         return frozenset()
@@ -115,7 +104,7 @@ def load_crl(host: Host) -> bytes | None:
 
 
 def read_crl(host: Host) -> bytes | None:
-    """The file's bytes, damaged or not."""
+    """The file's bytes, even if they are damaged."""
     return host.files.read(host.paths.etcd_crl, max_bytes=MAX_CRL_BYTES)
 
 
@@ -124,13 +113,12 @@ def save_crl(host: Host, der: bytes) -> None:
 
 
 def load_signer_statement(host: Host) -> bytes | None:
-    """The signer's statement that this node obeys."""
+    """The envelope of the statement that names the signer."""
     return _load_envelope(host, host.paths.holder_statement)
 
 
 def load_statement(host: Host) -> SignerRecord | None:
-    """The same, parsed."""
-    return _load_signed(host, SignerRecord, host.paths.holder_statement)
+    return _parse(host, host.paths.holder_statement, partial(dsse.reopen, SignerRecord))
 
 
 def save_signer_statement(host: Host, raw: bytes) -> None:
@@ -138,14 +126,12 @@ def save_signer_statement(host: Host, raw: bytes) -> None:
 
 
 def load_signing_envelope(host: Host) -> bytes | None:
-    """The same as it was signed."""
     return _load_envelope(host, host.paths.signing)
 
 
 def load_signing_record(host: Host) -> SigningRecord | None:
-    """The record by which this node judges who signs and which roots count; None in a mesh whose
-    first root was never replaced and whose signer never moved."""
-    return _load_signed(host, SigningRecord, host.paths.signing)
+    """None until the root is replaced or the signer moves."""
+    return _parse(host, host.paths.signing, partial(dsse.reopen, SigningRecord))
 
 
 def save_signing_record(host: Host, raw: bytes) -> None:
@@ -153,65 +139,62 @@ def save_signing_record(host: Host, raw: bytes) -> None:
 
 
 def request_key(host: Host) -> tuple[int, Secret]:
-    """The newest intermediate's number and key; made when there is none (D2)."""
+    """The number and key of the newest intermediate, granted or not. Makes the first key."""
     prepare(host)
-    number = newest(host, host.paths.etcd / "intermediate") or 1
+    number = newest(host, "intermediate") or 1
     return number, make_key(host, host.paths.intermediate(number) / "key.pem")
 
 
 def begin_next(host: Host, kind: str, algorithm: Algorithm) -> tuple[int, Secret]:
-    """Number and key of the next `intermediate` or `server` certificate, once the newest one was
-    granted; already so is fine."""
+    """The number and key for the next `intermediate` or `server` certificate. They stay the same
+    until it is granted, so an interrupted renewal resumes."""
     prepare(host)
-    place = host.paths.etcd / kind
-    number = newest_whole(host, place) + 1
-    return number, make_key(host, place / str(number) / "key.pem", algorithm)
+    number = newest_complete(host, kind) + 1
+    return number, make_key(host, host.paths.etcd / kind / str(number) / "key.pem", algorithm)
 
 
 def new_key(host: Host, algorithm: Algorithm) -> Secret:
-    """A private key that is nowhere yet."""
     if algorithm is Algorithm.RSA4096:
         return host.random.rsa_key(certs.RSA_BITS)
     return certs.new_key(Secret(host.random.bytes(certs.KEY_ENTROPY_BYTES)))
 
 
 def make_key(host: Host, path: Path, algorithm: Algorithm = Algorithm.P256) -> Secret:
-    """The key in this file, made first when there is none."""
+    """Load the key, or create it if the file is missing."""
     host.files.make_dir(path.parent)
     raw = host.files.read(path)
     if raw is None:
         key = new_key(host, algorithm)
         host.files.create(path, key.reveal())
         return key
-    try:
+    with parsing(path):
         certs.load_key(Secret(raw))
-    except PkiRejected as error:
-        raise StateCorrupt(path, error.summary()) from error
     return Secret(raw)
 
 
 def load_intermediate(host: Host) -> tuple[int, Authority] | None:
-    """The newest intermediate that was granted, with its number."""
-    return _load_granted(host, host.paths.etcd / "intermediate")
+    """The newest granted intermediate, with its number."""
+    return _load_granted(host, "intermediate")
 
 
 def load_server(host: Host) -> tuple[int, Credential] | None:
-    """The newest certificate of the client port that the signer gave, with its number."""
-    found = _load_granted(host, host.paths.etcd / "server")
-    if found is None:
+    """The newest certificate for etcd's client port, with its number."""
+    granted = _load_granted(host, "server")
+    if granted is None:
         return None
-    number, held = found
-    return number, Credential(leaf=held.certificate, chain=(), key=held.key)
+    number, pair = granted
+    return number, Credential(leaf=pair.certificate, chain=(), key=pair.key)
 
 
 def save_server(host: Host, number: int, certificate: x509.Certificate) -> None:
     host.files.write(host.paths.server(number) / "cert.pem", certs.pem(certificate))
 
 
-def _load_granted(host: Host, place: Path) -> tuple[int, Authority] | None:
-    number = newest_whole(host, place)
-    found = _load_authority(host, place / str(number), "cert.pem", "key.pem") if number else None
-    return None if found is None else (number, found)
+def _load_granted(host: Host, kind: str) -> tuple[int, Authority] | None:
+    number = newest_complete(host, kind)
+    directory = host.paths.etcd / kind / str(number)
+    authority = _load_authority(host, directory, "cert.pem", "key.pem") if number else None
+    return None if authority is None else (number, authority)
 
 
 def save_intermediate(host: Host, number: int, certificate: x509.Certificate) -> None:
@@ -219,7 +202,6 @@ def save_intermediate(host: Host, number: int, certificate: x509.Certificate) ->
 
 
 def load_leaves(host: Host) -> Leaves | None:
-    """The newest whole pair of leaves."""
     number = whole_leaves(host)
     if not number:
         return None
@@ -231,7 +213,6 @@ def load_leaves(host: Host) -> Leaves | None:
 
 
 def save_leaves(host: Host, leaves: Leaves) -> None:
-    """A new number's pair; the directory counts once both are there."""
     host.files.make_dir(host.paths.leaf(leaves.number))
     for path, credential in (
         (host.paths.member_credential(leaves.number), leaves.member),
@@ -241,12 +222,11 @@ def save_leaves(host: Host, leaves: Leaves) -> None:
 
 
 def load_generation(host: Host, number: int) -> Authority | None:
-    """A root that this node made, signing or not; None when it is not whole here."""
+    """A root whose key is on this node, whether or not it signs now."""
     return _load_authority(host, host.paths.generation(number), "root.pem", "root.key")
 
 
 def load_ledger(host: Host) -> Ledger:
-    """Every grant that this signer ever made."""
     path = host.paths.grants
     return read_ledger(path, host.files.read(path, max_bytes=MAX_LEDGER_BYTES))
 
@@ -261,12 +241,11 @@ def load_bootstrap_log(host: Host) -> BootstrapLog:
     return _load(host, BootstrapLog, host.paths.reservation) or BootstrapLog()
 
 
-def save_bootstrap_log(host: Host, book: BootstrapLog) -> None:
-    host.files.write(host.paths.reservation, codec.dumps(book))
+def save_bootstrap_log(host: Host, log: BootstrapLog) -> None:
+    host.files.write(host.paths.reservation, codec.dumps(log))
 
 
 def load_restored(host: Host) -> Restored | None:
-    """The note that this signer's disk was put back; None when it was not."""
     return _load(host, Restored, host.paths.holder_restored)
 
 
@@ -287,20 +266,19 @@ def load_learner_log(host: Host) -> LearnerLog:
     return _load(host, LearnerLog, host.paths.growth) or LearnerLog()
 
 
-def save_learner_log(host: Host, book: LearnerLog) -> None:
-    host.files.write(host.paths.growth, codec.dumps(book))
+def save_learner_log(host: Host, log: LearnerLog) -> None:
+    host.files.write(host.paths.growth, codec.dumps(log))
 
 
 def load_credential(host: Host, name: str) -> CredentialNote | None:
-    """What this member keeps for a program; None for a name that it does not know."""
     return _load(host, CredentialNote, host.paths.credential_note(name))
 
 
 def load_credentials(host: Host) -> dict[NodeName, CredentialNote]:
-    """The same of all that it knows, by name; a command that was cut off may have left no note."""
+    """All notes by program name. An interrupted command may leave a directory without one."""
     names = host.files.names(host.paths.credentials)
-    found = {NodeName(name): load_credential(host, name) for name in names}
-    return {name: note for name, note in found.items() if note is not None}
+    notes = {NodeName(name): load_credential(host, name) for name in names}
+    return {name: note for name, note in notes.items() if note is not None}
 
 
 def save_credential(host: Host, name: str, note: CredentialNote) -> None:
@@ -319,70 +297,70 @@ def save_failures(host: Host, failures: Failures) -> None:
 
 
 def load_lived(host: Host) -> Lived:
-    """0 until etcd served here."""
-    found = _load(host, Lived, host.paths.lived)
-    if found is None and load_cluster(host).stage is Stage.FORMED:
+    age = _load(host, Lived, host.paths.lived)
+    if age is None and load_cluster(host).stage is Stage.FORMED:
         node = store.require(host)
         me = node.view.by_key(node.key)
         if me is not None and me.lived:
             raise StateCorrupt(host.paths.lived, "missing, though the others were told its count")
-    return found or Lived()
+    return age or Lived()
 
 
 def save_lived(host: Host, lived: Lived) -> None:
     host.files.write(host.paths.lived, codec.dumps(lived))
 
 
+def read_marker(host: Host) -> Marker | None:
+    return _load(host, Marker, host.paths.etcd_marker)
+
+
+def load_marker(host: Host) -> Marker | None:
+    """Read the marker through the worker: the channel has no access to etcd's data."""
+    raw = host.worker(WorkerRequest.MARKER)
+    return codec.read_state(Marker, host.paths.etcd_marker, raw or None)
+
+
 def _load_envelope(host: Host, path: Path) -> bytes | None:
     raw = host.files.read(path)
     if raw is not None:
-        try:
+        with parsing(path):
             dsse.decode(raw, max_bytes=len(raw))
-        except BadValue as error:
-            raise StateCorrupt(path, error.summary()) from error
     return raw
 
 
-def _load_signed(host: Host, cls: type[T], path: Path) -> T | None:
-    """What an envelope holds that was believed before."""
-    raw = host.files.read(path)
+@contextmanager
+def parsing(path: Path) -> Iterator[None]:
+    """Turn a parser's error into StateCorrupt."""
     try:
-        return None if raw is None else dsse.reopen(cls, raw)
-    except BadValue as error:
+        yield
+    except (BadValue, PkiRejected) as error:
         raise StateCorrupt(path, error.summary()) from error
+
+
+def _parse(host: Host, path: Path, parser: Callable[[bytes], T]) -> T | None:
+    raw = host.files.read(path)
+    with parsing(path):
+        return None if raw is None else parser(raw)
 
 
 def _load(host: Host, cls: type[T], path: Path) -> T | None:
     return codec.read_state(cls, path, host.files.read(path))
 
 
-def _load_authority(host: Host, place: Path, certificate: str, key: str) -> Authority | None:
-    raw = host.files.read(place / certificate)
+def _load_authority(host: Host, directory: Path, certificate: str, key: str) -> Authority | None:
+    raw = host.files.read(directory / certificate)
     if raw is None:
         return None
-    secret = host.files.read(place / key)
+    secret = host.files.read(directory / key)
     if secret is None:
-        raise StateCorrupt(place / key, "missing beside its certificate")
+        raise StateCorrupt(directory / key, "missing beside its certificate")
     try:
         return certs.parse_authority(raw, Secret(secret))
     except PkiRejected as error:
         damaged = key if error.check.startswith("key") else certificate
-        raise StateCorrupt(place / damaged, error.summary()) from error
+        raise StateCorrupt(directory / damaged, error.summary()) from error
 
 
 def _load_credential(host: Host, path: Path) -> Credential:
-    try:
+    with parsing(path):
         return etcdpki.parse_credential(Secret(host.files.read(path) or b""))
-    except PkiRejected as error:
-        raise StateCorrupt(path, error.summary()) from error
-
-
-def read_marker(host: Host) -> Marker | None:
-    """By a process that may look there; StateCorrupt when it is damaged."""
-    return _load(host, Marker, host.paths.etcd_marker)
-
-
-def load_marker(host: Host) -> Marker | None:
-    """The same, by any process: the channel's asks the one that may."""
-    said = host.worker(WorkerRequest.MARKER)
-    return codec.read_state(Marker, host.paths.etcd_marker, said or None)

@@ -1,4 +1,4 @@
-"""growth.json, the signer's log of learners: the one of now, and the IDs that were retired."""
+"""growth.json: the signer's log of the current learner and of retired member IDs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from keel.types import EtcdMemberId, SigningKey
 
 
 class EtcdHealth(Struct, frozen=True, kw_only=True):
-    """What a member's keel says in this pass of its own etcd, asked on its own machine."""
+    """A member's report on its own etcd."""
 
     member_id: EtcdMemberId
     leader: EtcdMemberId
@@ -21,14 +21,14 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
     learner: bool
 
     def __post_init__(self) -> None:
-        if any(not 0 <= one < 2**64 for one in (self.member_id, self.leader)):
+        if any(not 0 <= number < 2**64 for number in (self.member_id, self.leader)):
             raise ValueError("an ID of etcd's has 64 bits")
-        if any(not 0 <= one < 2**64 for one in (self.commit, self.applied)):
+        if any(not 0 <= number < 2**64 for number in (self.commit, self.applied)):
             raise ValueError("an index of etcd's has 64 bits")
 
 
 class PendingLearner(Struct, frozen=True, kw_only=True):
-    """The learner that etcd lists, and since when. `key` is None for one that nobody knows."""
+    """`key` is None for a learner that is not in the roster."""
 
     address: IPv6Address
     since: datetime
@@ -36,15 +36,12 @@ class PendingLearner(Struct, frozen=True, kw_only=True):
 
 
 class RetiredMember(Struct, frozen=True, kw_only=True):
-    """An ID that a node had in the cluster and will never have again."""
+    """The former ID of a node that was taken out of etcd's list and is to rejoin."""
 
     key: SigningKey
     id: EtcdMemberId
 
 
 class LearnerLog(StateRecord, frozen=True, kw_only=True):
-    """growth.json, the signer's: the learner of now, and the IDs that were taken out of the
-    list and whose nodes are to come back."""
-
     open: PendingLearner | None = None
     former: tuple[RetiredMember, ...] = ()

@@ -1,8 +1,6 @@
-"""Numbered directories: this member's leaves, its intermediates, its client port's certificates.
+"""The numbered directories of a member's certificates. Only a complete one is used.
 
-(D3) One counts when it is whole; an interrupted one is finished, not skipped.
-
-Loads nothing that reads a certificate: whoever speaks to etcd begins here.
+Every client of etcd imports this module, so it must not import cryptography.
 """
 
 from __future__ import annotations
@@ -11,39 +9,36 @@ from pathlib import Path
 
 from keel.ports import Host
 
-WHOLE = {
+REQUIRED_FILES = {
     "leaf": ("member.pem", "client.pem"),
     "intermediate": ("cert.pem",),
     "server": ("cert.pem",),
 }
-"""What each of a kind has, once it counts."""
 
 
 def whole_leaves(host: Host) -> int:
-    """The number of the newest whole pair of leaves; 0 when there is none."""
-    return newest_whole(host, host.paths.etcd / "leaf")
+    return newest_complete(host, "leaf")
 
 
-def newest_whole(host: Host, place: Path) -> int:
-    """The highest number whose directory has all that makes it count; 0 when none has."""
-    number = newest(host, place)
-    while number and not all(
-        host.files.exists(place / str(number) / name) for name in WHOLE[place.name]
-    ):
-        number -= 1
-    return number
+def newest_complete(host: Host, kind: str) -> int:
+    """The highest number whose directory has all its files, or 0."""
+    for number in range(newest(host, kind), 0, -1):
+        directory = host.paths.etcd / kind / str(number)
+        if all(host.files.exists(directory / name) for name in REQUIRED_FILES[kind]):
+            return number
+    return 0
 
 
-def newest(host: Host, directory: Path) -> int:
-    """The highest number that names an entry; 0 when there is none."""
-    return max((int(n) for n in host.files.names(directory) if n.isdigit()), default=0)
+def newest(host: Host, kind: str) -> int:
+    names = host.files.names(host.paths.etcd / kind)
+    return max((int(name) for name in names if name.isdigit()), default=0)
 
 
 def outdated(host: Host, kept: int) -> tuple[Path, ...]:
-    """What is older than the newest `kept` whole ones of each kind."""
+    """The directories before the newest `kept` of each kind."""
     return tuple(
         host.paths.etcd / kind / name
-        for kind in WHOLE
+        for kind in REQUIRED_FILES
         for name in host.files.names(host.paths.etcd / kind)
-        if name.isdigit() and int(name) <= newest_whole(host, host.paths.etcd / kind) - kept
+        if name.isdigit() and int(name) <= newest_complete(host, kind) - kept
     )

@@ -1,8 +1,4 @@
-"""Whom this member takes etcd's first root from while a cluster is formed by hand (forming.json).
-
-(V1) A reservation is for ten minutes and for one key; asked again by the same key it begins anew.
-(V2) It is on disk before it is answered, and holds across restarts.
-"""
+"""Reserves this member for the node that runs `keel mesh etcd form`, so that two cannot race."""
 
 from __future__ import annotations
 
@@ -25,21 +21,19 @@ RESERVED_FOR = timedelta(minutes=10)
 
 
 def load(host: Host) -> Reservation | None:
-    """forming.json, lapsed or not; None when there is none."""
     return codec.read_state(Reservation, host.paths.forming, host.files.read(host.paths.forming))
 
 
 def held(host: Host) -> Reservation | None:
-    """The reservation that holds now; one that a clock made which ran ahead never does."""
-    found, now = load(host), host.clock.now()
-    if found is None or not now < found.until <= now + 2 * RESERVED_FOR:
+    """The reservation in force. One that a fast clock made is ignored."""
+    reservation, now = load(host), host.clock.now()
+    if reservation is None or not now < reservation.until <= now + 2 * RESERVED_FOR:
         return None
-    return found
+    return reservation
 
 
 def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
-    """This node reserved for `by`, on disk; Refused by: reserve-not-trusted, reserve-window,
-    reserve-in-cluster, reserve-root-known, reserve-taken. Hold the lock."""
+    """Make or renew the reservation for `by`. Hold the lock."""
     refuse_wrong_clock(host)
     capable = selfrecord.own_capability(host, spec) is Capability.ETCD
     if capable and by != node.key and not may_ask(node.trust, by):
@@ -54,34 +48,34 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
             "a change to the network waits for its confirmation there",
             "wait until it is confirmed or undone, then form again",
         )
-    if files.load_cluster(host).stage is not Stage.IDLE:
+    state = State(host, node)
+    if state.cluster.stage is not Stage.IDLE:
         raise Refused(
             "reserve-in-cluster", "it is in a cluster already", "look at `keel mesh etcd status`"
         )
-    has_root = State(host).authority is not None
-    if (has_root and by != node.key) or signer_of(State(host, node)) not in (None, by):
+    if (state.authority is not None and by != node.key) or signer_of(state) not in (None, by):
         raise Refused(
             "reserve-root-known",
             "it knows of an etcd root already",
             "`keel mesh etcd status` names the signer: form on that node",
         )
-    before, now = held(host), host.clock.now()
-    if before is not None and before.by != by:
-        other = node.view.by_key(before.by)
+    existing, now = held(host), host.clock.now()
+    if existing is not None and existing.by != by:
+        other = node.view.by_key(existing.by)
         raise Refused(
             "reserve-taken",
             f"it is reserved for {other.display if other else 'a node that is gone'}, who forms the"
             " cluster",
             "nothing: that one goes on; if it was cut off, form again in ten minutes",
         )
-    found = Reservation(by=by, since=now, until=now + RESERVED_FOR)
+    reservation = Reservation(by=by, since=now, until=now + RESERVED_FOR)
     files.prepare(host)
-    host.files.write(host.paths.forming, codec.dumps(found))
-    return found
+    host.files.write(host.paths.forming, codec.dumps(reservation))
+    return reservation
 
 
 def release(host: Host, by: SigningKey) -> None:
-    """Forget the reservation for `by`; none, or another's, is left as it is. Hold the lock."""
-    found = load(host)
-    if found is not None and found.by == by:
+    """Hold the lock."""
+    reservation = load(host)
+    if reservation is not None and reservation.by == by:
         host.files.remove(host.paths.forming)

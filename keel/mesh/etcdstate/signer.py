@@ -1,5 +1,4 @@
-"""Who holds the etcd root: by the record or the statement that this node obeys, else by the
-roster's hint; and whether that member was removed, so that nobody signs any more."""
+"""Which member is the signer, and which root signs, as far as this node knows."""
 
 from __future__ import annotations
 
@@ -18,107 +17,99 @@ from keel.ports import Host
 from keel.types import Fingerprint, SigningKey
 
 UNKNOWN = "no signer of the etcd root is known here yet"
-MOST_ASKED = 8
-"""Of those that claim to hold the root, while this node can tell none from the others."""
+MAX_CANDIDATES = 8
 
 
 def signer_of(state: State) -> SigningKey | None:
-    """The signer's signing key; None when this mesh has no root that this node has heard of.
-
-    Before a node's first grant it has no root to judge a statement by; the roster's is then only
-    a hint whom to ask, and the grant that comes back is judged by its own rules.
-    """
-    return obeyed(state) or next((one.key for one in candidates(state)), None)
+    """The signer's key. Before this node's first grant it is only a hint from the roster."""
+    return obeyed(state) or next((member.key for member in candidates(state)), None)
 
 
 def lost(state: State) -> SigningKey | None:
-    """The signer that was removed from the mesh, with no other in its place: nobody can grant,
-    renew or revoke. None as well on a node that is no member itself."""
+    """The signer's key, if it was removed and has no successor."""
     node = state.node
     if node.is_removed:
         return None
-    held = obeyed(state)
-    named = _named(node) if held is None else (held,)
-    if any(node.view.by_key(key) is not None for key in named):
+    accepted = obeyed(state)
+    keys = _claimants(node) if accepted is None else (accepted,)
+    if any(node.view.by_key(key) is not None for key in keys):
         return None
-    return next((key for key in named if key in node.view.removed), None)
+    return next((key for key in keys if key in node.view.removed), None)
 
 
 def why_none(state: State) -> str:
-    """Why there is no signer to be asked."""
     gone = lost(state)
-    return UNKNOWN if gone is None else f"{_removed(state.node, gone)}, and nobody else has the key"
+    return (
+        UNKNOWN
+        if gone is None
+        else f"{_removed_text(state.node, gone)}, and nobody else has the key"
+    )
 
 
 def lost_refusal(state: State) -> Refused | None:
-    """What is to be said to whoever wants what a signer alone can give; None while there is one."""
     gone = lost(state)
     if gone is None:
         return None
     return Refused(
         "signer-lost",
-        f"{_removed(state.node, gone)}: nobody can grant a certificate any more",
+        f"{_removed_text(state.node, gone)}: nobody can grant a certificate any more",
         "`keel mesh etcd signer replace` on a member of the cluster: it signs instead;"
         " docs/trouble.md says more under signer-lost",
     )
 
 
 def candidates(state: State) -> tuple[Member, ...]:
-    """Whom to ask for a grant: the signer that this node obeys; before it has a root, every other
-    member that the roster's statements name, the highest epoch first. Any member can say so, and
-    nobody can tell who lies: ask the next one as well."""
+    """The members to ask for a grant. Without a root this node cannot verify who claims to be the
+    signer, so it tries them all."""
     node = state.node
-    held = obeyed(state)
-    # this node's own would be its held one, unless its root gave way to another's
-    keys = (held,) if held else [key for key in _named(node) if key != node.key]
-    found = (node.view.by_key(key) for key in keys)
-    return tuple(one for one in found if one is not None)[:MOST_ASKED]
+    accepted = obeyed(state)
+    # A statement of this node's that it does not obey is for a root that it has given up.
+    keys = (accepted,) if accepted else [key for key in _claimants(node) if key != node.key]
+    return tuple(filter(None, map(node.view.by_key, keys)))[:MAX_CANDIDATES]
 
 
 def signer_member(state: State) -> Member | None:
-    """The signer as a live member; None when none is known here, or it is a member no more."""
+    """None if no signer is known, or if it was removed."""
     key = signer_of(state)
     return None if key is None else state.node.view.by_key(key)
 
 
 def held_epoch(state: State) -> int:
-    """The epoch of the statement that this node obeys; an older one is never obeyed again."""
-    held = obeyed_statement(state)
-    return 0 if held is None else held.epoch
+    statement = current_statement(state)
+    return 0 if statement is None else statement.epoch
 
 
 def obeyed(state: State) -> SigningKey | None:
-    """Whom the statement names that this node obeys."""
-    held = obeyed_statement(state)
-    return None if held is None else held.ed25519
+    """The signer's key according to a verified statement."""
+    statement = current_statement(state)
+    return None if statement is None else statement.ed25519
 
 
 def obeyed_root(state: State) -> Fingerprint | None:
-    """The newest root that the statement names which this node obeys."""
-    held = obeyed_statement(state)
-    return None if held is None else max(held.generations, key=lambda one: one.number).root
+    statement = current_statement(state)
+    return (
+        None if statement is None else max(statement.generations, key=lambda root: root.number).root
+    )
 
 
 def is_told(host: Host, node: Node) -> bool:
-    """Whether the statement that this node obeys is in its roster: the last that the making of a
-    root does, before which nothing may hang on that root."""
+    """Whether the signer's statement is in the roster, which is the last step of making a root."""
     return files.load_signer_statement(host) in node.roster.raws.values()
 
 
-def _removed(node: Node, key: SigningKey) -> str:
+def _removed_text(node: Node, key: SigningKey) -> str:
     return f"the signer, {members.name_of(node.roster, key)}, was removed"
 
 
-def _named(node: Node) -> tuple[SigningKey, ...]:
-    """Whom the roster's statements name, members or not, the highest epoch first."""
-    bodies = [one.body for one in node.roster.entries.values()]
-    found = [body for body in bodies if isinstance(body, SignerRecord)]
-    found.sort(key=lambda one: (one.epoch, one.ed25519), reverse=True)
-    return tuple(dict.fromkeys(one.ed25519 for one in found))
+def _claimants(node: Node) -> tuple[SigningKey, ...]:
+    """The keys that signer statements in the roster name, the highest epoch first."""
+    bodies = (entry.body for entry in node.roster.entries.values())
+    claims = [(body.epoch, body.ed25519) for body in bodies if isinstance(body, SignerRecord)]
+    return tuple(dict.fromkeys(key for _, key in sorted(claims, reverse=True)))
 
 
-def obeyed_statement(state: State) -> SignerRecord | None:
-    """The statement, or what the record comes to where that is the newer one."""
+def current_statement(state: State) -> SignerRecord | None:
+    """The signer's statement, derived from the signing record unless that is older."""
     statement, record = state.statement, state.signing_record
     if record is None or (statement is not None and statement.epoch > record.epoch):
         return statement
@@ -131,38 +122,40 @@ def obeyed_statement(state: State) -> SignerRecord | None:
 
 
 def generations(record: SigningRecord) -> tuple[Generation, ...]:
-    """The roots that a record names, as a statement has them."""
     return tuple(
-        Generation(number=certs.generation_of(one), root=certs.fingerprint(one))
-        for one in roots(record)
+        Generation(number=certs.generation_of(root), root=certs.fingerprint(root))
+        for root in roots(record)
     )
 
 
 def signing_root(state: State, *, programs: bool = False) -> x509.Certificate | None:
-    """The root that signs now (programs' certificates, if wanted), by the record; None where there
-    is none: there is one root then."""
+    """The root that signs for members, or for programs. None without a signing record."""
     record = state.signing_record
     if record is None:
         return None
     signs = record.programs if programs and record.programs else record.signs
-    return next(one for one in roots(record) if certs.generation_of(one) == signs)
+    return numbered_root(record, signs)
 
 
-def root_of(
+def numbered_root(record: SigningRecord, generation: int) -> x509.Certificate:
+    return next(root for root in roots(record) if certs.generation_of(root) == generation)
+
+
+def signing_issuer(
     state: State, certificate: x509.Certificate, *, programs: bool = False
 ) -> x509.Certificate | None:
-    """The root that signed this; None when it signs no more, or this node does not trust it."""
+    """The certificate's root, unless that one no longer signs."""
     signs = signing_root(state, programs=programs)
     signing = state.roots if signs is None else (signs,)
-    return next((one for one in signing if certs.issued(certificate, one)), None)
+    return next((root for root in signing if certs.issued(certificate, root)), None)
 
 
 def algorithm(state: State, *, programs: bool = False) -> Algorithm:
-    """Of the keys that are made now: that of the root that signs them."""
+    """The type for new keys: that of the root that will sign them."""
     root = signing_root(state, programs=programs)
     return Algorithm.P256 if root is None else certs.algorithm_of(root)
 
 
 def roots(record: SigningRecord) -> tuple[x509.Certificate, ...]:
-    """What a record wants in every bundle; PkiRejected when it is none."""
-    return bundle.trusted(record.roots)
+    """The trusted roots, newest first. Raises PkiRejected."""
+    return bundle.from_der(record.roots)

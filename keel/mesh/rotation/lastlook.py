@@ -1,5 +1,7 @@
-"""What the signer's last pass saw of an open rotation: for status, alerts and metrics, which ask
-nobody; and by it a rotation stays open until its last step, also where no old key is left."""
+"""The state of an open rotation at the signer's last pass, for status, alerts and metrics.
+
+The file also keeps a rotation open until its last step, even if no old key is left.
+"""
 
 from __future__ import annotations
 
@@ -14,21 +16,19 @@ from keel.ports import Host
 
 
 class LastLook(Struct, frozen=True, kw_only=True):
-    """/run/keel/rotation-seen.json. `since`: when the phase's record was made; `waits_for`: whom it
-    waits for."""
+    """/run/keel/rotation-seen.json. `since` is the time of the signing record."""
 
     phase: Phase
     since: datetime
     waits_for: tuple[str, ...] = ()
 
 
-def note(host: Host, standing: Standing, since: datetime) -> None:
-    """Nothing is kept of a rotation that is over."""
-    if standing.phase is Phase.IDLE:
+def save(host: Host, status: Standing, since: datetime) -> None:
+    if status.phase is Phase.IDLE:
         forget(host)
         return
-    names = tuple(sorted({one.waiting_for for one in standing.waiting}))
-    seen = LastLook(phase=standing.phase, since=since, waits_for=names)
+    names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
+    seen = LastLook(phase=status.phase, since=since, waits_for=names)
     if seen != load(host):
         store.keep_hint(host, host.paths.rotation_seen, codec.dumps(seen))
 
@@ -38,5 +38,4 @@ def forget(host: Host) -> None:
 
 
 def load(host: Host) -> LastLook | None:
-    """None while none is open, and on every member but the signer."""
     return store.load_hint(host, LastLook, host.paths.rotation_seen)

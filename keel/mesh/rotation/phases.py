@@ -1,10 +1,6 @@
-"""Where a rotation of the root stands, and what the signer does next.
+"""Derives a rotation's phase and next step from the signing record and the members' answers.
 
-Pure. The record that decides (keel.mesh.etcdca.signerrecord) and what the members answered come in;
-nothing else is remembered anywhere, so a pass that was cut off is simply made again.
-
-(A1) Each step waits until every member of etcd runs, and shows, what the record wants.
-(A2) Two steps are a person's: the end of the old root, and the way back.
+Each step waits for all of etcd's members. Only the operator drops the old root or rolls back.
 """
 
 from __future__ import annotations
@@ -28,51 +24,40 @@ class Phase(StrEnum):
 
 
 class Action(StrEnum):
-    """What the signer does by itself."""
-
-    OPEN = "open"
-    """From now on the new root signs programs' certificates."""
-    SWITCH = "switch"
-    """From now on the new root signs."""
-    FORGET = "forget"
-    """The new root is trusted no more: the end of a way back."""
-    DESTROY = "destroy"
-    """The key of a root that the record does not name."""
+    OPEN = "open"  # the new root starts to sign for programs
+    SWITCH = "switch"  # the new root starts to sign everything
+    FORGET = "forget"  # a rollback stops trusting the new root
+    DESTROY = "destroy"  # the retired root's key is removed
 
 
 class Standing(Struct, frozen=True, kw_only=True):
-    """The phase, what ends it by itself, and whom it waits for; `record`: by which it is judged,
-    None before the first rotation."""
-
     phase: Phase
-    record: SigningRecord | None = None
-    action: Action | None = None
+    record: SigningRecord | None = None  # None before the first rotation
+    action: Action | None = None  # the signer's next step, if it is due
     waiting: tuple[Waiting, ...] = ()
 
 
-def judge(
+def assess(
     record: SigningRecord,
     *,
     switched: bool,
-    members: tuple[Waiting, ...] = (),
-    programs: tuple[Waiting, ...] = (),
+    members: tuple[Waiting, ...],
+    programs: tuple[Waiting, ...],
 ) -> Standing:
-    """The phase and the next step of an open one. `switched`: the newest root signs; `members`:
-    which of etcd are not where the record wants them; `programs`: which still use the root that is
-    to go."""
-    is_back, left = record.direction is Direction.BACK, members + programs
-    if len(record.roots) == 1 and is_back:
-        return Standing(phase=Phase.ROLLING_BACK, action=Action.DESTROY)
+    """`switched`: the newest root signs. `members` and `programs` are those that lag behind."""
+
+    def step(phase: Phase, action: Action | None, waiting: tuple[Waiting, ...]) -> Standing:
+        due = None if waiting else action
+        return Standing(phase=phase, record=record, action=due, waiting=waiting)
+
+    if record.direction is Direction.BACK:
+        if len(record.roots) == 1:
+            return step(Phase.ROLLING_BACK, Action.DESTROY, ())
+        return step(Phase.ROLLING_BACK, Action.FORGET, members + programs)
     if len(record.roots) == 1:
-        return _standing(Phase.DROPPING, Action.DESTROY, members)
-    if is_back:
-        return _standing(Phase.ROLLING_BACK, Action.FORGET, left)
+        return step(Phase.DROPPING, Action.DESTROY, members)
     if switched:
-        return Standing(phase=Phase.SWITCHING if members else Phase.SWITCHED, waiting=left)
+        return step(Phase.SWITCHING if members else Phase.SWITCHED, None, members + programs)
     if record.programs is not None:
-        return _standing(Phase.AWAITING_CREDENTIALS, Action.SWITCH, left)
-    return _standing(Phase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, members)
-
-
-def _standing(phase: Phase, action: Action, left: tuple[Waiting, ...]) -> Standing:
-    return Standing(phase=phase, action=None if left else action, waiting=left)
+        return step(Phase.AWAITING_CREDENTIALS, Action.SWITCH, members + programs)
+    return step(Phase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, members)

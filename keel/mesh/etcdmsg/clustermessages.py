@@ -1,0 +1,160 @@
+"""Requests and answers of /v1/etcd about grants and etcd's members.
+
+Fields of type bytes hold DER for a certificate or CRL, and otherwise an encoded envelope.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from keel.mesh.etcdmsg.signedrecords import Grant
+from keel.mesh.etcdpki.certs import Serial
+from keel.mesh.etcdstate import Stage
+from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.membership.records import in_range
+from keel.outcome import Step
+from keel.publicrecord import PublicRecord
+from keel.types import (
+    Capability,
+    EtcdClusterId,
+    Fingerprint,
+    FormationId,
+)
+
+PROBE = "probe"
+PROBE_SECONDS = 8.0  # two round trips and a lost packet, within the 15 s that a joiner waits
+
+
+class Ask(Struct, frozen=True, kw_only=True):
+    """A request without arguments."""
+
+
+class Probe(PublicRecord, frozen=True, kw_only=True):
+    of_me: bool = False  # also send `newest_of_you`
+
+
+class ProbeAnswer(PublicRecord, frozen=True, kw_only=True):
+    capability: Capability
+    confirmed: bool
+    window_open: bool
+    stage: Stage
+    epoch: int
+    holder_epoch: int
+    crl_number: int
+    sees_leader: bool
+    formation: FormationId | None = None
+    cluster_id: EtcdClusterId | None = None
+    root: Fingerprint | None = None
+    intermediate: Serial | None = None
+    given_up: tuple[FormationId, ...] = ()
+    newest_of_you: bytes | None = None  # the sender's newest self record that is known here
+    trusts_you: bool = False
+    etcd: EtcdHealth | None = None  # None while the member's etcd does not answer
+    replacing: bool = False  # its operator ran `recover --replace`
+
+    def __post_init__(self) -> None:
+        for value in (self.epoch, self.holder_epoch, self.crl_number):
+            in_range(value, "a number of the signer's")
+
+
+class Enroll(PublicRecord, frozen=True, kw_only=True):
+    enrolment: bytes
+    admissions: tuple[bytes, ...]  # the chain from the genesis to the member
+
+
+class EnrollAnswer(PublicRecord, frozen=True, kw_only=True):
+    """The grant, and either a cluster record or `why` there is none."""
+
+    grant: Grant
+    record: bytes | None = None
+    why: str | None = None
+
+
+class TakeGrant(PublicRecord, frozen=True, kw_only=True):
+    """Delivers a grant that the receiver did not request itself."""
+
+    grant: Grant
+
+
+class TakeGrantAnswer(PublicRecord, frozen=True, kw_only=True):
+    intermediate: Serial
+
+
+class TakeRecord(PublicRecord, frozen=True, kw_only=True):
+    record: bytes
+    introductions: tuple[bytes, ...] = ()  # roster records, for members that have not met yet
+
+
+class TakeRecordAnswer(PublicRecord, frozen=True, kw_only=True):
+    stage: Stage
+    epoch: int
+
+
+class GiveUp(PublicRecord, frozen=True, kw_only=True):
+    """Asks a member to abandon a formation, unless it saw a leader."""
+
+    formation: FormationId
+
+
+class GiveUpAnswer(PublicRecord, frozen=True, kw_only=True):
+    statement: bytes  # a GivenUp, read only by a signer of the last release
+
+
+class Revoke(PublicRecord, frozen=True, kw_only=True):
+    revocation: bytes
+    records: tuple[bytes, ...] = ()  # the roster records that removed the member
+
+
+class RevokeAnswer(PublicRecord, frozen=True, kw_only=True):
+    crl_number: int
+
+
+class AskPlace(PublicRecord, frozen=True, kw_only=True):
+    """Asks for the sender's position in the queue of learners."""
+
+
+class PlaceAnswer(PublicRecord, frozen=True, kw_only=True):
+    cluster: bool  # whether a cluster exists
+    of: int
+    why: str
+    place: int | None = None  # from 1; None if the sender is not queued
+
+
+class AskReplace(PublicRecord, frozen=True, kw_only=True):
+    """Asks for a new member ID, because the sender lost its data."""
+
+    dry_run: bool = False
+
+
+class ReplaceAnswer(PublicRecord, frozen=True, kw_only=True):
+    """The signer's plan, and either the new cluster record or what it waits for."""
+
+    steps: tuple[Step, ...]
+    newest_of_you: bytes | None = None  # the sender's newest self record that is known here
+    record: bytes | None = None
+    waiting_for: str | None = None
+    why: str | None = None
+
+
+class Tell(PublicRecord, frozen=True, kw_only=True):
+    """A restored signer asks a member for what it has signed."""
+
+
+class TellAnswer(PublicRecord, frozen=True, kw_only=True):
+    crl: bytes | None = None
+    intermediate: bytes | None = None
+    record: bytes | None = None
+    formed: bool = False  # the cluster of `record` had a leader
+
+
+class RestartAnswer(Struct, frozen=True, kw_only=True):
+    """Without `why`, the sender may restart its etcd within half a minute."""
+
+    why: str | None = None
+
+
+class RotationAnswer(Struct, frozen=True, kw_only=True):
+    """Without `why`, the member's etcd matches the signing record of this epoch."""
+
+    epoch: int
+    why: str | None = None
