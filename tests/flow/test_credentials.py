@@ -153,6 +153,19 @@ def test_whatever_is_not_as_it_has_to_be_is_laid_anew(world):
     assert commands(world, "b") == []
 
 
+def test_a_lost_key_is_replaced_together_with_its_certificate(world):
+    provide(world, "b")
+    first = laid(world, "b")
+    world.host("b").paths.credential_key("patroni").unlink()
+    world.net.cut("a", "b")
+    kept(world, "b")
+    assert laid(world, "b") == first
+    world.net.heal()
+    assert kept(world, "b").result is Result.DONE
+    assert laid(world, "b").key != first.key
+    assert commands(world, "b") == [RELOAD]
+
+
 def test_a_user_that_is_gone_is_told_and_stops_no_other(world):
     provide(world, "b")
     world.net.nodes["b"].proc.answers["id", "-u"] = Completed(returncode=1, stdout=b"", stderr=b"")
@@ -393,6 +406,8 @@ def test_while_the_signer_is_away_its_files_go_and_the_rest_follows(world):
     assert not world.host("b").paths.laid_credential("patroni").exists()
     assert rule_of(lambda: provide(world, "b")) == "credential-not-now"
     assert "unreachable" not in typed(world, "b", "mesh etcd credentials")[1]
+    kept(world, "b")
+    assert not world.host("b").paths.credential_key("patroni").exists()
     world.net.heal()
     kept(world, "b")
     world.settle()

@@ -118,6 +118,7 @@ def _is_due(state: State, name: str, leaf: x509.Certificate) -> bool:
     return (
         not timedelta(0) <= age < BACKDATED + RENEW_AFTER
         or signing_issuer(state, leaf, programs=True) is None
+        or not certs.key_matches(_key(state.host, name, certs.algorithm_of(leaf)), leaf)
     )
 
 
@@ -215,6 +216,8 @@ def _install(host: Host, name: str, leaf: x509.Certificate, owner: str) -> None:
     directory = make_directory(host, name)
     key = _key(host, name, certs.algorithm_of(leaf))
     contents = render_files(files.load_roots(host), leaf, key)
+    if not certs.key_matches(key, leaf):
+        del contents[KEY]  # keel's copy was lost: the installed key serves until the renewal
     for file, raw in contents.items():
         path = directory / file
         try:
