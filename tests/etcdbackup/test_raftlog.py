@@ -93,7 +93,7 @@ def test_it_says_what_the_member_wrote(seed):
     assert log.commit == member.committed
     assert log.voters == member.voters(up_to=len(member.entries))
     told = member.committed  # it is no voter
-    assert log.kept == Position(member.entries[told - 1][0] if told else 0, told)
+    assert log.recoverable == Position(member.entries[told - 1][0] if told else 0, told)
 
     whole = commit_tail(log, last)
     assert len(whole) == len(last)

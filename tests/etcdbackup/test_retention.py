@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
 
 from keel.errors import Refused
-from keel.mesh.etcdbackup.retention import ETCD_BYTES, Kept, last_turn, make_room, surplus
+from keel.mesh.etcdbackup.retention import ETCD_BYTES, Snapshot, last_turn, make_room, surplus
 from keel.spec.model import Backup
 from tests.raises import raises
 
@@ -16,7 +16,8 @@ GB = 1 << 30
 def kept(*sizes):
     """The newest first, a day between two."""
     return [
-        Kept(taken=NOON - timedelta(days=age), size_bytes=size) for age, size in enumerate(sizes)
+        Snapshot(taken=NOON - timedelta(days=age), size_bytes=size)
+        for age, size in enumerate(sizes)
     ]
 
 
@@ -38,7 +39,7 @@ def test_seven_are_kept_or_as_many_as_the_limit_has_room_for():
 
 def test_many_of_one_day_cost_no_other_day_its_snapshot():
     """Whoever lost keys may take some before he looks for the one that has them."""
-    hours = [Kept(taken=NOON - timedelta(hours=age), size_bytes=1) for age in range(6)]
+    hours = [Snapshot(taken=NOON - timedelta(hours=age), size_bytes=1) for age in range(6)]
     days = kept(*[1] * 7)[1:]
     assert surplus([*hours, *days], Backup()) == (days[-1], *hours[1:5])
 

@@ -43,7 +43,7 @@ def step(world, name="a"):
     """The tend's part alone, and what it starts."""
     host = world.host(name)
     try:
-        return daily.snapshot_daily(State(host, store.require(host)), world.spec(name).backup)
+        return daily.snapshot_daily(State(host, store.require(host)))
     finally:
         world.settle()
 
@@ -317,6 +317,26 @@ def test_each_new_one_is_copied_and_none_twice(world, places):
     assert [*places.took] == ["a-thursday.db"]
     assert not planned(world.host("a"), partial(etcdbackup.now.run, if_due=True))
     assert etcdbackup.now.run(world.host("a"), if_due=True).text == ""
+
+
+def test_a_snapshot_dated_ahead_keeps_no_later_one_from_being_copied(world, places):
+    wants(world, "{copies: [{type: directory, path: /mnt/far}]}")
+    node = world.net.nodes["a"]
+    node.clock.wrong_by = timedelta(days=3)
+    etcdbackup.now.run(node.host, if_due=False)
+    node.clock.wrong_by = timedelta()
+    etcdbackup.now.run(node.host, if_due=False)
+    assert [*places.took] == ["a-sunday.db", "a-thursday.db"]
+
+
+def test_a_failure_dated_ahead_holds_no_snapshot_back(world):
+    node = world.net.nodes["a"]
+    node.clock.wrong_by, node.machine.free = timedelta(days=3), 0
+    with raises(Refused, "snapshot-no-room"):
+        daily.take(node.host, world.spec("a"))
+    node.clock.wrong_by, node.machine.free = timedelta(), 10 << 30
+    pass_day(world)
+    assert daily.load_failure(node.host) is None
 
 
 def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, places):

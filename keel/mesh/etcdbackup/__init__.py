@@ -1,1 +1,1 @@
-"""Snapshots of the etcd cluster's data: when, how many, and whether each is good."""
+"""Snapshots of etcd's data: taking, keeping, copying and restoring them."""

@@ -1,4 +1,4 @@
-"""What two etcds hold, key by key: a snapshot and the cluster, or two members of it."""
+"""Compares two etcds key by key: a snapshot with the cluster, or two of its members."""
 
 from __future__ import annotations
 
@@ -17,16 +17,12 @@ from keel.types import LOCALHOST
 PAGE = 256
 
 
-class Change(Struct, frozen=True, kw_only=True):
-    """A key that is not as it was; None where it is not there."""
+class Change(Struct, frozen=True):
+    """A key that differs; None on the side that lacks it."""
 
+    key: bytes
     then: KeyValue | None
     now: KeyValue | None
-
-    @property
-    def key(self) -> bytes:
-        found = self.then or self.now
-        return found.key if found else b""
 
     @property
     def restored(self) -> str:
@@ -35,31 +31,28 @@ class Change(Struct, frozen=True, kw_only=True):
 
 
 def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
-    """`then` is what this member holds, `now` what that one does, each by itself."""
-    both = host.etcd_at(LOCALHOST), host.etcd_at(find(node.view, name).address)
-    revision = min(one.count_keys().revision for one in both)
-    here, there = (every(one, revision) for one in both)
-    return differences(here, there)
+    """Compare this member (`then`) with another (`now`) at a revision that both have."""
+    here, there = host.etcd_at(LOCALHOST), host.etcd_at(find(node.view, name).address)
+    return differences(here, there, min(here.count_keys().revision, there.count_keys().revision))
 
 
-def differences(then: Iterator[KeyValue], now: Iterator[KeyValue]) -> Iterator[Change]:
-    """Both are in the order of their keys, so neither is ever held whole."""
-    mine, theirs = next(then, None), next(now, None)
-    while mine is not None or theirs is not None:
-        if theirs is None or (mine is not None and mine.key < theirs.key):
-            yield Change(then=mine, now=None)
-            mine = next(then, None)
-        elif mine is None or theirs.key < mine.key:
-            yield Change(then=None, now=theirs)
-            theirs = next(now, None)
-        else:
-            if mine != theirs:
-                yield Change(then=mine, now=theirs)
-            mine, theirs = next(then, None), next(now, None)
+def differences(then: EtcdApi, now: EtcdApi, revision: int = 0) -> Iterator[Change]:
+    """Merge both sides in key order, so that neither has to fit into memory."""
+    old_keys, new_keys = _read_all(then, revision), _read_all(now, revision)
+    old, new = next(old_keys, None), next(new_keys, None)
+    while old or new:
+        key = min(side.key for side in (old, new) if side)
+        before = after = None
+        if old and old.key == key:
+            before, old = old, next(old_keys, None)
+        if new and new.key == key:
+            after, new = new, next(new_keys, None)
+        if before != after:
+            yield Change(key, before, after)
 
 
-def every(etcd: EtcdApi, revision: int = 0) -> Iterator[KeyValue]:
-    """Every key of one revision, else of the newest, in pages that fit into an answer."""
+def _read_all(etcd: EtcdApi, revision: int) -> Iterator[KeyValue]:
+    """Every key at `revision` (0: the newest), in pages that shrink until they fit an answer."""
     revision = revision or etcd.count_keys().revision
     start, limit = b"\0", PAGE
     while True:

@@ -1,12 +1,8 @@
-"""The newest snapshot, copied to where the spec says: a fire takes the machine with its snapshots.
+"""Copies the newest snapshot off this machine, to the spec's backup.copies.
 
-Owns which place lacks it, and why. Each is written by a program in a unit of its own, outside
-keel's sandbox: a mount, a remote shell or a backup program needs who knows what.
-
-(C1) What a place took it is not sent again; what it did not take is tried again by the next run.
-(C2) With a recipient nothing leaves this machine that is not encrypted to it. The private half of
-     that key is the operator's, and is kept nowhere by keel.
-(C3) No new snapshot waits for a copy, which may take an hour: the lock is the copies' own.
+Each copy runs in a transient unit outside keel's sandbox, as it may need mounts or the network.
+With backup.recipient only encrypted files leave; keel never keeps the private key. Copies have a
+lock of their own, so that no new snapshot waits for one.
 """
 
 from __future__ import annotations
@@ -20,7 +16,7 @@ from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import BadValue, DeadlinePassed, ProcFailed, Refused, StateCorrupt
-from keel.mesh.etcdbackup import snapshots
+from keel.mesh.etcdbackup import retention, snapshots
 from keel.mesh.etcdbackup.snapshots import DATA, ENCRYPTED
 from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
 from keel.outcome import Done, Incomplete, Plan
@@ -31,16 +27,15 @@ from keel.types import Secret, WgKey
 
 COPY_SECONDS = 3600.0
 INTO_DIRECTORY = 'cat >"$1.part" && sync "$1.part" && mv "$1.part" "$1"'
-WORDS = "keel-copy"
-"""What its program said has this name in the journal."""
+JOURNAL_TAG = "keel-copy"
 REMEDY = (
-    f"`journalctl -t {WORDS}` has what was said there; see backup.copies in the spec, then"
+    f"`journalctl -t {JOURNAL_TAG}` has what was said there; see backup.copies in the spec, then"
     " `keel mesh etcd backup copy`"
 )
 
 
 class Copied(StateRecord, frozen=True, kw_only=True):
-    """What became of the newest snapshot at one place; `problem` is empty once it took it."""
+    """The last try at one destination; `problem` is empty if it succeeded."""
 
     place: str
     taken: datetime
@@ -49,67 +44,64 @@ class Copied(StateRecord, frozen=True, kw_only=True):
 
 
 class Copies(StateRecord, frozen=True, kw_only=True):
-    """copies.json"""
-
     places: tuple[Copied, ...] = ()
 
 
-def missing(host: Host, wanted: Backup, copied: Copies) -> tuple[SnapshotCopy, ...]:
-    """The places that lack the newest snapshot."""
-    newest = _newest(host)
-    have = {one.place for one in copied.places if one.taken == newest and not one.problem}
-    return tuple(one for one in wanted.copies if _name_of(one) not in have)
+def _lacking(wanted: Backup, copied: Copies, taken: datetime) -> list[SnapshotCopy]:
+    done = {last.place for last in copied.places if last.taken == taken and not last.problem}
+    return [target for target in wanted.copies if _label(target) not in done]
 
 
-def is_due(host: Host, wanted: Backup, copied: Copies, before: datetime) -> bool:
-    """Whether a place lacks the newest one, and did not refuse it since that moment."""
-    rest = {one.place for one in copied.places if one.problem and one.tried > before}
-    return any(_name_of(one) not in rest for one in missing(host, wanted, copied))
+def is_due(host: Host, wanted: Backup, copied: Copies, taken: datetime) -> bool:
+    """Whether a destination lacks this snapshot, and has not failed just lately."""
+    failed = [last for last in copied.places if last.problem]
+    skip = {last.place for last in failed if not retention.may_retry(last.tried, host.clock.now())}
+    return any(_label(target) not in skip for target in _lacking(wanted, copied, taken))
 
 
 def copy(
     host: Host, wanted: Backup, node: str
 ) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
-    """The newest snapshot at every place that lacks it; the names of those that took it. `node`:
-    what this one is called there."""
-    took: list[str] = []
+    """Copy to every destination that lacks the newest snapshot, and return those that took it.
+    `node`: this node's name, for the file's."""
+    succeeded: list[str] = []
     failed: list[str] = []
     with host.locks.hold(
         host.paths.copy_lock, what="copying a snapshot of etcd", wait_seconds=COPY_SECONDS
     ):
         newest = _newest(host)  # another run may have taken and copied one while this one waited
-        due, file = missing(host, wanted, load(host)), snapshots.path(host, newest)
-        host.begin(Plan.of(*((True, "copy", _name_of(one), str(file)) for one in due)))
+        due, file = _lacking(wanted, load(host), newest), snapshots.path(host, newest)
+        host.begin(Plan.of(*((True, "copy", _label(target), str(file)) for target in due)))
         for name in host.files.names(host.paths.snapshots):
-            if name.endswith(ENCRYPTED):  # of a copying that was cut off
+            if name.endswith(ENCRYPTED):  # left by an interrupted run
                 host.files.remove(host.paths.snapshots / name)
         if due and wanted.recipient is not None:
             sealed = snapshots.path(host, newest, ENCRYPTED)
             host.snapshots.encrypt(file, sealed, WgKey(wanted.recipient))
             file = sealed
-        for one in due:
-            host.console.waiting(f"copying {file.name} to {_name_of(one)}")
-            problem = _send(host, one, file, f"{node}-{newest:%A}{file.suffix}".lower())
-            now, place = host.clock.now(), _name_of(one)
-            _note(host, Copied(place=place, taken=newest, tried=now, problem=problem))
+        for target in due:
+            host.console.waiting(f"copying {file.name} to {_label(target)}")
+            problem = _send(host, target, file, f"{node}-{newest:%A}{file.suffix}".lower())
+            now, place = host.clock.now(), _label(target)
+            _record(host, Copied(place=place, taken=newest, tried=now, problem=problem))
             if problem:
                 failed.append(f"{place}: {problem}")
             else:
-                took.append(place)
+                succeeded.append(place)
         if file.suffix != DATA:
             host.files.remove(file)
     if failed:
-        return Incomplete(value=tuple(took), missing=tuple(failed), remedy=REMEDY)
-    return Done(value=tuple(took))
+        return Incomplete(value=tuple(succeeded), missing=tuple(failed), remedy=REMEDY)
+    return Done(value=tuple(succeeded))
 
 
 def refuse_failing(wanted: Backup, copied: Copies) -> None:
-    """Refused `snapshot-not-copied` while a place of the spec took none at the last try."""
-    places = {_name_of(one) for one in wanted.copies}
-    for one in copied.places:
-        if one.problem and one.place in places:
-            text = f"the snapshot of {codec.format_time(one.taken)} is not at {one.place}"
-            raise Refused("snapshot-not-copied", f"{text}: {one.problem}", REMEDY)
+    """Refuse while the last try at a destination of the spec has failed."""
+    places = set(map(_label, wanted.copies))
+    for last in copied.places:
+        if last.problem and last.place in places:
+            text = f"the snapshot of {codec.format_time(last.taken)} is not at {last.place}"
+            raise Refused("snapshot-not-copied", f"{text}: {last.problem}", REMEDY)
 
 
 def load(host: Host) -> Copies:
@@ -118,33 +110,30 @@ def load(host: Host) -> Copies:
 
 
 def _newest(host: Host) -> datetime:
-    found = snapshots.stored(host)
-    if not found:
-        raise Refused(
-            "snapshot-none",
-            "this node has no snapshot of etcd yet",
-            "`keel mesh etcd backup now` takes one",
-        )
-    return found[0].taken
+    stored = snapshots.stored(host)
+    if not stored:
+        remedy = "`keel mesh etcd backup now` takes one"
+        raise Refused("snapshot-none", "this node has no snapshot of etcd yet", remedy)
+    return snapshots.newest(host) or stored[0].taken
 
 
-def _name_of(one: SnapshotCopy) -> str:
-    """A place in a word, without what may be secret in its arguments."""
-    if isinstance(one, DirectoryCopy):
-        return one.path
-    return f"{one.argv[0]} {hashlib.sha256(' '.join(one.argv).encode()).hexdigest()[:8]}"
+def _label(target: SnapshotCopy) -> str:
+    """A destination's name, without its arguments: they may be secret."""
+    if isinstance(target, DirectoryCopy):
+        return target.path
+    return f"{target.argv[0]} {hashlib.sha256(' '.join(target.argv).encode()).hexdigest()[:8]}"
 
 
-def _send(host: Host, one: SnapshotCopy, file: Path, name: str) -> str:
-    """Empty once it was taken; else what is wrong."""
+def _send(host: Host, target: SnapshotCopy, file: Path, name: str) -> str:
+    """Returns the problem, or "" on success."""
     into = ("/bin/sh", "-c", INTO_DIRECTORY, "copy")
-    argv = (*into, f"{one.path}/{name}") if isinstance(one, DirectoryCopy) else one.argv
+    argv = (*into, f"{target.path}/{name}") if isinstance(target, DirectoryCopy) else target.argv
     launcher = (
         *("systemd-run", "--quiet", "--collect", "--wait", "--service-type=exec"),
         "--description=keel: copy a snapshot of etcd",  # the argv would stand in the journal
         f"--property=RuntimeMaxSec={COPY_SECONDS:.0f}",
         f"--property=StandardInput=file:{file}",
-        f"--property=SyslogIdentifier={WORDS}",
+        f"--property=SyslogIdentifier={JOURNAL_TAG}",
         f"--setenv=KEEL_SNAPSHOT={name}",
         "--",
     )
@@ -157,25 +146,24 @@ def _send(host: Host, one: SnapshotCopy, file: Path, name: str) -> str:
     return ""
 
 
-def _note(host: Host, copied: Copied) -> None:
+def _record(host: Host, copied: Copied) -> None:
     kept = load(host)
-    others = tuple(one for one in kept.places if one.place != copied.place)
+    others = tuple(last for last in kept.places if last.place != copied.place)
     state = replace(kept, places=(*others, copied))
     host.files.write(host.paths.snapshot_copies, codec.dumps(state))
 
 
 def make_key(host: Host, file: Path) -> WgKey:
-    """A new pair: the private half in a new file, the public one returned."""
-    _new_file(host, file)
+    """Write a new private key to `file`, and return the public one."""
+    _begin_new_file(host, file)
     pair = wg_pair(Secret(host.random.bytes(KEY_BYTES)))
     host.files.write(file, base64.b64encode(pair.private.reveal()) + b"\n")
     return pair.public
 
 
 def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
-    """The snapshot in an encrypted copy, as a new file. BadSignature when it is for another key, or
-    not whole."""
-    _new_file(host, to)
+    """Decrypt a copy into a new file. BadSignature if it is incomplete or for another key."""
+    _begin_new_file(host, to)
     try:
         raw = host.files.read(key, max_bytes=KEY_BYTES * 4) or b""
         private = wg_pair(Secret(base64.b64decode(raw.strip(), validate=True))).private
@@ -188,7 +176,7 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
     host.snapshots.decrypt(file, to, private)
 
 
-def _new_file(host: Host, file: Path) -> None:
+def _begin_new_file(host: Host, file: Path) -> None:
     if host.files.exists(file):
         raise Refused("file-taken", f"{file} is there already", "name a new file")
     host.begin(Plan.of((True, "write", str(file), "a new file, root's alone")))

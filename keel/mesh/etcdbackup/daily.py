@@ -1,13 +1,11 @@
-"""When snapshots are taken by themselves: daily in this member's turn, and before a member goes.
+"""Automatic snapshots: daily in this member's turn, and before a risky change.
 
-Owns the tend's part, which only starts a unit (keel-mesh-backup.service): a large database takes
-minutes, and a pass must not. Why the last taking failed is kept beside the snapshots until one
-succeeds.
+The tend only starts keel-mesh-backup.service: a large database takes minutes, and a pass must not.
 """
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from keel import codec
 from keel.errors import KeelError, Refused
@@ -24,14 +22,10 @@ from keel.types import Capability
 from keel.unitnames import BACKUP_UNIT
 
 NAME = "snapshot"
-AGAIN = timedelta(hours=1)
-"""After one that failed: each may read the whole database."""
-BEFORE_SECONDS = 120.0
-"""What whoever takes a member out waits for its snapshot."""
 
 
 class Failure(StateRecord, frozen=True, kw_only=True):
-    """Why there is no newer snapshot."""
+    """Why the last snapshot failed; kept until one succeeds."""
 
     time: datetime
     text: str
@@ -39,62 +33,62 @@ class Failure(StateRecord, frozen=True, kw_only=True):
 
 
 def snapshot_daily(state: State) -> StepResult:
-    """Have the day's snapshot taken when this member's turn has come, and copied where that failed.
-    Refused `snapshot-failed` or `snapshot-not-copied` until it succeeds."""
+    """Start the unit if a snapshot or a copy is due. Refused while the last try has failed."""
     host = state.host
     if state.cluster.stage is not Stage.FORMED:
         return nothing(NAME, "no etcd runs here yet")
     wanted, copied = state.spec.backup, copies.load(host)
-    now, newest, failed = host.clock.now(), _newest(host), load_failure(host)
-    rests = failed is not None and now < failed.time + AGAIN
-    is_due = not rests and is_turn(host, state.node) and _serves_voter(host)
-    begun = is_due or (newest is not None and copies.is_due(host, wanted, copied, now - AGAIN))
-    if begun:
+    newest, failed = snapshots.newest(host), load_failure(host)
+    may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
+    is_due = may_try and is_turn(host, state.node) and _is_serving_voter(host)
+    start = is_due or (newest is not None and copies.is_due(host, wanted, copied, newest))
+    if start:
         host.units.start(BACKUP_UNIT, block=False)
     if failed is not None:
         since = f"since {codec.format_time(newest)}" if newest else "yet"
         text = f"no snapshot of etcd {since}: {failed.text}"
         raise Refused("snapshot-failed", text, failed.remedy)
     copies.refuse_failing(wanted, copied)
-    if begun:
+    if start:
         return done(NAME, f"{BACKUP_UNIT} takes the day's, or copies it")
     return nothing(NAME, f"the last is of {codec.format_time(newest)}" if newest else "none yet")
 
 
 def is_turn(host: Host, node: Node) -> bool:
     """Whether this member's turn has come since its last snapshot."""
-    capable = [one.address for one in node.view.members if one.capability is Capability.ETCD]
+    capable = [m.address for m in node.view.members if m.capability is Capability.ETCD]
     turn = retention.last_turn({*capable, node.address}, node.address, host.clock.now())
-    newest = _newest(host)
+    newest = snapshots.newest(host)
     return newest is None or newest < turn
 
 
 def take(host: Host, spec: Spec) -> datetime:
-    """A snapshot now; a failure is told by the tend as well, until one succeeds. Of a spec that
-    can't be read nobody knows how many are to be kept."""
+    """Take a snapshot, and save a failure for the tend. An unreadable spec sets no limits."""
     try:
-        made = snapshots.take(host, None if spec.unread else spec.backup)
+        taken = snapshots.take(host, None if spec.unread else spec.backup)
     except KeelError as error:
         if not host.dry_run:
-            _note(host, error)
+            failure = Failure(time=host.clock.now(), text=error.summary(), remedy=error.remedy())
+            host.files.make_dir(host.paths.snapshots)
+            host.files.write(host.paths.snapshot_failure, codec.dumps(failure))
         raise
     host.files.remove(host.paths.snapshot_failure)
-    return made
+    return taken
 
 
 def before_change(host: Host) -> None:
-    """One more snapshot before a member gives its place up, or gets another etcd. Never fails: what
-    keeps the snapshot from being taken may be why that has to be."""
+    """Try a snapshot before a member is removed or upgraded. Never fails: whatever prevents it may
+    be the reason for the change."""
     if files.load_cluster(host).stage is not Stage.FORMED:
         return
     try:
-        made = snapshots.take(host, timeout_seconds=BEFORE_SECONDS)
+        taken = snapshots.take(host, timeout_seconds=120.0)
     except KeelError as error:
         newest = next(iter(snapshots.stored(host)), None)
         last = f"the last is of {codec.format_time(newest.taken)}" if newest else "there is none"
         host.console.say(f"no snapshot of etcd was taken first, {last}: {error.summary()}")
     else:
-        host.console.say(f"etcd's data of now is in {snapshots.path(host, made)}")
+        host.console.say(f"etcd's data of now is in {snapshots.path(host, taken)}")
 
 
 def load_failure(host: Host) -> Failure | None:
@@ -102,19 +96,7 @@ def load_failure(host: Host) -> Failure | None:
     return codec.read_state(Failure, path, host.files.read(path))
 
 
-def _note(host: Host, error: KeelError) -> None:
-    failure = Failure(time=host.clock.now(), text=error.summary(), remedy=error.remedy())
-    host.files.make_dir(host.paths.snapshots)
-    host.files.write(host.paths.snapshot_failure, codec.dumps(failure))
-
-
-def _newest(host: Host) -> datetime | None:
-    """One that a wrong clock dated ahead is none."""
-    now = host.clock.now()
-    return next((one.taken for one in snapshots.stored(host) if one.taken <= now), None)
-
-
-def _serves_voter(host: Host) -> bool:
-    """A learner can't say what the cluster has acknowledged; what is down is told elsewhere."""
+def _is_serving_voter(host: Host) -> bool:
+    """A learner serves no linearizable read, and an etcd that is down has its own warning."""
     status = localstatus.status(host)
     return status is not None and bool(status.leader) and not status.learner

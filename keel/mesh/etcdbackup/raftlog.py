@@ -1,13 +1,7 @@
-"""etcd's write-ahead log of a member that has no leader: how far its data goes, and who votes.
+"""Reads etcd's write-ahead log, and commits its tail. Pure. No tool of etcd's does either.
 
-Pure: the files' bytes come in. No program that comes with etcd prints this, and none commits a
-log's tail, without which a survivor forgets what it had acknowledged.
-
-(W1) By Raft's rule the highest last position, term first, has every committed entry that any
-     survivor has.
-(W2) After a power cut the last records may be torn and still parse, so those near the end count
-     only with a good checksum. Those further back were synced long ago, and etcd checks them all.
-(W3) Whatever cannot be read ends the log: what is before it counts.
+The log ends at the first record that cannot be read. After a power cut the last records may be torn
+and still parse, so their checksums are verified; etcd verifies the older ones itself.
 """
 
 from __future__ import annotations
@@ -19,7 +13,7 @@ from enum import IntEnum
 from msgspec import Struct
 
 CHECKED_BYTES = 4 << 20
-"""Far more than etcd writes before it syncs; one second's work of Python."""
+"""Far more than etcd writes between two syncs, and a second's work for Python."""
 _HEAD = struct.Struct("<Q")
 _LENGTH = (1 << 56) - 1
 _CASTAGNOLI = 0x82F63B78
@@ -29,26 +23,24 @@ class _Kind(IntEnum):
     METADATA = 1
     ENTRY = 2
     STATE = 3
-    SEED = 4
+    CRC = 4
     SNAPSHOT = 5
 
 
-_CHANGES = 1
-"""The type of an entry that changes the members."""
+_CONF_CHANGE = 1
 _ADD_VOTER, _REMOVE = 0, 1
 
 
 class Position(Struct, frozen=True, order=True):
-    """Of an entry; the higher one is the newer (W1)."""
+    """By Raft's rule, the log that ends highest has every committed entry that any survivor has."""
 
     term: int = 0
     index: int = 0
 
 
 class RaftLog(Struct, kw_only=True):
-    """What one member's log says. `state`: the term and the vote that it last wrote down; `changes`
-    of members after `voters` were written down, by the index of their entries; `end`: where the
-    last file's records end, and `seed` the checksum that the next one carries on."""
+    """`state`: the last term and vote. `changes`: conf changes not yet in `voters`, by index.
+    `end`: the offset after the last record. `seed`: its checksum, which the next one continues."""
 
     member: int = 0
     cluster: int = 0
@@ -63,11 +55,11 @@ class RaftLog(Struct, kw_only=True):
     seed: int = 0
 
     @property
-    def kept(self) -> Position:
+    def recoverable(self) -> Position:
         """The newest entry that can be brought back: a learner's log cannot be committed here."""
         if self.member in self.voters:
             return self.last
-        term = max((one.term for one in self.terms if one.index <= self.commit), default=0)
+        term = max((first.term for first in self.terms if first.index <= self.commit), default=0)
         return Position(term, self.commit)
 
 
@@ -76,18 +68,17 @@ class _Record(Struct, frozen=True):
     checksum: int
     data: bytes
     fields: tuple[tuple[int, int | bytes], ...]
-    """Of its data."""
     end: int
 
 
 def read(earlier: Iterable[bytes], last: bytes) -> RaftLog:
-    """The files of one log in the order of their names, the last one apart: it may be torn."""
+    """Read a log's files in the order of their names. Only the last one may be torn."""
     log = RaftLog()
     for file in earlier:
         for record in _records(file):
-            _take(log, record)
-    for record in _whole(list(_records(last)), log.seed):
-        _take(log, record)
+            _apply(log, record)
+    for record in _until_torn(list(_records(last)), log.seed):
+        _apply(log, record)
     for change, member in log.changes.values():
         if change == _ADD_VOTER:
             log.voters |= {member}
@@ -98,7 +89,7 @@ def read(earlier: Iterable[bytes], last: bytes) -> RaftLog:
 
 
 def commit_tail(log: RaftLog, last: bytes) -> bytes:
-    """The last file with all that it holds committed, and nothing behind it."""
+    """The last file with all its entries committed, and a torn end zeroed."""
     kept = last[: log.end]
     if log.commit < log.last.index:
         term, vote = log.state
@@ -108,7 +99,7 @@ def commit_tail(log: RaftLog, last: bytes) -> bytes:
 
 
 def frame(kind: int, crc: int, data: bytes) -> bytes:
-    """A record as it stands in a file: its length, itself, and zeros up to eight bytes."""
+    """Encode a record as in the file: length, record, padding to eight bytes."""
     record = _number(1, kind) + _number(2, crc) + b"\x1a" + _varint(len(data)) + data
     padding = -len(record) % 8
     head = len(record) | ((0x80 | padding) << 56 if padding else 0)
@@ -123,27 +114,27 @@ def checksum(seed: int, data: bytes) -> int:
     return crc ^ 0xFFFFFFFF
 
 
-def _take(log: RaftLog, record: _Record) -> None:
+def _apply(log: RaftLog, record: _Record) -> None:
     log.end, log.seed = record.end, record.checksum
-    one = {number: value for number, value in record.fields if isinstance(value, int)}
-    more = {number: value for number, value in record.fields if isinstance(value, bytes)}
+    ints = {number: value for number, value in record.fields if isinstance(value, int)}
+    blobs = {number: value for number, value in record.fields if isinstance(value, bytes)}
     match record.kind:
-        case _Kind.METADATA:
-            log.member, log.cluster = one.get(1, 0), one.get(2, 0)
-        case _Kind.STATE:
-            log.state, log.commit = (one.get(1, 0), one.get(2, 0)), one.get(3, 0)
-        case _Kind.ENTRY:
-            index = one.get(3, 0)
-            # a new leader's entries take the place of those
+        case _Kind.METADATA:  # 1 node ID, 2 cluster ID
+            log.member, log.cluster = ints.get(1, 0), ints.get(2, 0)
+        case _Kind.STATE:  # 1 term, 2 vote, 3 commit
+            log.state, log.commit = (ints.get(1, 0), ints.get(2, 0)), ints.get(3, 0)
+        case _Kind.ENTRY:  # 1 type, 2 term, 3 index, 4 data (conf change: 2 type, 3 node ID)
+            index = ints.get(3, 0)
+            # a new leader may overwrite the entries from this index on
             log.changes = {at: change for at, change in log.changes.items() if at < index}
-            if one.get(1, 0) == _CHANGES:
-                said = dict(_fields(more.get(4, b"")))
-                log.changes[index] = (int(said.get(2, 0)), int(said.get(3, 0)))
-            _end_at(log, Position(one.get(2, 0), index))
-        case _Kind.SNAPSHOT:
-            at = Position(one.get(2, 0), one.get(1, 0))
-            if 3 in more:
-                log.voters = frozenset(int(id) for number, id in _fields(more[3]) if number == 1)
+            if ints.get(1, 0) == _CONF_CHANGE:
+                conf = dict(_fields(blobs.get(4, b"")))
+                log.changes[index] = (int(conf.get(2, 0)), int(conf.get(3, 0)))
+            _end_at(log, Position(ints.get(2, 0), index))
+        case _Kind.SNAPSHOT:  # 1 index, 2 term, 3 conf state (1 voters)
+            at = Position(ints.get(2, 0), ints.get(1, 0))
+            if 3 in blobs:
+                log.voters = frozenset(int(id) for number, id in _fields(blobs[3]) if number == 1)
                 log.changes = {i: change for i, change in log.changes.items() if i > at.index}
             if at.index > log.last.index:  # it came from the leader
                 _end_at(log, at)
@@ -153,23 +144,22 @@ def _take(log: RaftLog, record: _Record) -> None:
 
 def _end_at(log: RaftLog, last: Position) -> None:
     if last.term != log.last.term:
-        log.terms = (*(one for one in log.terms if one.index < last.index), last)
+        log.terms = (*(first for first in log.terms if first.index < last.index), last)
     log.last = last
 
 
-def _whole(records: list[_Record], seed: int) -> Iterator[_Record]:
-    """Those up to the first with a bad checksum near the end (W2)."""
-    near = (records[-1].end if records else 0) - CHECKED_BYTES
+def _until_torn(records: list[_Record], seed: int) -> Iterator[_Record]:
+    checked_from = (records[-1].end if records else 0) - CHECKED_BYTES
     for record in records:
-        counts = record.kind != _Kind.SEED and record.end > near
-        if counts and checksum(seed, record.data) != record.checksum:
+        is_checked = record.kind != _Kind.CRC and record.end > checked_from
+        if is_checked and checksum(seed, record.data) != record.checksum:
             return
         seed = record.checksum
         yield record
 
 
 def _records(file: bytes) -> Iterator[_Record]:
-    """Up to the first that cannot be read (W3); a length of zero is the end."""
+    """Stops at an unreadable record, or at a length of zero."""
     at = 0
     while at + _HEAD.size <= len(file):
         (head,) = _HEAD.unpack_from(file, at)
@@ -179,18 +169,18 @@ def _records(file: bytes) -> Iterator[_Record]:
         if not length or at > len(file):
             return
         try:
-            said = dict(_fields(file[begin : begin + length]))
-            data = said.get(3, b"")
+            outer = dict(_fields(file[begin : begin + length]))
+            data = outer.get(3, b"")
             if not isinstance(data, bytes):
                 return
             fields = tuple(_fields(data))
         except ValueError:
             return
-        yield _Record(int(said.get(1, 0)), int(said.get(2, 0)), data, fields, at)
+        yield _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, at)
 
 
 def _fields(raw: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """Of a message of protobuf's: numbers and bytes, which is all that etcd writes here."""
+    """Decode a protobuf message. etcd writes only varints and bytes here."""
     at = 0
     while at < len(raw):
         tag, at = _read_varint(raw, at)
@@ -221,11 +211,11 @@ def _number(field: int, value: int) -> bytes:
 
 
 def _varint(value: int) -> bytes:
-    found = bytearray()
+    encoded = bytearray()
     while value > 0x7F:
-        found.append(value & 0x7F | 0x80)
+        encoded.append(value & 0x7F | 0x80)
         value >>= 7
-    return bytes((*found, value))
+    return bytes((*encoded, value))
 
 
 def _table() -> Iterator[int]:

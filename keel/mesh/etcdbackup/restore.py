@@ -1,15 +1,8 @@
-"""`keel mesh etcd restore`: the cluster's keys as a snapshot has them.
+"""`keel mesh etcd restore`: set the cluster's keys back to those of a snapshot.
 
-The snapshot is read by an etcd of its own, and what differs is written into the cluster that runs:
-no member stops, no data directory changes hands, whoever watches is told by ordinary events, and
-no revision is ever seen twice. So it is the same for the cluster that the snapshot is of and for a
-new one on new machines.
-
-(T1) Both sides are read at one revision each; clients that write meanwhile are heard again by the
-     next run.
-(T2) What runs now is in a snapshot before the first change: a restore can be taken back.
-(T3) Cut off anywhere, the same command goes on with what still differs: until then no other
-     snapshot takes the place of this one.
+A private etcd serves the snapshot, and the differences are written into the running cluster. So no
+member stops, watchers get ordinary events, no revision repeats, and a new cluster works the same.
+Each side is read at one revision. A second run picks up concurrent writes, or an interrupted one.
 """
 
 from __future__ import annotations
@@ -21,7 +14,7 @@ from pathlib import Path
 
 from keel.errors import EtcdError
 from keel.mesh.etcdbackup import snapshots
-from keel.mesh.etcdbackup.compare import Change, differences, every, text
+from keel.mesh.etcdbackup.compare import Change, differences, text
 from keel.outcome import Plan, Step
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi
@@ -31,36 +24,36 @@ from keel.types import LOCALHOST
 BATCH = 100
 """etcd takes 128 changes at once, and 1.5 MB."""
 BATCH_BYTES = 1 << 20
-SHOWN = 20
-LEASE_SECONDS = 60
-"""At least: of one that ended while the snapshot was read nobody knows how long it was."""
+MAX_SHOWN = 20
+MIN_LEASE_SECONDS = 60
+"""A lease that expired while the snapshot was read no longer shows its TTL."""
 
 
 def restore(host: Host, file: Path) -> tuple[Counter[str], Path]:
-    """Every key as the snapshot has it; how many that took, and where the data of before is."""
+    """Returns the changes counted by kind, and a snapshot of the data before them, for an undo."""
     counts, leases = Counter[str](), set[int]()
-    with _opened(host, file) as old:
+    with _serve(host, file) as old:
         host.files.make_dir(host.paths.snapshots)
-        host.files.write(host.paths.restoring, file.name.encode())  # T3
+        host.files.write(host.paths.restoring, file.name.encode())  # retention must not delete it
         before = snapshots.path(host, snapshots.take(host))
-        for batch in _batches(differences(every(old), every(host.etcd_at(LOCALHOST)))):
+        for batch in _batches(differences(old, host.etcd_at(LOCALHOST))):
             _write(host, old, batch, leases)
-            counts.update(one.restored for one in batch)
+            counts.update(change.restored for change in batch)
             host.console.waiting(f"restoring: {counts.total()} keys written")
         host.files.remove(host.paths.restoring)
     return counts, before
 
 
 def plan(host: Host, file: Path) -> Plan:
-    """What `restore` would do now: what is newer in the cluster, and would be lost, first."""
+    """What `restore` would do, beginning with the newer keys that would be lost."""
     counts, lost = Counter[str](), list[Step]()
-    with _opened(host, file) as old:
-        for one in differences(every(old), every(host.etcd_at(LOCALHOST))):
-            counts[one.restored] += 1
-            if one.now is not None and len(lost) < SHOWN:
-                action = "delete" if one.then is None else "set-back"
-                why = "written since" if one.then is None else "changed since"
-                lost.append(Step(action=action, subject=text(one.key), why=why))
+    with _serve(host, file) as old:
+        for change in differences(old, host.etcd_at(LOCALHOST)):
+            counts[change.restored] += 1
+            if change.now is not None and len(lost) < MAX_SHOWN:
+                action = "delete" if change.then is None else "set-back"
+                why = "written since" if change.then is None else "changed since"
+                lost.append(Step(action=action, subject=text(change.key), why=why))
     back = counts.pop("back", 0)
     more = counts.total() - len(lost)
     return Plan(steps=tuple(lost)).then(
@@ -72,8 +65,8 @@ def plan(host: Host, file: Path) -> Plan:
 
 
 @contextmanager
-def _opened(host: Host, file: Path) -> Iterator[EtcdApi]:
-    """One at a time: the etcd over a snapshot has one port and one place on a machine."""
+def _serve(host: Host, file: Path) -> Iterator[EtcdApi]:
+    """Run an etcd over the snapshot. One at a time: its port and directory are fixed."""
     with host.locks.hold(host.paths.restore_lock, what="restoring a snapshot of etcd"):
         host.console.waiting(f"reading {file}")
         with host.open_snapshot(file) as old:
@@ -81,7 +74,7 @@ def _opened(host: Host, file: Path) -> Iterator[EtcdApi]:
 
 
 def _batches(changes: Iterator[Change]) -> Iterator[list[Change]]:
-    """As many as fit into one transaction."""
+    """Group the changes into transactions."""
     batch: list[Change] = []
     size = 0
     for change in changes:
@@ -96,14 +89,14 @@ def _batches(changes: Iterator[Change]) -> Iterator[list[Change]]:
 
 
 def _write(host: Host, old: EtcdApi, batch: list[Change], leases: set[int]) -> None:
-    """One transaction. A lease comes back with its whole time before the first key that has it."""
+    """Write one transaction. First grant, with their full TTL, the leases not yet in `leases`."""
     etcd = host.etcd_at(LOCALHOST)
-    puts = tuple(one.then for one in batch if one.then is not None)
-    for lease in {one.lease for one in puts if one.lease} - leases:
+    puts = tuple(change.then for change in batch if change.then is not None)
+    for lease in {put.lease for put in puts if put.lease} - leases:
         try:
-            etcd.grant_lease(lease, max(old.lease_seconds(lease), LEASE_SECONDS))
+            etcd.grant_lease(lease, max(old.lease_seconds(lease), MIN_LEASE_SECONDS))
         except EtcdError as error:
             if cause_of(error) is not Cause.ALREADY_THERE:
                 raise
         leases.add(lease)
-    etcd.write_keys(puts, tuple(one.key for one in batch if one.then is None))
+    etcd.write_keys(puts, tuple(change.key for change in batch if change.then is None))

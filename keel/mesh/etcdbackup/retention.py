@@ -1,9 +1,4 @@
-"""Which snapshots are kept, and when the next is due. Pure.
-
-(K1) The newest is never deleted, whatever the limits say.
-(K2) After it the first of each day counts, so that taking many in one day loses no day before.
-(K3) A new one is taken only where the disk has room for it and for what etcd itself may need.
-"""
+"""Which snapshots are kept, and when the next is due. Pure. The newest is never deleted."""
 
 from __future__ import annotations
 
@@ -18,47 +13,52 @@ from keel.errors import Refused
 from keel.spec.model import Backup
 
 ETCD_BYTES = 512 << 20
-"""What etcd may need beside a second copy of its database: its log, and what it was told since."""
+"""The room that etcd itself may need for its log and new writes, beside a copy of its database."""
 DAY = timedelta(days=1)
 
 
-class Kept(Struct, frozen=True, kw_only=True):
-    """A snapshot on this disk."""
-
+class Snapshot(Struct, frozen=True, kw_only=True):
     taken: datetime
     size_bytes: int
 
 
 def last_turn(members: Collection[IPv6Address], me: IPv6Address, now: datetime) -> datetime:
-    """When this member's turn last began: the day is shared out, so that no two take theirs at
-    once and the newest of all is some hours old at most."""
+    """When this member's turn last began. Turns are spread over the day, so that no two coincide
+    and the cluster's newest snapshot is at most some hours old."""
     midnight = now.replace(hour=0, minute=0, second=0, microsecond=0)
     begun = midnight + DAY * sorted(members).index(me) / len(members)
     return begun if begun <= now else begun - DAY
 
 
-def surplus(kept: Sequence[Kept], wanted: Backup) -> tuple[Kept, ...]:
-    """Those that go, of all by age, the newest first (K1, K2)."""
-    firsts = {one.taken.date(): one for one in kept}.values()
-    by_worth = sorted(kept, key=lambda one: (one != kept[0], one not in firsts))
-    totals = accumulate(one.size_bytes for one in by_worth)
+def may_retry(failed: datetime, now: datetime) -> bool:
+    """Hourly, as each try may read the whole database. The clock may have been ahead then."""
+    return abs(now - failed) >= timedelta(hours=1)
+
+
+def surplus(kept: Sequence[Snapshot], wanted: Backup) -> tuple[Snapshot, ...]:
+    """The snapshots beyond the limits; `kept` is newest first. Each day's first is preferred, so
+    that many on one day do not push out earlier days."""
+    firsts = {snapshot.taken.date(): snapshot for snapshot in kept}.values()
+    by_worth = sorted(kept, key=lambda snapshot: (snapshot != kept[0], snapshot not in firsts))
+    totals = accumulate(snapshot.size_bytes for snapshot in by_worth)
     return tuple(
-        one
-        for place, (one, total) in enumerate(zip(by_worth, totals, strict=True))
-        if place and (place >= wanted.keep or total > wanted.limit_mb << 20)
+        snapshot
+        for rank, (snapshot, total) in enumerate(zip(by_worth, totals, strict=True))
+        if rank and (rank >= wanted.keep or total > wanted.limit_mb << 20)
     )
 
 
-def make_room(kept: Sequence[Kept], database_bytes: int, free_bytes: int) -> tuple[Kept, ...]:
-    """Those that go first, the oldest before the others, so that one more of this size has room.
-    Refused when there is none all the same (K1, K3)."""
+def make_room(
+    kept: Sequence[Snapshot], database_bytes: int, free_bytes: int
+) -> tuple[Snapshot, ...]:
+    """The oldest snapshots that must go to leave room for a new one and for etcd itself."""
     needed = 2 * database_bytes + ETCD_BYTES
-    going = []
-    for one in reversed(kept[1:]):
+    to_delete = []
+    for snapshot in reversed(kept[1:]):
         if free_bytes >= needed:
             break
-        going.append(one)
-        free_bytes += one.size_bytes
+        to_delete.append(snapshot)
+        free_bytes += snapshot.size_bytes
     if free_bytes < needed:
         raise Refused(
             "snapshot-no-room",
@@ -66,4 +66,4 @@ def make_room(kept: Sequence[Kept], database_bytes: int, free_bytes: int) -> tup
             f" need, and there are {free_bytes >> 20} MB",
             "make room below /var/lib (`df -h /var/lib/keel`), then `keel mesh etcd backup now`",
         )
-    return tuple(going)
+    return tuple(to_delete)
