@@ -31,6 +31,7 @@ def keep_journal(calls, answers):
         when = 2**31 * SECOND
         foreign = ("hello", f"a: b: {'c' * 200}")
         lines = [{"MESSAGE": text, "__REALTIME_TIMESTAMP": str(when)} for text in (*said, *foreign)]
+        lines.append({"__REALTIME_TIMESTAMP": str(when)})
         return "\n".join(map(json.dumps, lines)).encode()
 
     answers["journalctl",] = journal

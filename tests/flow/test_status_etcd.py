@@ -392,8 +392,8 @@ def test_a_voter_that_is_down_is_no_word_of_fault_tolerance_while_others_are_to_
     down(world)
     spec, seen, etcd = seen_from_a(world)
     assert told(world, spec, seen, etcd) == [("member-down", SPARE)]
-    serving = [one for one in etcd.known.members if one.address != world.loaded("c").address]
-    five = replace(etcd, known=replace(etcd.known, members=(*etcd.known.members, *serving)))
+    serving = [member for member in etcd.members if member.name != "c"]
+    five = replace(etcd, members=(*etcd.members, *serving))
     assert told(world, spec, seen, five) == [("member-down", "")]
 
 

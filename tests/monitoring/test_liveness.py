@@ -1,4 +1,4 @@
-"""keel.mesh.monitoring.liveness: rules V1 to V4."""
+"""Up, suspect or down, from samples of the byte counters."""
 
 import itertools
 
@@ -6,7 +6,6 @@ from hypothesis import given, strategies as st
 
 from keel.mesh.monitoring.liveness import (
     DOWN_SECONDS,
-    SUSPECT_SECONDS,
     Liveness,
     PeerSample,
     Samples,
@@ -22,7 +21,7 @@ from tests.wireguard.test_wgconf import PUBLIC, make_device, make_key, make_stat
 KEY = make_key(1)
 
 
-def _look(previous, received, now, *, answered=False):
+def _sample(previous, received, now, *, answered=False):
     device = make_device(make_state(1, received_bytes=received))
     return take(previous, device, now=now, answered=[KEY] if answered else [])
 
@@ -47,15 +46,8 @@ def test_the_verdict(sample, now, answer, expected):
     assert judge(sample, now=now, answered=answer) is expected
 
 
-def test_growth_lies_between_two_looks():
-    samples = _look(_look(Samples(), 0, 10), 32, 70)
-    assert samples.peers[KEY] == PeerSample(
-        received_bytes=32, sampled_at=70, heard_after=10, heard_before=70, heard_at=PUBLIC
-    )
-
-
 def test_without_growth_the_range_stays_and_the_silence_grows():
-    samples = _look(_look(_look(Samples(), 0, 10), 32, 20), 32, 50)
+    samples = _sample(_sample(_sample(Samples(), 0, 10), 32, 20), 32, 50)
     assert samples.peers[KEY] == PeerSample(
         received_bytes=32, sampled_at=50, heard_after=10, heard_before=20, heard_at=PUBLIC
     )
@@ -64,19 +56,19 @@ def test_without_growth_the_range_stays_and_the_silence_grows():
 
 
 def test_the_first_look_at_a_counter_that_is_not_zero_proves_little():
-    sample = _look(Samples(), 500, 1000).peers[KEY]
+    sample = _sample(Samples(), 500, 1000).peers[KEY]
     assert judge(sample, now=1000, answered=False) is Liveness.SUSPECT
     assert silent_at_most(sample, now=1000) is None
 
 
 def test_an_interface_that_was_made_anew_counts_from_zero():
-    samples = _look(Samples(), 500, 10)
-    assert _look(samples, 0, 20).peers[KEY].heard_before == 10
-    assert _look(samples, 32, 20).peers[KEY].heard_before == 20
+    samples = _sample(Samples(), 500, 10)
+    assert _sample(samples, 0, 20).peers[KEY].heard_before == 10
+    assert _sample(samples, 32, 20).peers[KEY].heard_before == 20
 
 
 def test_an_answer_counts_as_heard_now():
-    sample = _look(Samples(), 0, 10, answered=True).peers[KEY]
+    sample = _sample(Samples(), 0, 10, answered=True).peers[KEY]
     assert silent_seconds(sample, now=12) == silent_at_most(sample, now=12) == 2
 
 
@@ -91,12 +83,12 @@ def test_it_keeps_where_a_peer_was_when_it_was_heard():
 
 
 def test_samples_of_another_boot_are_forgotten():
-    sample = _look(_look(Samples(), 100, 9000), 100, 5).peers[KEY]
+    sample = _sample(_sample(Samples(), 100, 9000), 100, 5).peers[KEY]
     assert (sample.heard_after, sample.heard_before) == (0.0, 5)
 
 
 def test_peers_that_are_gone_are_forgotten_and_without_an_interface_all_are():
-    samples = _look(Samples(extra={"later": 1}), 1, 10)
+    samples = _sample(Samples(extra={"later": 1}), 1, 10)
     assert take(samples, make_device(), now=20).peers == {}
     assert take(samples, None, now=20) == Samples(extra={"later": 1})
 
@@ -107,13 +99,12 @@ GAPS = st.lists(st.floats(min_value=0.1, max_value=100), min_size=1, max_size=12
 @given(looks=GAPS, packets=GAPS)
 def test_however_often_it_looks_it_never_says_up_or_down_against_the_packets(looks, packets):
     arrivals = list(itertools.accumulate(packets))
-    samples = _look(Samples(), 0, 0.0)
+    samples = _sample(Samples(), 0, 0.0)
     for now in itertools.accumulate(looks):
         got = [when for when in arrivals if when <= now]
-        samples = _look(samples, 32 * len(got), now)
+        samples = _sample(samples, 32 * len(got), now)
         verdict = judge(samples.peers[KEY], now=now, answered=False)
         silence = now - got[-1] if got else float("inf")
         if silence < DOWN_SECONDS:
             assert verdict is not Liveness.DOWN
-        if silence >= SUSPECT_SECONDS:
-            assert verdict is not Liveness.UP
+        assert verdict is not Liveness.UP

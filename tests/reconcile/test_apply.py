@@ -8,7 +8,7 @@ from keel.errors import DiskTrouble, KeelError, Refused, SpecError
 from keel.mesh.lifecycle import create
 from keel.mesh.node import specfile, store
 from keel.mesh.reconcile import apply
-from keel.mesh.reconcile.diff import Action, fixed_differences
+from keel.mesh.reconcile.diff import Action
 from keel.mesh.wireguard import tunnel
 from keel.spec.model import Overlay, Spec
 from keel.unitnames import LASTING
@@ -56,11 +56,6 @@ def test_apply_makes_it_so_and_says_what_it_changed(tmp_path):
     assert all(node.units.unit(name).active for name in LASTING)
     device = node.wireguard.show("keel0")
     assert (device.port, device.mtu) == (51999, 1300)
-
-
-def test_a_second_apply_changes_nothing(tmp_path):
-    node = make_member(tmp_path)
-    apply.apply(node.host)
     node.new_life()
     assert apply.apply(node.host).changed == ()
     assert not [text for text in node.effects.done if not text.startswith("lock")]
@@ -150,11 +145,12 @@ def test_what_a_member_cannot_become_any_more_is_a_difference(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("in_cluster", "names"), [(True, ["installation.mode", "overlays.etcd"]), (False, [])]
+    ("members", "names"), [("abc", ["installation.mode", "overlays.etcd"]), ("a", [])]
 )
-def test_a_member_of_the_cluster_stays_one(in_cluster, names):
-    found = fixed_differences(Spec(), "a", None, in_cluster=in_cluster)
-    assert [one.name for one in found] == names
+def test_a_member_of_the_cluster_stays_one(tmp_path, members, names):
+    world = World(tmp_path)
+    world.mesh(members)
+    assert [setting.name for setting in apply.fixed(world.host("a"), Spec())] == names
 
 
 @pytest.mark.parametrize(("root", "code"), [(False, "not-root"), (True, "disk-trouble")])

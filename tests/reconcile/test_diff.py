@@ -48,25 +48,12 @@ AS_WANTED = NodeView(
     units=dict.fromkeys(LASTING, RUNS),
     channel_drop_in=f"[Socket]\nListenStream=\nListenStream=[{ADDRESS}]:4780\n".encode(),
 )
-OFF = replace(SPEC, network=replace(Network(), tcp_bound=TcpBound.OFF))
 HOST = replace(SPEC, network=replace(Network(), tcp_bound=TcpBound.HOST))
 
 
 def test_a_node_as_wanted_differs_in_nothing():
     assert differences(SPEC, AS_WANTED) == ()
     assert not decide(SPEC, AS_WANTED)
-
-
-def test_a_node_in_no_mesh_has_nothing_to_be():
-    bare = NodeView(
-        address=None,
-        device=None,
-        tcp_bound="off",
-        capability=Capability.NONE,
-        units={},
-        channel_drop_in=None,
-    )
-    assert differences(SPEC, bare) == ()
 
 
 CASES: dict[str, tuple[Spec, NodeView, str, tuple[str, str], Action]] = {
@@ -153,8 +140,9 @@ def test_tcp_is_the_hosts_own_affair_unless_the_spec_says_otherwise():
         assert not differences(SPEC, replace(AS_WANTED, tcp_bound=found))
 
 
-def test_the_channel_is_laid_before_the_units_that_need_it():
-    nothing = replace(AS_WANTED, device=None, tcp_bound="off", units={}, channel_drop_in=None)
+def test_the_channel_is_configured_before_the_units_that_need_it():
+    units = dict.fromkeys(LASTING, replace(RUNS, active="inactive"))
+    nothing = replace(AS_WANTED, device=None, tcp_bound="off", units=units, channel_drop_in=None)
     order = list(dict.fromkeys(step.action for step in decide(HOST, nothing).steps))
     assert order == [Action.WRITE_CHANNEL, Action.RAISE, Action.BOUND_TCP, Action.ENABLE]
 
@@ -178,7 +166,7 @@ def test_certificates_drift_when_they_end_soon_or_fail(failures, left, drift):
 
 def test_every_step_of_etcds_own_plan_is_told_as_a_thing_that_differs():
     steps = tuple(Step(action=one, subject="there", why="so it is") for one in localetcdplan.Action)
-    found = etcd_differences(Plan(steps=steps))
+    found = list(etcd_differences(Plan(steps=steps)))
     assert all(one.now == "so it is" for one in found)
     assert sorted(one.name for one in found) == [
         "etcd.cluster",

@@ -1,1 +1,1 @@
-"""What is true now and who is told: status, warnings, metrics, alerts."""
+"""Status, warnings, metrics and alerts."""

@@ -1,107 +1,84 @@
-"""What every sync sees to between two passes of the tend: that what is to be told waits for none of
-them, and that their silence is told.
+"""The part of alerts and metrics that the sync needs, to watch between two passes of the tend.
 
-Loads nothing of the etcd cluster: a sync comes every minute, and that takes half as long as it.
+Imports no X.509 code: that would add half to the CPU of a sync, which runs every minute.
 """
 
 from __future__ import annotations
 
 import json
-from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import datetime
 
 from keel import codec
 from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.monitoring import alertstate
 from keel.mesh.monitoring.alertstate import JOURNAL, Alerts
-from keel.mesh.monitoring.warningcatalog import ALARMS, KINDS, Warning, warn
-from keel.mesh.node import store
-from keel.mesh.node.lastpass import TENDED, WARNING, last, silent_seconds
+from keel.mesh.monitoring.warningcatalog import ALARMS, KINDS
+from keel.mesh.node import lastpass, store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
 from keel.ports import Host
 from keel.ports.etcderrors import alarm_in
 from keel.types import LOCALHOST
 
-STATUS_SECONDS = 5.0
-
-Sample = tuple[str, str, str]
-"""A gauge's name, what it says, and its line as the node exporter reads it."""
+Gauge = tuple[str, str, str]
+"""Name, help text, and the sample's line in the textfile."""
 
 
-def hurry(host: Host, node: Node) -> None:
-    """What is to be told by now waits for no pass of five minutes: every sync sees to it."""
-    try:
-        if not _has_to_tell(host, node):
-            return
-    except StateCorrupt:
-        return  # the next pass meets the same and tells it
-    host.files.remove(host.paths.looked)
-    kick_tend(host)
-
-
-def _has_to_tell(host: Host, node: Node) -> bool:
-    """Whether something held for long enough since the last look; or holds since, as far as this
-    node knows by itself, and is to be told at once."""
-    state = load(host)
-    if alertstate.due(state, JOURNAL, host.clock.now()):
-        return True
-    try:
-        errors = host.etcd_at(LOCALHOST).status(timeout_seconds=STATUS_SECONDS).errors
-    except EtcdError:  # or none of keel's runs here
-        errors = ()
-    raised = filter(None, map(alarm_in, errors))
-    found = {ALARMS[alarm] for _, alarm in raised} | {one.code for one in node.view.warnings}
-    return bool(found & alertstate.AT_ONCE - {one.code for one in state.open})
-
-
-def load(host: Host) -> Alerts:
+def load_alerts(host: Host) -> Alerts:
     path = host.paths.alerts
     return codec.read_state(Alerts, path, store.read_anyway(host, path)) or Alerts()
 
 
-def silence(tended: datetime, found: Iterable[Warning]) -> tuple[Sample, ...]:
-    """When the etcd cluster was last tended, and every warning as 0 or 1."""
-    counts = Counter(one.code for one in found)
-    return (
-        sample(TENDED, "When a pass of the tend last ended.", tended.timestamp()),
-        *(
-            sample(
-                WARNING,
-                "Whether a warning holds; docs/trouble.md has each.",
-                counts[code] > 0,
-                code=code,
-                severity=kind.severity.value,
-            )
-            for code, kind in KINDS.items()
-        ),
-    )
+def wake_tend_if_due(host: Host, node: Node) -> None:
+    """Start the tend, with a full status, so that an alert does not wait for its timer."""
+    try:
+        due = _is_alert_due(host, node)
+    except StateCorrupt:
+        return  # the next tend reports the damage
+    if due:
+        host.files.remove(host.paths.looked)
+        kick_tend(host)
 
 
-def sample(name: str, text: str, value: float, **labels: str) -> Sample:
-    said = ",".join(f"{key}={json.dumps(one, ensure_ascii=False)}" for key, one in labels.items())
-    return name, text, f"{name}{{{said}}} {float(value)}"
+def _is_alert_due(host: Host, node: Node) -> bool:
+    """Whether an open alert has lasted long enough, or an urgent one shows without a ping."""
+    alerts = load_alerts(host)
+    if alertstate.due(alerts, JOURNAL, host.clock.now()):
+        return True
+    try:
+        errors = host.etcd_at(LOCALHOST).status(timeout_seconds=5.0).errors
+    except EtcdError:  # also where keel runs no etcd
+        errors = ()
+    codes = {ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
+    codes |= {clash.code for clash in node.view.warnings}
+    return bool((codes & alertstate.AT_ONCE) - {alert.code for alert in alerts.open})
 
 
-def write_textfile(host: Host, samples: Iterable[Sample]) -> None:
-    """What Prometheus' node exporter reads, whole; where there is no such directory nobody does."""
+def report_silent_tend(host: Host) -> None:
+    """If the tend no longer runs, replace its stale metrics with that warning."""
+    if lastpass.silent_seconds(host) is not None:
+        write_textfile(host, lastpass.last(host), {"tend-silent"})
+
+
+def gauge(name: str, text: str, value: float, **labels: str) -> Gauge:
+    pairs = (f"{key}={json.dumps(label, ensure_ascii=False)}" for key, label in labels.items())
+    return name, text, f"{name}{{{','.join(pairs)}}} {float(value)}"
+
+
+def write_textfile(
+    host: Host, tended: datetime, warning_codes: Collection[str], more: Iterable[Gauge] = ()
+) -> None:
+    """Write the node exporter's textfile, if its directory exists."""
+    if not host.files.exists(host.paths.textfile.parent):
+        return
+    gauges = [gauge(lastpass.TENDED, "When a pass of the tend last ended.", tended.timestamp())]
+    text = "Whether a warning holds; docs/trouble.md has each."
+    for code, kind in KINDS.items():
+        is_set = code in warning_codes
+        gauges.append(gauge(lastpass.WARNING, text, is_set, code=code, severity=kind.severity))
     families: dict[str, list[str]] = {}
-    for name, text, line in samples:
-        head = [f"# HELP {name} {text}", f"# TYPE {name} gauge"]
-        families.setdefault(name, head).append(line)
-    if host.files.exists(host.paths.textfile.parent):
-        data = "".join(f"{line}\n" for lines in families.values() for line in lines).encode()
-        host.files.write(host.paths.textfile, data, mode=0o644)
-
-
-def tell_silence(host: Host, name: str) -> None:
-    """When nothing tends any more, the textfile says that much; others write it then."""
-    if silent_seconds(host) is not None:
-        write_textfile(host, silence(last(host), (warning(name, last(host)),)))
-
-
-def warning(name: str, since: datetime) -> Warning:
-    """That nothing tends the etcd cluster of the node of that name."""
-    detail = codec.time_text(since)
-    return warn("tend-silent", subject=name, detail=detail)
+    for name, text, line in (*gauges, *more):
+        families.setdefault(name, [f"# HELP {name} {text}", f"# TYPE {name} gauge"]).append(line)
+    data = "".join(f"{line}\n" for lines in families.values() for line in lines).encode()
+    host.files.write(host.paths.textfile, data, mode=0o644)

@@ -1,8 +1,6 @@
-"""What `keel mesh log` tells: who let whom in, who took whom out and who signs for etcd, as the
-signed records have it, the same on every member; and what people typed, as each member's journal
-keeps it.
+"""`keel mesh log`: events from the roster's records, and typed commands from the members' journals.
 
-The journal bounds itself, has the time, and outlives a mesh that was left.
+Commands go to the journal because it limits its own size and outlives a mesh that was left.
 """
 
 from __future__ import annotations
@@ -25,9 +23,9 @@ from keel.mesh.node.store import Node, others
 from keel.ports import Host
 
 TAG = "keel-command"
-NEWEST = 100
-MAX_BYTES = 150
-"""So that all of them fit into one answer of the channel's."""
+MAX_ENTRIES = 100
+MAX_ENTRY_BYTES = 150
+"""So that all entries fit into one answer on the channel."""
 OUTCOMES = {
     Exit.DONE: "done",
     Exit.INCOMPLETE: "not finished",
@@ -36,7 +34,7 @@ OUTCOMES = {
 
 
 class TypedCommand(Struct, frozen=True, kw_only=True):
-    """`text`: what came of it."""
+    """`text`: its outcome."""
 
     time: datetime
     user: str
@@ -45,32 +43,31 @@ class TypedCommand(Struct, frozen=True, kw_only=True):
 
 
 class TypedAnswer(Struct, frozen=True, kw_only=True):
-    """The newest, in their order."""
-
     commands: tuple[TypedCommand, ...]
 
 
 def note(host: Host, command: str, user: str, status: Exit) -> None:
-    """Never fails: the command has done what it did."""
+    """Log a finished command. A failure to log must not make it fail."""
     text = f"{user}: {command}: {OUTCOMES.get(status, f'exit status {status}')}"
     with contextlib.suppress(KeelError):
         host.proc.run(("logger", "-t", TAG, "--", text))
 
 
 def read(host: Host) -> tuple[TypedCommand, ...]:
-    """The oldest first; nothing where there is no journal."""
-    asked = ("journalctl", "-q", "-t", TAG, "-n", str(NEWEST), "-o", "json")
-    found = []
-    for line in host.proc.run(asked, check=False).stdout.splitlines():
+    """This node's latest commands, oldest first; none where there is no journal."""
+    argv = ("journalctl", "-q", "-t", TAG, "-n", str(MAX_ENTRIES), "-o", "json")
+    commands = []
+    for line in host.proc.run(argv, check=False).stdout.splitlines():
         entry = json.loads(line)
-        said = str(entry["MESSAGE"])
-        parts = said.split(": ", 2)
+        message = str(entry.get("MESSAGE"))
+        parts = message.split(": ", 2)
         # anybody may write to the journal
-        is_short = said.isprintable() and len(said.encode()) <= MAX_BYTES
-        if is_short and len(parts) == len(("user", "command", "outcome")):
+        is_sane = message.isprintable() and len(message.encode()) <= MAX_ENTRY_BYTES
+        if is_sane and len(parts) == 3:
             when = datetime.fromtimestamp(int(entry["__REALTIME_TIMESTAMP"]) / 10**6, UTC)
-            found.append(TypedCommand(time=when, user=parts[0], command=parts[1], text=parts[2]))
-    return tuple(found)
+            user, command, text = parts
+            commands.append(TypedCommand(time=when, user=user, command=command, text=text))
+    return tuple(commands)
 
 
 class Event(TypedCommand, frozen=True, kw_only=True):
@@ -80,33 +77,26 @@ class Event(TypedCommand, frozen=True, kw_only=True):
 
 
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
-    """The newest of every member, and the names of those that said nothing, or whose keel does not
-    know the question."""
+    """Every member's latest commands, and the names of those that are silent or too old to ask."""
     host.console.waiting("asking the members what was typed there")
-    newer = [one for one in others(node) if f"{TYPED}.v1" in one.versions]
-    said = rpc.poll(host, node, newer, Ask(), TYPED, TypedAnswer)
-    found = {node.name: read(host)}
-    found |= {one.display: answer.commands for one, answer in said.items()}
-    typed = (Event(node=name, **asdict(one)) for name, every in found.items() for one in every)
-    return tuple(typed), tuple(sorted({one.display for one in others(node)} - found.keys()))
+    asked = [member for member in others(node) if f"{TYPED}.v1" in member.versions]
+    answers = rpc.poll(host, node, asked, Ask(), TYPED, TypedAnswer)
+    logs = {node.name: read(host)}
+    logs |= {member.display: answer.commands for member, answer in answers.items()}
+    typed = (Event(node=name, **asdict(command)) for name, log in logs.items() for command in log)
+    return tuple(typed), tuple(sorted({member.display for member in others(node)} - logs.keys()))
 
 
 def events(roster: Roster, view: View) -> tuple[Event, ...]:
-    """The oldest first, by the clocks of those that signed."""
+    """The roster's events, oldest first by their authors' clocks."""
     genesis = roster.founding.genesis
-    begun = Event(
-        time=genesis.time,
-        node=genesis.name,
-        user="",
-        command="keel mesh create",
-        text=f"the mesh began with {genesis.name}",
-    )
-    found = [_event(roster, view, entry) for entry in roster.entries.values()]
-    return tuple(sorted((begun, *filter(None, found)), key=lambda one: one.time))
+    command, text = "keel mesh create", f"the mesh began with {genesis.name}"
+    first = Event(time=genesis.time, node=genesis.name, user="", command=command, text=text)
+    later = [_event(roster, view, entry) for entry in roster.entries.values()]
+    return tuple(sorted((first, *filter(None, later)), key=lambda event: event.time))
 
 
 def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
-    """None for what has no time, or tells how a member is now."""
     match entry.body:
         case Admission(time=time, admitted_by=by) as admission:
             command, text = "keel mesh invite", f"{admission.name} joined"

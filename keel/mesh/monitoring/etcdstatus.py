@@ -1,11 +1,8 @@
-"""What is true of the etcd cluster now: this node's own etcd and, by their words, the others'.
-
-Owns the look; the document's shape is keel.mesh.monitoring.statusdocument's. Changes nothing.
-"""
+"""Collects the etcd cluster's status from the local etcd and the members' replies. Read-only."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv6Address
@@ -13,43 +10,34 @@ from ipaddress import IPv6Address
 from cryptography import x509
 from msgspec import Struct
 
-from keel.errors import Refused, StateCorrupt
+from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.etcdca import credentials, enrol, signerexport
-from keel.mesh.etcdca.credentials import ProgramCertificate
 from keel.mesh.etcdcluster import memberlist, memberplace, quorumpolicy, stalemember
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
-from keel.mesh.etcdpki import certs, crls
-from keel.mesh.etcdstate import Failure, Stage, files
+from keel.mesh.etcdpki import crls
+from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import signer_member, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import members
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, name_of
 from keel.mesh.monitoring import signerview
-from keel.mesh.monitoring.signerview import SignerLoss
-from keel.mesh.monitoring.status import MeshSeen
 from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node, others
 from keel.mesh.rotation import lastlook
-from keel.mesh.rotation.lastlook import LastLook
 from keel.outcome import Waiting
 from keel.ports import Host, UnitState
-from keel.ports.etcd import EtcdMember, EtcdStatus
+from keel.ports.etcd import EtcdStatus
 from keel.ports.etcdids import id_text
-from keel.spec.model import Spec
 from keel.types import Capability, EtcdClusterId, FormationId, SigningKey
 
-HERE, OPERATOR = "etcd here", "the operator"
-ROOT = "root"
-"""The kind of a certificate that nothing renews."""
-INTERMEDIATE = "intermediate"
-"""The one that the signer renews."""
+OPERATOR = "the operator"
+ROOT, INTERMEDIATE = "root", "intermediate"
 
 
 class Phase(StrEnum):
-    """How far this node is with etcd; the words of status --json."""
+    """How far this node is with etcd, as `status --json` names it."""
 
     NONE = "none"
     WAITING = "waiting"
@@ -61,99 +49,82 @@ class Phase(StrEnum):
 
 
 class Role(StrEnum):
-    """What a member says of its own etcd when it is greeted."""
+    """What a member reports of its etcd in reply to a ping."""
 
     NONE = "none"
     STARTING = "starting"
     LEARNER = "learner"
     VOTER = "voter"
     SILENT = "silent"
-    """In the cluster, and its own etcd does not answer or has no leader."""
+    """In the cluster, but its etcd does not answer or has no leader."""
 
 
-class Certificate(Struct, frozen=True, kw_only=True):
-    kind: str
-    serial: str
-    not_before: datetime
-    not_after: datetime
+Roles = Mapping[SigningKey, Role]
 
 
-class Seat(Struct, frozen=True, kw_only=True):
-    """A member of etcd's list, as this node knows it."""
+class ListedMember(Struct, frozen=True, kw_only=True):
+    """An entry of etcd's member list, matched with the mesh's `member` at its address."""
 
     id: int
     name: str
     address: IPv6Address | None
     learner: bool
     member: Member | None
-    """Of the mesh."""
-    removed: bool
-    """From the mesh."""
-    role: Role
-    """As it said of itself; silent when it said nothing."""
-    answers: bool
-    """It said just now how its etcd is: one that hears no leader is not silent."""
+    removed_from_mesh: bool
+    role: Role | None
+    """None when it did not answer the ping."""
 
 
 class EtcdSeen(Struct, frozen=True, kw_only=True):
-    """The etcd cluster as this node sees it; `known`: who is in the cluster, and whose word that
-    is; `seats`: the same by their names."""
-
     phase: Phase
-    roles: Mapping[SigningKey, Role]
+    roles: Roles
     waiting: tuple[Waiting, ...]
     failures: tuple[Failure, ...]
     known: MemberList = MemberList()
-    seats: tuple[Seat, ...] = ()
+    members: tuple[ListedMember, ...] = ()
     cluster_id: EtcdClusterId | None = None
     formation: FormationId | None = None
-    holder: SigningKey | None = None
-    status: EtcdStatus | None = None
-    certificates: tuple[Certificate, ...] = ()
+    signer: str | None = None
+    lost_signer: signerview.LostSigner | None = None
+    successor: str | None = None
+    """The signer's name, on a former signer that still has the root's key."""
+    root_unexported: bool = False
+    rotation: lastlook.LastLook | None = None
+    certificates: tuple[tuple[str, x509.Certificate], ...] = ()
+    programs: tuple[credentials.ProgramCertificate, ...] = ()
     crl_number: int = 0
     crl_next_update: datetime | None = None
-    lost: SignerLoss | None = None
-    """The signer was removed, and nobody is in its place."""
-    barred: bool = False
-    """Its etcd answers, and refuses keel."""
-    restored: bool = False
-    """Peers were told of a later state of this disk than it has."""
-    corrupt: frozenset[int] = frozenset()
-    """Whose data is not the others'."""
-    successor: str | None = None
-    """Who signs now, on a node that has the root's key all the same."""
-    unexported: bool = False
-    """The only copy of the root's key is here, a week after it was made."""
-    programs: tuple[ProgramCertificate, ...] = ()
-    """What programs got from this member."""
-    ignored: tuple[str, ...] = ()
-    """Settings in a drop-in of its unit that have no effect."""
+    status: EtcdStatus | None = None
+    """The local etcd's; None when it does not answer."""
+    refuses_keel: bool = False
     starting: bool = False
-    """Its etcd answers nothing yet, and was started just now."""
-    rotation: LastLook | None = None
-    """An open one of its root, on the signer."""
+    disk_restored: bool = False
+    corrupt_ids: frozenset[int] = frozenset()
+    ignored_settings: tuple[str, ...] = ()
+
+    @property
+    def in_cluster(self) -> bool:
+        return self.phase in (Phase.VOTER, Phase.LEARNER)
 
     @property
     def voters(self) -> int:
-        return sum(not one.learner for one in self.seats)
+        return sum(not member.learner for member in self.members)
 
     @property
     def quorum(self) -> int:
         return self.voters // 2 + 1
 
     @property
-    def silent(self) -> list[Seat]:
-        """The voters that do not serve, as far as this node hears."""
-        return [one for one in self.seats if not one.learner and one.role is not Role.VOTER]
+    def silent_voters(self) -> list[ListedMember]:
+        return [m for m in self.members if not m.learner and m.role is not Role.VOTER]
 
     @property
-    def spare(self) -> int:
-        """How many more voters may fail before writes stop; below 0: they did."""
-        return self.voters - len(self.silent) - self.quorum
+    def spare_voters(self) -> int:
+        """How many more may fail before writes stop; negative once they have stopped."""
+        return self.voters - len(self.silent_voters) - self.quorum
 
 
 def own_role(host: Host) -> Role:
-    """This node's own etcd in a word; with a state that cannot be read none is known to serve."""
     try:
         stage = files.load_cluster(host).stage
         return _role(stage, localstatus.status(host) if stage is not Stage.IDLE else None)
@@ -169,8 +140,8 @@ def _role(stage: Stage, status: EtcdStatus | None) -> Role:
     return Role.LEARNER if status.learner else Role.VOTER
 
 
-def ask_own(host: Host) -> LocalStatus:
-    """What this node's own etcd says of itself and its cluster: asked once, for all of a look."""
+def ask_local(host: Host) -> LocalStatus:
+    """Ask the local etcd for its status and member list, if keel runs one here."""
     try:
         idle = files.load_cluster(host).stage is Stage.IDLE
         return LocalStatus() if idle else localstatus.ask_local(host, listing=True)
@@ -178,213 +149,153 @@ def ask_own(host: Host) -> LocalStatus:
         return LocalStatus()
 
 
-def take_status(host: Host, spec: Spec, seen: MeshSeen, own: LocalStatus) -> EtcdSeen:
-    """One look; `own`: what this node's etcd said just now. A state file that cannot be read is
-    among the failures: a look fails for nothing that it is there to show."""
-    roles = {key: Role(said) for key, said in seen.etcd_roles.items() if said in set(Role)}
-    try:
-        return _look(State(host, seen.node, spec), roles, own, seen.units.etcd)
-    except StateCorrupt as error:
-        return _unreadable(host, roles, error)
-
-
-def _unreadable(host: Host, roles: Mapping[SigningKey, Role], error: StateCorrupt) -> EtcdSeen:
-    now, why, remedy = host.clock.now(), error.summary(), error.remedy()
-    try:
-        kept = files.load_failures(host).entries
-    except StateCorrupt:
-        kept = ()
-    new = Failure(code=error.code, subject="status", text=why, remedy=remedy, since=now, last=now)
-    return EtcdSeen(
-        phase=Phase.WAITING,
-        roles=roles,
-        waiting=(Waiting(what=HERE, waiting_for=OPERATOR, why=why, remedy=remedy),),
-        failures=(*kept, new),
-    )
-
-
-def _look(
+def collect(
     state: State,
-    roles: Mapping[SigningKey, Role],
-    own: LocalStatus,
+    replies: Mapping[SigningKey, str],
+    local: LocalStatus,
     unit: UnitState,
+    failures: Failures | None,
 ) -> EtcdSeen:
-    host, node = state.host, state.node
-    cluster = state.cluster
-    read = state.crl
-    if read is None and (raw := files.load_crl(host)):
-        read = crls.read_crl(raw, state.roots)  # raises what is wrong with it
+    """A damaged state file is reported as a failure, not raised: status is there to show it.
+    `failures`: those of the tend, if the caller has loaded them."""
+    roles = {key: Role(reply) for key, reply in replies.items() if reply in set(Role)}
+    try:
+        failures = failures or files.load_failures(state.host)
+        return _collect(state, roles, local, unit, failures)
+    except StateCorrupt as error:
+        now, wait = state.host.clock.now(), _wait_for_operator(error)
+        text, remedy = wait.why, wait.remedy
+        damage = Failure(
+            code=error.code, subject="status", text=text, remedy=remedy, since=now, last=now
+        )
+        entries = (*failures.entries, damage) if failures else (damage,)
+        return EtcdSeen(phase=Phase.WAITING, roles=roles, waiting=(wait,), failures=entries)
+
+
+def _collect(
+    state: State, roles: Roles, local: LocalStatus, unit: UnitState, failures: Failures
+) -> EtcdSeen:
+    host, node, stage, crl = state.host, state.node, state.cluster.stage, state.crl
+    if crl is None and (raw := files.load_crl(host)):
+        crl = crls.read_crl(raw, state.roots)  # raises what is wrong with it
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
-    known = (
-        MemberList() if cluster.stage is Stage.IDLE else memberlist.known(host, own.status, voters)
-    )
-    phase = _in_list(node, cluster.stage, known) or _phase(
-        host, state.spec, node, cluster.stage, own.status
-    )
-    roles = {**roles, node.key: _role(cluster.stage, own.status)}
-    in_cluster = [key for key, role in roles.items() if role is not Role.NONE]
-    lost = signerview.find(state, in_cluster)
-    able = selfrecord.own_capability(host, state.spec) is Capability.ETCD
-    planned = _plan_waits(state, own, unit) if able else ()
-    left = (*planned, *enrol.waiting(state))
-    if lost is None:
-        left = left or _idle_waits(state, phase, roles)
+    known = MemberList() if stage is Stage.IDLE else memberlist.known(host, local.status, voters)
+    roles = {**roles, node.key: _role(stage, local.status)}
+    capable = selfrecord.own_capability(host, state.spec) is Capability.ETCD
+    phase = _phase(state, local.status, known, capable)
+    signer = signer_member(state)
+    signer_name = signer.display if signer else "a signer of the etcd root"
+    lost = signerview.find_lost(state, [key for key in roles if roles[key] is not Role.NONE])
+    waiting = [*(_local_waits(state, local, unit) if capable else ()), *enrol.waiting(state)]
+    if not (waiting or lost) and (wait := _admission_wait(state, phase, roles, signer_name)):
+        waiting = [wait]
+    if known.leader:  # that a learner waits for its vote shows in its role
+        over = (localetcdplan.A_LEADER, localetcdplan.A_VOTE)
+        waiting = [wait for wait in waiting if wait.what not in over]
+    moved = state.signing_record is not None and state.signing_record.ed25519 != node.key
     return EtcdSeen(
         phase=phase,
-        cluster_id=cluster.cluster_id,
-        formation=cluster.formation,
-        holder=signer_of(state),
-        lost=lost,
-        status=own.status,
-        barred=own.barred,
-        known=known,
-        seats=_seats(node, known, roles),
         roles=roles,
-        certificates=certificates(state),
-        crl_number=read.number if read else 0,
-        crl_next_update=read.next_update if read else None,
-        waiting=tuple(one for one in left if _holds(one, phase, known)),
-        failures=files.load_failures(host).entries,
-        restored=cluster.stage is not Stage.IDLE and stalemember.is_restored(host, node),
-        corrupt=localstatus.corrupt_by(host, own.status) if own.status else frozenset(),
-        successor=_successor(state),
-        unexported=cluster.stage is Stage.FORMED and signerexport.is_missing(state),
-        programs=credentials.issued(host),
-        ignored=localetcd.settings_without_effect(host, unit) if able else (),
-        starting=cluster.stage is Stage.FORMED and _starts(own, unit),
+        waiting=() if phase is Phase.REMOVED else tuple(waiting),
+        failures=failures.entries,
+        known=known,
+        members=tuple(sorted(_match_members(node, known, roles), key=lambda m: m.name)),
+        cluster_id=state.cluster.cluster_id,
+        formation=state.cluster.formation,
+        signer=signer.display if signer else None,
+        lost_signer=lost,
+        successor=signer_name if moved and host.files.names(host.paths.roots) else None,
+        root_unexported=stage is Stage.FORMED and signerexport.is_missing(state),
         rotation=lastlook.load(host),
+        certificates=tuple(certificates(state)),
+        programs=credentials.issued(host),
+        crl_number=crl.number if crl else 0,
+        crl_next_update=crl.next_update if crl else None,
+        status=local.status,
+        refuses_keel=local.barred,
+        starting=stage is Stage.FORMED and unit.comes_up,
+        disk_restored=stage is not Stage.IDLE and stalemember.is_restored(host, node),
+        corrupt_ids=localstatus.corrupt_by(host, local.status) if local.status else frozenset(),
+        ignored_settings=localetcd.settings_without_effect(host, unit) if capable else (),
     )
 
 
-def _successor(state: State) -> str | None:
-    record = state.signing_record
-    if (
-        record is None
-        or record.ed25519 == state.node.key
-        or not state.host.files.names(state.host.paths.roots)
-    ):
-        return None
-    return signer_name(state)
-
-
-def _seats(node: Node, known: MemberList, roles: Mapping[SigningKey, Role]) -> tuple[Seat, ...]:
-    gone = quorumpolicy.removed_addresses(node.roster, node.view)
-
-    def seat(one: EtcdMember) -> Seat:
-        at = one.address
-        member = node.view.by_address(at) if at else None
-        name = one.name or (str(at) if at else id_text(one.id))
-        if member is not None:
-            name = member.display
-        elif at in gone:
-            name = members.name_of(node.roster, gone[at])
-        return Seat(
-            id=one.id,
-            name=name,
-            address=at,
-            learner=one.learner,
+def _match_members(node: Node, known: MemberList, roles: Roles) -> Iterator[ListedMember]:
+    removed = quorumpolicy.removed_addresses(node.roster, node.view)
+    for entry in known.members:
+        member = node.view.by_address(entry.address) if entry.address else None
+        name = entry.name or str(entry.address or id_text(entry.id))
+        if entry.address in removed:
+            name = name_of(node.roster, removed[entry.address])
+        yield ListedMember(
+            id=entry.id,
+            name=member.display if member else name,
+            address=entry.address,
+            learner=entry.learner,
             member=member,
-            removed=at in gone,
-            role=roles.get(member.key, Role.SILENT) if member else Role.SILENT,
-            answers=member is not None and member.key in roles,
+            removed_from_mesh=entry.address in removed,
+            role=roles.get(member.key) if member else None,
         )
 
-    return tuple(sorted(map(seat, known.members), key=lambda one: one.name))
 
-
-def _in_list(node: Node, stage: Stage, known: MemberList) -> Phase | None:
-    """What the list says of this node: taken out (by the mesh or by etcd), or a learner that has
-    not served yet; None when it says nothing else than its own state."""
-    own = next((one for one in known.members if one.address == node.address), None)
-    if stage is Stage.FORMED:
-        gone = known.source is Source.ETCD and own is None
-        return Phase.REMOVED if gone or node.is_removed else None
-    return Phase.LEARNER if own is not None and own.learner else None
-
-
-def _holds(waiting: Waiting, phase: Phase, known: MemberList) -> bool:
-    """Nobody waits for a leader that is there, or for a cluster that it was taken out of; a
-    learner's vote is told by its role."""
-    return phase is not Phase.REMOVED and not (
-        waiting.what in (localetcdplan.A_LEADER, localetcdplan.A_VOTE) and known.leader != 0
-    )
-
-
-def _phase(host: Host, spec: Spec, node: Node, stage: Stage, status: EtcdStatus | None) -> Phase:
-    match stage:
+def _phase(state: State, status: EtcdStatus | None, known: MemberList, capable: bool) -> Phase:
+    node = state.node
+    own_entry = next((entry for entry in known.members if entry.address == node.address), None)
+    match state.cluster.stage:
+        case Stage.IDLE if not capable:
+            return Phase.NONE
+        case Stage.IDLE if state.intermediate is not None:
+            return Phase.READY
         case Stage.IDLE:
-            if selfrecord.own_capability(host, spec) is not Capability.ETCD:
-                return Phase.NONE
-            if files.load_intermediate(host) is not None:
-                return Phase.READY
-            could = sum(one.capability is Capability.ETCD for one in node.view.members)
-            known = signer_of(State(host, node)) is not None
-            return Phase.WAITING if known or could >= BOOTSTRAP_SIZE else Phase.NONE
+            count = sum(member.capability is Capability.ETCD for member in node.view.members)
+            return Phase.WAITING if signer_of(state) or count >= BOOTSTRAP_SIZE else Phase.NONE
+        case Stage.STARTING if own_entry and own_entry.learner:
+            return Phase.LEARNER
         case Stage.STARTING if status is None or status.leader == 0:
             return Phase.FORMING
-        case _:  # a pass has yet to note the leader that its etcd follows
-            return Phase.LEARNER if status is not None and status.learner else Phase.VOTER
+        case Stage.FORMED if node.is_removed or (known.source is Source.ETCD and not own_entry):
+            return Phase.REMOVED
+        case _:  # also STARTING with a leader, which the next pass records
+            return Phase.LEARNER if status and status.learner else Phase.VOTER
 
 
-def _starts(own: LocalStatus, unit: UnitState) -> bool:
-    """A start takes seconds, or until most members run; whoever looks meanwhile saw no failure."""
-    answers = own.status is not None or own.barred
-    return not answers and unit.comes_up
-
-
-def _plan_waits(state: State, own: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
+def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
     try:
-        return localetcd.plan_for(state, own, unit).waiting
-    except Refused as error:  # a look fails for nothing that it is there to show
-        why, remedy = error.summary(), error.remedy()
-        return (Waiting(what=HERE, waiting_for=OPERATOR, why=why, remedy=remedy),)
+        return localetcd.plan_for(state, local, unit).waiting
+    except Refused as error:
+        return (_wait_for_operator(error),)
 
 
-def signer_name(state: State) -> str:
-    member = signer_member(state)
-    return member.display if member else "a signer of the etcd root"
+def _wait_for_operator(error: KeelError) -> Waiting:
+    why, remedy = error.summary(), error.remedy()
+    return Waiting(what="etcd here", waiting_for=OPERATOR, why=why, remedy=remedy)
 
 
-def _idle_waits(
-    state: State, phase: Phase, roles: Mapping[SigningKey, Role]
-) -> tuple[Waiting, ...]:
-    """What a capable node that is in no cluster waits for."""
-    holder = signer_name(state)
+def _admission_wait(state: State, phase: Phase, roles: Roles, signer: str) -> Waiting | None:
+    """What a capable node outside the cluster waits for; None while there are too few for one."""
     if phase is Phase.WAITING and signer_of(state) is None:
         why = "this mesh has no etcd root: `keel mesh etcd form` makes one"
-        return (Waiting(what="the cluster", waiting_for=OPERATOR, why=why),)
+        return Waiting(what="the cluster", waiting_for=OPERATOR, why=why)
     if phase is Phase.WAITING:
         why = "it has not granted this node's certificate yet"
-        return (Waiting(what="a place in the cluster", waiting_for=holder, why=why),)
+        return Waiting(what="a place in the cluster", waiting_for=signer, why=why)
     if phase is not Phase.READY:
-        return ()
-    told = memberplace.own_wait(state.host, state.node.key, holder)
-    if told is not None:
-        return (told,)
-    if any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
+        return None
+    wait = memberplace.own_wait(state.host, state.node.key, signer)
+    if wait is None and any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
         why = "others formed the cluster; this node is in the queue"
-        return (Waiting(what="a place in the cluster", waiting_for=holder, why=why),)
-    return ()  # too few for a cluster: nobody keeps it waiting
+        return Waiting(what="a place in the cluster", waiting_for=signer, why=why)
+    return wait
 
 
-def certificates(state: State) -> tuple[Certificate, ...]:
-    found: list[tuple[str, x509.Certificate]] = []
-    found += [(ROOT, root) for root in state.roots]
-    granted = state.intermediate
-    if granted is not None:
-        found.append((INTERMEDIATE, granted[1].certificate))
-    leaves = state.leaves
-    if leaves is not None:
-        found += [("member", leaves.member.leaf), ("client", leaves.client.leaf)]
-    server = state.server
-    if server is not None:
-        found.append(("server", server[1].leaf))
-    return tuple(
-        Certificate(
-            kind=kind,
-            serial=certs.serial_of(certificate),
-            not_before=certificate.not_valid_before_utc,
-            not_after=certificate.not_valid_after_utc,
-        )
-        for kind, certificate in found
-    )
+def certificates(state: State) -> Iterator[tuple[str, x509.Certificate]]:
+    """This node's certificates, each with its kind."""
+    for root in state.roots:
+        yield ROOT, root
+    if state.intermediate is not None:
+        yield INTERMEDIATE, state.intermediate[1].certificate
+    if state.leaves is not None:
+        yield "member", state.leaves.member.leaf
+        yield "client", state.leaves.client.leaf
+    if state.server is not None:
+        yield "server", state.server[1].leaf

@@ -1,15 +1,7 @@
-"""Whether a member is up, from packets received and a signed answer, never from what was set.
+"""Whether a member is up, judged by received packets and a signed answer. Pure.
 
-With a keepalive of 10 s at both ends the received bytes of a living peer grow every 10 s. keel
-looks at the counters now and then, so between two looks it knows only that something came after
-the one and before the other: it keeps both ends of that range.
-
-(V1) Up: a signed answer just now.
-(V2) Down: surely nothing received for 45 s, or never.
-(V3) Suspect: what is between; one whose packets arrive but who did not answer, in full packets:
-     without those nothing works.
-(V4) Moments are seconds on the monotonic clock: a wall clock that jumps changes no verdict, and
-     the samples live in /run, gone with the boot they belong to.
+Keepalives raise a living peer's byte counter every 10 s. keel only samples it, so it knows just the
+interval in which the last packet came. Times are monotonic: setting the clock changes no verdict.
 """
 
 from __future__ import annotations
@@ -17,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 
-from msgspec import Struct, field
+from msgspec import Struct
+from msgspec.structs import replace
 
 from keel.ports import WgDevice, WgPeerState
 from keel.publicrecord import StateRecord
 from keel.types import Endpoint, WgKey
 
-SUSPECT_SECONDS = 25.0
-"""Two keepalives lost and half a third: one lost packet is no news on a lossy link."""
 DOWN_SECONDS = 45.0
 """Four keepalives lost, and the three WireGuard handshakes that follow 15 s of silence."""
 
@@ -36,92 +27,62 @@ class Liveness(StrEnum):
 
 
 class PeerSample(Struct, frozen=True, kw_only=True):
-    """One peer's counter when last looked at, and when it last grew: after `heard_after`, not
-    after `heard_before`; both None when nothing is known to have come yet."""
+    """A peer's counter. Its last packet came from `heard_at`, between `heard_after` and
+    `heard_before`; all three are None until one has come."""
 
     received_bytes: int
     sampled_at: float
     heard_after: float | None = None
     heard_before: float | None = None
     heard_at: Endpoint | None = None
-    """Where it was when it was heard: it may be there still when it is silent and looked for."""
 
     @property
-    def answered(self) -> bool:
-        """Whether it was an answer that was heard: packets alone may be handshakes that fail."""
-        return self.heard_before is not None and self.heard_after == self.heard_before
+    def answered_at(self) -> float | None:
+        """None unless the last packet was an answer: others may be handshakes that fail."""
+        return self.heard_before if self.heard_after == self.heard_before else None
 
 
 class Samples(StateRecord, frozen=True, kw_only=True):
-    """What is kept in /run between two looks."""
-
-    peers: Mapping[str, PeerSample] = field(default_factory=dict)
+    peers: Mapping[str, PeerSample] = {}
 
 
 def take(
-    previous: Samples,
-    device: WgDevice | None,
-    *,
-    now: float,
-    answered: Collection[WgKey] = (),
+    previous: Samples, device: WgDevice | None, *, now: float, answered: Collection[WgKey] = ()
 ) -> Samples:
-    """The samples after a look at `device`. Peers that are gone are forgotten; `answered` are the
-    keys of those whose signed answer arrived in this pass."""
-    peers = device.peers if device is not None else ()
-    return Samples(
-        peers={
-            peer.key: _sample(previous.peers.get(peer.key), peer, now, peer.key in answered)
-            for peer in peers
-        },
-        extra=previous.extra,
-    )
+    """Sample the peers of `device`, and forget those that are gone."""
+    peers: dict[str, PeerSample] = {
+        peer.key: _sample(previous.peers.get(peer.key), peer, now, peer.key in answered)
+        for peer in (device.peers if device else ())
+    }
+    return replace(previous, peers=peers)
+
+
+def _sample(last: PeerSample | None, peer: WgPeerState, now: float, answered: bool) -> PeerSample:
+    if last is None or last.sampled_at > now:  # from another boot, where /run survives one
+        last = PeerSample(received_bytes=0, sampled_at=0.0)
+    sample = replace(last, received_bytes=peer.received_bytes, sampled_at=now)
+    # a lower counter counts too: it started again with the interface
+    if answered or peer.received_bytes not in (0, last.received_bytes):
+        after = now if answered else last.sampled_at
+        return replace(sample, heard_after=after, heard_before=now, heard_at=peer.endpoint)
+    return sample
 
 
 def judge(sample: PeerSample | None, *, now: float, answered: bool) -> Liveness:
-    """(V1) to (V3) for one member; without a sample there is no peer for it on the interface."""
+    """`sample` is None for a member that has no peer on the interface."""
     if answered:
         return Liveness.UP
-    if sample is None or sample.heard_before is None:
-        return Liveness.DOWN
-    return Liveness.DOWN if now - sample.heard_before >= DOWN_SECONDS else Liveness.SUSPECT
+    silence = silent_seconds(sample, now=now)
+    return Liveness.DOWN if silence is None or silence >= DOWN_SECONDS else Liveness.SUSPECT
 
 
 def silent_seconds(sample: PeerSample | None, *, now: float) -> float | None:
-    """How long there was surely nothing; None when nothing ever came."""
+    """The lower bound of the last packet's age; None when none ever came."""
     if sample is None or sample.heard_before is None:
         return None
     return max(0.0, now - sample.heard_before)
 
 
 def silent_at_most(sample: PeerSample | None, *, now: float) -> float | None:
-    """The other end of the range: something came no longer ago. None when no look bounds it."""
-    if sample is None or not sample.heard_after:
-        return None
-    return max(0.0, now - sample.heard_after)
-
-
-def _sample(before: PeerSample | None, peer: WgPeerState, now: float, answered: bool) -> PeerSample:
-    if before is not None and before.sampled_at > now:
-        before = None  # of another boot: /run was kept, the monotonic clock began anew
-    heard = (before.heard_after, before.heard_before) if before is not None else (None, None)
-    heard_at = before.heard_at if before is not None else None
-    if answered:
-        heard, heard_at = (now, now), peer.endpoint
-    elif _grew(before, peer):
-        # Without an earlier look nothing bounds it from below but the start of the clock.
-        heard = (before.sampled_at if before is not None else 0.0, now)
-        heard_at = peer.endpoint
-    return PeerSample(
-        received_bytes=peer.received_bytes,
-        sampled_at=now,
-        heard_after=heard[0],
-        heard_before=heard[1],
-        heard_at=heard_at,
-    )
-
-
-def _grew(before: PeerSample | None, peer: WgPeerState) -> bool:
-    """A counter below the last one started again with its interface; whatever it has is new."""
-    if before is None or peer.received_bytes < before.received_bytes:
-        return peer.received_bytes > 0
-    return peer.received_bytes > before.received_bytes
+    """The upper bound of the last packet's age; None when it came before the first sample."""
+    return max(0.0, now - sample.heard_after) if sample and sample.heard_after else None

@@ -1,34 +1,27 @@
-"""The tend's last duty: one look at everything, kept as alerts, gauges and the journal.
+"""Turns warnings into alerts (the tend's last step), and delivers them (keel-mesh-alert.service).
 
-Owns the effects around keel.mesh.monitoring.alertstate. The channels are told by a unit of its own
-(keel-mesh-alert.service): the tend may talk to the overlay only.
-
-Rules:
-(T1) What is to be told is on disk before anybody is told, and noted only once a channel took it:
-     after a kill in between it is told twice, and never not at all.
-(T2) No lock is held while a channel is talked to.
-(T3) What is damaged so that nothing can be looked at is told all the more: from the failures kept.
-(T4) A channel that takes nothing is a failure of its own, which the others are told of; so is a
-     unit that ended before it could tell anybody, and systemd remembers.
+An alert is on disk before it is sent, and marked as sent only once a channel has accepted it: after
+a kill in between it comes twice, but is never lost. A failing channel is an alert for the others.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
 from urllib.parse import urlsplit
 
 from keel import codec
-from keel.errors import AlertFailed, KeelError, Refused
-from keel.mesh.etcdstate import files
+from keel.errors import KeelError, Refused
+from keel.mesh.etcdstate import Failures
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import alertstate
-from keel.mesh.monitoring.alertstate import JOURNAL, Alerts, Event, Item
-from keel.mesh.monitoring.alertwatch import Sample, load, silence, write_textfile
+from keel.mesh.monitoring.alertstate import JOURNAL, Event, Notice
+from keel.mesh.monitoring.alertwatch import Gauge, load_alerts, write_textfile
 from keel.mesh.monitoring.warningcatalog import Severity, Warning, of_failure, warn
-from keel.mesh.node import specfile, store
+from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.ports import Host
@@ -37,202 +30,153 @@ from keel.unitnames import ALERT_UNIT
 
 NAME = "alerts"
 LOOK_SECONDS = 60.0
-"""While the fast timer runs there is no new look with each of its passes."""
+"""The least time between two full statuses: each pings all members, and passes may come fast."""
 QUIET_SECONDS = 240.0
-"""With nothing open and nothing failing only the slow timer's passes look: a look asks all
-members."""
+"""The same while no alert is open and no step fails: just below the slow timer's period."""
 SEND_SECONDS = 30.0
 REMEDY = "see monitor.channels in the spec; `keel mesh etcd alert --test` tries each"
-TOLD = ("code", "subject", "severity", "text", "remedy", "since")
-"""Of an alert, in keel.alert/1."""
 
 
-def send_alerts(host: Host, spec: Spec) -> StepResult:
-    """Look, note what is open, say it in the journal, wake the unit that tells; Refused
-    `alert-not-told` while a channel takes nothing."""
-    specfile.keep_known(host)
-    if _looked_lately(host):
+def raise_alerts(state: State, failures: Failures) -> StepResult:
+    """Take a full status; update alerts, journal and metrics; start the unit that delivers."""
+    host, channels = state.host, names(state.spec)
+    if _is_status_recent(host, failures):
         return nothing(NAME, "looked a moment ago")
     now = host.clock.now()
-    found, samples = _look(host, spec)
+    warnings, gauges = _take_status(state, failures, now)
     with store.locked(host, "the mesh"):
-        before = load(host)
-        state = alertstate.seen(before, found, now)
-        state = alertstate.only(state, names(spec))
-        said = alertstate.due(state, JOURNAL, now)
-        state = alertstate.accepted(state, JOURNAL, said, now)
-        if state != before:
-            _save(host, state)
-    for item in said:
-        host.console.say(f"alert: {alertstate.sentence(item)}; {item.alert.remedy}")
-    broken = False
-    if any(alertstate.due(state, key, now) for key in names(spec)):
-        broken = host.units.state(ALERT_UNIT).active == "failed"
+        before = load_alerts(host)
+        alerts = alertstate.keep_channels(alertstate.update(before, warnings, now), channels)
+        notices = alertstate.due(alerts, JOURNAL, now)
+        alerts = alertstate.mark_sent(alerts, JOURNAL, notices, now)
+        if alerts != before:
+            store.save_anyway(host, host.paths.alerts, codec.dumps(alerts))
+    for notice in notices:
+        host.console.say(f"alert: {notice.text}; {notice.alert.remedy}")
+    unit_failed = False
+    if any(alertstate.due(alerts, key, now) for key in channels):
+        unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
     store.keep_hint(host, host.paths.looked, f"{host.clock.monotonic():.0f}".encode())
-    write_textfile(host, samples)  # last: a textfile that can't be written keeps nobody untold
-    if broken:
-        raise Refused(
-            "alert-not-told",
-            f"no channel was told: {ALERT_UNIT} failed",
-            f"`journalctl -u {ALERT_UNIT}`; `keel mesh etcd alert --test` tries each channel",
-        )
-    if state.failing:
-        first = state.failing[0]
-        since = codec.time_text(first.since)
-        said_why = f"{names(spec)[first.channel]} takes no alerts since {since}: {first.text}"
-        raise Refused("alert-not-told", said_why, REMEDY)
-    if said:
-        return done(NAME, "; ".join(alertstate.sentence(item) for item in said))
-    return nothing(NAME, f"{len(state.open)} open, nothing new to tell")
+    # last: a textfile that cannot be written must stop no alert
+    write_textfile(host, now, {warning.code for warning in warnings}, gauges)
+    if unit_failed:
+        remedy = f"`journalctl -u {ALERT_UNIT}`; `keel mesh etcd alert --test` tries each channel"
+        raise Refused("alert-not-told", f"no channel was told: {ALERT_UNIT} failed", remedy)
+    if alerts.failing:
+        first = alerts.failing[0]
+        text = f"{channels[first.channel]} takes no alerts since {codec.time_text(first.since)}"
+        raise Refused("alert-not-told", f"{text}: {first.text}", REMEDY)
+    if notices:
+        return done(NAME, "; ".join(notice.text for notice in notices))
+    return nothing(NAME, f"{len(alerts.open)} open, nothing new to tell")
+
+
+def _is_status_recent(host: Host, failures: Failures) -> bool:
+    raw = host.files.read(host.paths.looked)
+    age = host.clock.monotonic() - float(raw) if raw and raw.isdigit() else -1.0
+    if not 0 <= age < QUIET_SECONDS:
+        return False
+    return not (load_alerts(host).open or failures.entries) or age < LOOK_SECONDS
+
+
+def _take_status(
+    state: State, failures: Failures, now: datetime
+) -> tuple[list[Warning], list[Gauge]]:
+    """The tend's failures are always among the warnings, because they are raised at once: also
+    where status folds one into another warning, or fails itself."""
+    from keel.mesh.monitoring import metrics, status, statusdocument  # fast passes need none
+
+    failed = [of_failure(failure) for failure in failures.entries]
+    try:
+        mesh, etcd = status.collect_from(state, failures)
+        warnings = statusdocument.warnings(state.spec, mesh, etcd, now)
+    except KeelError as error:
+        own = warn("etcd-failed", subject="status", detail=error.summary(), remedy=error.remedy())
+        return [*failed, own], []
+    return [*warnings, *(w for w in failed if w not in warnings)], [*metrics.gauges(mesh, etcd)]
 
 
 def deliver(
     host: Host, spec: Spec, *, is_trial: bool = False
 ) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
-    """Tell each channel what it is due, or a trial, of which nothing is noted; the names of those
-    that took something."""
-    due, known = _due(host, spec, is_trial=is_trial), names(spec)
-    if any(due.values()):
-        store.require(host)  # as whom it speaks
-    host.begin(
-        Plan.of(
-            *(
-                (bool(due[key]), "tell", name, "; ".join(map(alertstate.sentence, due[key])))
-                for key, name in known.items()
-            )
-        )
-    )
-    took, missing = [], []
-    for key, error in _send(host, spec, due):
+    """Send each channel what is due, in parallel; return the names of those that accepted it."""
+    labels, alerts, now = names(spec), load_alerts(host), host.clock.now()
+    due = {key: notices for key in labels if (notices := alertstate.due(alerts, key, now))}
+    if is_trial:
+        text = "this is a trial; nothing is wrong"
+        trial = Warning(code="trial", severity=Severity.WARNING, text=text, remedy="nothing")
+        due = dict.fromkeys(labels, (Notice(Event.RAISED, alertstate.new_alert(trial, now)),))
+    if not due:
+        host.begin(Plan())
+        return Done(value=())
+    node = store.require(host)
+    texts = {labels[key]: "; ".join(notice.text for notice in due[key]) for key in due}
+    host.begin(Plan.of(*((True, "tell", label, text) for label, text in texts.items())))
+    channels = {_identify(channel)[0]: channel for channel in spec.monitor.channels}
+    sends = {key: partial(_send, host, node, channels[key], due[key], now) for key in due}
+    accepted, missing = [], []
+    for key, error in host.alerts.at_once(sends, timeout_seconds=SEND_SECONDS):
         if error is None:
-            took.append(known[key])
+            accepted.append(labels[key])
         else:
-            missing.append(f"{known[key]}: {error.problem}")
+            missing.append(f"{labels[key]}: {error.problem}")
         if not is_trial:
             with store.locked(host, "the mesh"):
-                state, now = load(host), host.clock.now()
+                alerts, now = load_alerts(host), host.clock.now()
                 if error is None:
-                    _save(host, alertstate.accepted(state, key, due[key], now))
+                    alerts = alertstate.mark_sent(alerts, key, due[key], now)
                 else:
-                    _save(host, alertstate.failed(state, key, error.problem, now))
+                    alerts = alertstate.mark_failed(alerts, key, error.problem, now)
+                store.save_anyway(host, host.paths.alerts, codec.dumps(alerts))
     if missing:
-        return Incomplete(value=tuple(took), missing=tuple(missing), remedy=REMEDY)
-    return Done(value=tuple(took), changed=tuple(f"told {one}" for one in took))
-
-
-def _due(host: Host, spec: Spec, *, is_trial: bool) -> Mapping[str, tuple[Item, ...]]:
-    """What each channel is to be told now, by its key."""
-    state, now = load(host), host.clock.now()
-    text = "this is a trial; nothing is wrong"
-    trial = Warning(code="trial", severity=Severity.WARNING, text=text, remedy="nothing")
-    said = (Item(event=Event.RAISED, alert=alertstate.opened(trial, now)),)
-    return {key: said if is_trial else alertstate.due(state, key, now) for key in names(spec)}
+        return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
+    return Done(value=tuple(accepted), changed=tuple(f"told {label}" for label in accepted))
 
 
 def names(spec: Spec) -> dict[str, str]:
-    """What people know each channel by, without its secrets: where the spec has it, and to whom it
-    goes; by its key."""
-    known = enumerate(map(_known, spec.monitor.channels))
-    return {key: f"monitor.channels[{place}], {whom}" for place, (key, whom) in known}
+    """Each channel's name for people, by its key in alerts.json."""
+    channels = enumerate(map(_identify, spec.monitor.channels))
+    return {key: f"monitor.channels[{index}], {label}" for index, (key, label) in channels}
 
 
-def _known(channel: AlertChannel) -> tuple[str, str]:
-    """The key by which it is kept what it was told (another for each channel, and the same in any
-    order), and who it is."""
+def _identify(channel: AlertChannel) -> tuple[str, str]:
+    """A key that survives a reordering of the spec, and a label. Neither shows a secret."""
     match channel:
         case WebhookChannel(url=url):
-            return f"webhook {_short(url)}", f"webhook to {urlsplit(url).hostname}"
+            return f"webhook {_short_hash(url)}", f"webhook to {urlsplit(url).hostname}"
         case MailChannel(to=to):
             return f"mail {to}", f"mail to {to}"
         case CommandChannel(argv=argv):
-            return f"command {argv[0]} {_short(' '.join(argv))}", f"command {argv[0]}"
+            return f"command {argv[0]} {_short_hash(' '.join(argv))}", f"command {argv[0]}"
 
 
-def _look(host: Host, spec: Spec) -> tuple[tuple[Warning, ...], tuple[Sample, ...]]:
-    """Every warning that holds, and the gauges of the same look (T3). A failure is among them also
-    where status tells it as the reason of another warning: it waits for no five minutes
-    (keel.mesh.monitoring.alertstate, A2). A pass that does not look loads nothing for it."""
-    from keel.mesh.monitoring import metrics, status, statusdocument
-
-    now = host.clock.now()
-    try:
-        seen, etcd = status.whole(host, spec)
-        found = statusdocument.warnings(spec, seen, etcd, now)
-        found = (*found, *(one for one in _failures(host) if one not in found))
-        every = tuple(metrics.samples(seen, etcd, found, tended=now))
-    except KeelError as error:
-        blind = warn("etcd-failed", subject="status", detail=error.summary(), remedy=error.remedy())
-        found = (*_failures(host), blind)
-        every = silence(now, found)
-    return found, every
-
-
-def _failures(host: Host) -> tuple[Warning, ...]:
-    """Whatever a duty fails of, as it is told."""
-    return tuple(map(of_failure, files.load_failures(host).entries))
+def _short_hash(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
 def _send(
-    host: Host, spec: Spec, due: Mapping[str, Sequence[Item]]
-) -> Iterator[tuple[str, AlertFailed | None]]:
-    """Tell all of them at once: each one's key as it ends, and what was wrong."""
-    if not any(due.values()):
-        return iter(())
-    node, now = store.require(host), host.clock.now()
-    channels = {_known(channel)[0]: channel for channel in spec.monitor.channels}
-    sends = {
-        key: partial(_tell, host, node, channels[key], items, now)
-        for key, items in due.items()
-        if items
-    }
-    return host.alerts.at_once(sends, timeout_seconds=SEND_SECONDS)
-
-
-def _tell(
-    host: Host, node: Node, channel: AlertChannel, items: Sequence[Item], now: datetime
+    host: Host, node: Node, channel: AlertChannel, notices: Sequence[Notice], now: datetime
 ) -> None:
-    """AlertFailed unless the channel took them."""
     match channel:
         case WebhookChannel(url=url):
-            host.alerts.webhook(url, _document(node, items, now), timeout_seconds=SEND_SECONDS)
+            host.alerts.webhook(url, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
         case MailChannel(to=to):
-            subject = f"keel on {node.name}: {alertstate.sentence(items[0])}"
-            if len(items) > 1:
-                subject += f" and {len(items) - 1} more"
-            text = "\n\n".join(
-                f"{alertstate.sentence(item)}\n  do: {item.alert.remedy}" for item in items
-            )
+            subject = f"keel on {node.name}: {notices[0].text}"
+            if len(notices) > 1:
+                subject += f" and {len(notices) - 1} more"
+            text = "\n\n".join(f"{notice.text}\n  do: {notice.alert.remedy}" for notice in notices)
             host.alerts.mail(to, subject, text, timeout_seconds=SEND_SECONDS)
         case CommandChannel(argv=argv):
-            host.alerts.command(argv, _document(node, items, now), timeout_seconds=SEND_SECONDS)
+            host.alerts.command(argv, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
 
 
-def _document(node: Node, items: Sequence[Item], now: datetime) -> bytes:
-    """What a webhook's body and a command's stdin hold: keel.alert/1."""
-    found = {
-        "schema": "keel.alert/1",
-        "mesh": node.mesh,
-        "node": node.name,
-        "time": now,
-        "alerts": [
-            {"event": item.event, **{name: getattr(item.alert, name) for name in TOLD}}
-            for item in items
-        ],
-    }
-    return json.dumps(codec.to_json(found)).encode()
-
-
-def _save(host: Host, state: Alerts) -> None:
-    store.save_anyway(host, host.paths.alerts, codec.dumps(state))
-
-
-def _looked_lately(host: Host) -> bool:
-    raw = host.files.read(host.paths.looked)
-    age = host.clock.monotonic() - float(raw) if raw and raw.isdigit() else -1.0
-    quiet = not (load(host).open or files.load_failures(host).entries)
-    return 0 <= age < (QUIET_SECONDS if quiet else LOOK_SECONDS)
-
-
-def _short(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:8]
+def _document(node: Node, notices: Sequence[Notice], now: datetime) -> bytes:
+    """A webhook's body, and a command's stdin."""
+    fields = ("code", "subject", "severity", "text", "remedy", "since")
+    alerts = [
+        {"event": notice.event, **{name: getattr(notice.alert, name) for name in fields}}
+        for notice in notices
+    ]
+    head = {"schema": "keel.alert/1", "mesh": node.mesh, "node": node.name, "time": now}
+    return json.dumps(codec.to_json({**head, "alerts": alerts})).encode()

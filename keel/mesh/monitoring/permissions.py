@@ -1,36 +1,26 @@
-"""Who may read what this node keeps secret, as its disk has it.
+"""Checks that only their owners can enter the directories with this node's secrets.
 
-Every secret lies below a directory that is its owner's alone, so that what is in there is nobody
-else's, whatever its own mode. Mends nothing: a key that others could read may have been read, and
-that is for a person to judge.
+Repairs nothing: a key that others could read may have been read, and a person has to judge that.
 """
 
 from __future__ import annotations
 
 from keel.mesh.monitoring.warningcatalog import Warning, warn
-from keel.ports import Access, Host
-
-OTHERS = 0o077
-"""What a group and the others may do with it: nothing."""
+from keel.ports import Host
 
 
 def exposed(host: Host) -> tuple[Warning, ...]:
-    """Every such directory that others may use, or that is not its owner's."""
-    paths, found = host.paths, []
-    ours = dict.fromkeys((paths.mesh, paths.etcd), "root")
-    etcds = dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.laid), "etcd")
-    for path, owner in {**ours, **etcds}.items():
+    paths, warnings = host.paths, []
+    owners = dict.fromkeys((paths.mesh, paths.etcd), "root")
+    owners |= dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.laid), "etcd")
+    for path, owner in owners.items():
         access = host.files.access(path)
-        why = None if access is None else _wrong(access, owner)
-        if why is not None:
-            remedy = f"`chown {owner}: {path} && chmod 700 {path}`; who could read it may have"
-            found.append(warn("file-exposed", subject=str(path), detail=why, remedy=remedy))
-    return tuple(found)
-
-
-def _wrong(access: Access, owner: str) -> str | None:
-    if access.owner != owner:
-        return f"it belongs to {access.owner}, not to {owner}"
-    if access.mode & OTHERS:
-        return f"its mode {access.mode:04o} lets others use it"
-    return None
+        if access and access.owner != owner:
+            why = f"it belongs to {access.owner}, not to {owner}"
+        elif access and access.mode & 0o077:
+            why = f"its mode {access.mode:04o} lets others use it"
+        else:
+            continue
+        remedy = f"`chown {owner}: {path} && chmod 700 {path}`; who could read it may have"
+        warnings.append(warn("file-exposed", subject=str(path), detail=why, remedy=remedy))
+    return tuple(warnings)

@@ -1,7 +1,4 @@
-"""The one table of warnings: status, metrics, alerts and the runbook in docs/trouble.md read it.
-
-Owns each warning's code, severity and remedy. Which of them hold now is the caller's to find.
-"""
+"""Severity, text and remedy of every warning and alert. docs/trouble.md has a chapter for each."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ class Severity(StrEnum):
 
 
 class Kind(Struct, frozen=True, kw_only=True):
-    """What every warning of one code has in common; the text takes `subject` and `detail`."""
+    """`text` and `remedy` are templates that take `subject` and `detail`."""
 
     severity: Severity
     text: str
@@ -32,15 +29,13 @@ class Kind(Struct, frozen=True, kw_only=True):
 
 
 class Warning(Struct, frozen=True, kw_only=True):
-    """A warning that holds now; fields as in status --json, and whom or what it is about."""
-
     code: str
     severity: Severity
     text: str
     remedy: str
     subject: str = ""
     since: datetime | None = None
-    """Where that is known; else it holds since it was first seen."""
+    """When it began, if that is known. Otherwise its alert counts from the first sighting."""
 
 
 def _critical(text: str, remedy: str) -> Kind:
@@ -284,7 +279,7 @@ ALARMS = {Alarm.FULL: "etcd-full", Alarm.CORRUPT: "etcd-corrupt"}
 
 
 def of_failure(failure: Failure) -> Warning:
-    """A step of the tend that fails, by its own warning where it has one."""
+    """The warning for a failing step of the tend: `etcd-failed`, unless its code has its own."""
     own = failure.code in KINDS
     code = failure.code if own else "etcd-failed"
     subject = "" if own else failure.subject
@@ -292,7 +287,7 @@ def of_failure(failure: Failure) -> Warning:
 
 
 def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") -> Warning:
-    """A warning of this code; `remedy` replaces the table's where a cause has a better one."""
+    """`remedy` replaces the table's where the cause has a better one."""
     kind = KINDS[code]
     return Warning(
         code=code,

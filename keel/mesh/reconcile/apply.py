@@ -1,8 +1,4 @@
-"""Making this node what its spec says.
-
-First the mesh's ground, then what etcd needs. An etcd that runs with older settings is restarted
-when the other voters agree.
-"""
+"""`keel spec apply` and `keel diff`: make this node match its spec, first the mesh, then etcd."""
 
 from __future__ import annotations
 
@@ -19,7 +15,6 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import netsettings, selfrecord, specfile, store
 from keel.mesh.node.pendingchange import PendingChange, settings_of
-from keel.mesh.node.specfile import load, wanted
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import lay_channel, start_units
 from keel.mesh.reconcile import diff
@@ -27,12 +22,11 @@ from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
-from keel.spec.model import Spec
+from keel.spec.model import Overlay, Spec
+from keel.types import Mode
 from keel.unitnames import ETCD_UNIT, LASTING
 
 INTERFACE = "network.wireguard.interface"
-_RAISED = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
-"""What raising the interface does in one."""
 
 
 class Applied(Struct, frozen=True, kw_only=True):
@@ -46,47 +40,44 @@ class Applied(Struct, frozen=True, kw_only=True):
 
 def differences(host: Host) -> tuple[Difference, ...]:
     """Where this node differs from its spec; changes nothing."""
-    spec, node = wanted(host), store.load(host)
+    spec, node = specfile.wanted(host), store.load(host)
     if node is None:
         return ()
-    held = replace(spec.network.wireguard, interface=load(host).network.wireguard.interface)
-    spec = replace(spec, network=replace(spec.network, wireguard=held))
+    interface = specfile.load(host).network.wireguard.interface  # `fixed` reports another one
+    wireguard = replace(spec.network.wireguard, interface=interface)
+    spec = replace(spec, network=replace(spec.network, wireguard=wireguard))
+    failures = files.load_failures(host).entries
+    renewals = [f.text for f in failures if f.subject in (renew.RENEWAL, renew.SERVED)]
+    ends = {kind: cert.not_valid_after_utc for kind, cert in etcdstatus.certificates(State(host))}
+    ends.pop(etcdstatus.ROOT, None)  # no pass renews a root; status warns of its end
     return (
         *diff.differences(spec, _observe(host, spec, node)),
         *diff.etcd_differences(_etcd_plan(host, spec, node)),
-        *_certificates(host),
+        *diff.certificate_differences(renewals, ends, host.clock.now()),
     )
 
 
-def _certificates(host: Host) -> tuple[Difference, ...]:
-    failures = [
-        one.text
-        for one in files.load_failures(host).entries
-        if one.subject in (renew.RENEWAL, renew.SERVED)
-    ]
-    ends = {  # a root's is a warning: nothing makes it so
-        one.kind: one.not_after
-        for one in etcdstatus.certificates(State(host))
-        if one.kind != etcdstatus.ROOT
-    }
-    return diff.certificate_differences(failures, ends, host.clock.now())
-
-
 def fixed(host: Host, spec: Spec) -> tuple[Difference, ...]:
-    """Where the spec wants what this member cannot become any more."""
+    """The differences in settings that a member cannot change. Apply leaves them alone."""
     node = store.load(host)
     me = node.view.by_key(node.key) if node else None
     if me is None:
         return ()
-    settled = netsettings.load(host)
-    interface = settled.interface if settled else None
-    in_cluster = files.load_cluster(host).stage is not Stage.IDLE
-    return diff.fixed_differences(spec, me.name, interface, in_cluster=in_cluster)
+    rows: list[tuple[str, str, str]] = [("node.name", me.name, spec.node.name or me.name)]
+    if (settings := netsettings.load(host)) and settings.interface:
+        rows.append((INTERFACE, settings.interface, spec.network.wireguard.interface))
+    if files.load_cluster(host).stage is not Stage.IDLE:
+        rows.append(("installation.mode", Mode.CLOUD_ADVANCED.value, spec.installation.mode.value))
+        rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
+    return tuple(
+        Difference(name=name, now=now, wanted=wanted)
+        for name, now, wanted in sorted(rows)
+        if now != wanted
+    )
 
 
 def refuse_interface(host: Host, spec: Spec) -> None:
-    """Refused `interface-fixed` when a member's spec names another interface than the one it has:
-    half of it would change."""
+    """Refuse a spec that renames a member's interface: only half of the node would follow."""
     for item in fixed(host, spec):
         if item.name == INTERFACE:
             raise Refused(
@@ -106,24 +97,22 @@ def _plan(host: Host, spec: Spec, node: Node) -> Plan:
 
 
 def apply(host: Host) -> Done[Applied]:
-    """This node as its spec wants it; `changed` names what this run changed. Refused (window-open,
-    window-unconfirmed, interface-fixed); what a window guards goes first, and the rest only once it
-    is confirmed."""
-    spec, node = wanted(host), store.load(host)
+    """A change to the network goes first, and the rest only once that is confirmed."""
+    spec, node = specfile.wanted(host), store.load(host)
     if node is None:
         return Done(value=Applied())
     refuse_interface(host, spec)
     host.begin(_plan(host, spec, node))
-    reset = _apply_reset(host, spec)
-    if isinstance(reset, Incomplete):
-        return Done(value=Applied(waiting=reset))
-    changed = list(dict.fromkeys((*reset, *_apply_ground(host, spec))))
+    network = _change_network(host, spec)
+    if isinstance(network, Incomplete):
+        return Done(value=Applied(waiting=network))
+    changed = list(dict.fromkeys((*network, *_apply_mesh(host, spec))))
     if not spec.etcd_enabled:
         return Done(value=Applied(), changed=tuple(changed))
     with store.between_passes(host):
         before = _etcd_plan(host, spec, node)
         left = localetcd.reconcile(host, node)
-        changed += [_said(step) for step in before.steps]
+        changed += [_describe(step) for step in before.steps]
         if prestart.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting is None:
@@ -134,24 +123,25 @@ def apply(host: Host) -> Done[Applied]:
     return Done(value=Applied(left=left, restart_due=due), changed=tuple(changed))
 
 
-def _apply_reset(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
-    """The settings that the others see of this node, under a window, and with them the rest of the
-    interface; where there are no others, nobody can be cut off. What was done, in words."""
+def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
+    """Change port, MTU and endpoints, and describe what was done. It has to be confirmed, unless
+    there is no other member to be cut off from."""
     with store.locked(host, "the mesh"):
         node = store.require(host)
         commitconfirm.refuse_pending(host)
         steps = diff.decide(spec, _observe(host, spec, node)).steps
-        said = tuple(_said(step) for step in steps if step.action in _RAISED)
+        included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
+        changed = tuple(_describe(step) for step in steps if step.action in included)
         if not any(step.action == Action.RESET for step in steps):
             return ()
         if not others(node):
             netsettings.save(host, settings_of(spec))
             commitconfirm.put_right(host, spec)
-            return said
-    return commitconfirm.reset(host, spec) or said
+            return changed
+    return commitconfirm.reset(host, spec) or changed
 
 
-def _apply_ground(host: Host, spec: Spec) -> tuple[str, ...]:
+def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
     with store.locked(host, "the mesh"):
         node = store.require(host)
         steps = diff.decide(spec, _observe(host, spec, node)).steps
@@ -166,9 +156,9 @@ def _apply_ground(host: Host, spec: Spec) -> tuple[str, ...]:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
             specfile.keep_known(host)
-    if Action.ENABLE in due:  # without the lock: what is started takes it itself
+    if Action.ENABLE in due:  # outside the lock, which the started units take
         start_units(host)
-    return tuple(_said(step) for step in steps)
+    return tuple(_describe(step) for step in steps)
 
 
 def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
@@ -179,15 +169,15 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
         capability=selfrecord.own_capability(host, spec),
         units=dict(zip(LASTING, host.units.states(*LASTING), strict=True)),
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
-        settled=netsettings.load(host),
+        in_force=netsettings.load(host),
         channels_kept=bool(spec.unread) or specfile.known_monitor(host) == spec.monitor,
     )
 
 
 def _etcd_plan(host: Host, spec: Spec, node: Node) -> Plan:
-    """What etcd's own Plan comes to once the spec enables it; until then the tend sees to it."""
+    """Until the spec enables etcd, only the tend looks after it."""
     return localetcd.plan(host, spec, node) if spec.etcd_enabled else Plan()
 
 
-def _said(step: Step) -> str:
+def _describe(step: Step) -> str:
     return f"{step.action} {step.subject}: {step.why}"

@@ -1,9 +1,4 @@
-"""A pass that meets a damaged state file has it mended, and begins again.
-
-Whoever loads state raises StateCorrupt with the path, and never goes on with an empty default. So
-nothing is looked for while all is well. What stands in a file's place is
-keel.mesh.reconcile.replacements's.
-"""
+"""Retries a pass that met a damaged state file, after replacing that file."""
 
 from __future__ import annotations
 
@@ -18,7 +13,7 @@ T = TypeVar("T")
 
 
 def mended(host: Host, run: Callable[[], T]) -> T:
-    """What the pass comes to; StateCorrupt when a file stops it for which there is no other."""
+    """Return `run()`. Raises StateCorrupt for a file that cannot be replaced."""
     tried: set[Path] = set()
     while True:
         try:
@@ -26,7 +21,7 @@ def mended(host: Host, run: Callable[[], T]) -> T:
         except StateCorrupt as error:
             if host.dry_run or error.path in tried:
                 raise
-            from keel.mesh.reconcile import replacements  # here: it loads most of keel
+            from keel.mesh.reconcile import replacements  # seldom needed, and loads most of keel
 
             tried.add(error.path)
             replacements.mend(host, error)

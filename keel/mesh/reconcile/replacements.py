@@ -1,11 +1,8 @@
-"""What stands in the place of a state file that cannot be read.
+"""Replaces a damaged state file. It is set aside, and status warns until the operator deletes it.
 
-Rules:
-(D1) This node's own keys and the root's cannot be had again: there it stops, for a person.
-(D2) What another member has is asked for again, and what follows from other state is made anew.
-     What nobody else has is left out only where nobody is let in, believed or started by its loss.
-(D3) What guards a loss is on disk before the file goes.
-(D4) A damaged file is set aside whole, and status tells of it until the operator took it away.
+What another member has is fetched again, and what follows from other state is rebuilt. Anything
+else is dropped only if its loss admits, trusts and starts nothing; a guard against the loss is on
+disk before the file goes. This node's keys and the root's cannot be replaced.
 """
 
 from __future__ import annotations
@@ -29,103 +26,100 @@ from keel.mesh.node import setaside, store
 from keel.ports import Host
 from keel.types import Secret
 
-Instead = Callable[[Host, StateCorrupt], bytes | None]
-"""The bytes to go on with, None for no file; raises the error where there is no way on."""
+Rebuild = Callable[[Host, StateCorrupt], bytes | None]
+"""Returns the file's new content, None for no file. Raises the error if it cannot."""
 
 
-def mend(host: Host, found: StateCorrupt) -> None:
-    """Put something in the place of this file; StateCorrupt where there is no way on."""
+def mend(host: Host, damage: StateCorrupt) -> None:
     with store.locked(host, "the mesh"):
-        _replace(host, found, set())
+        _replace(host, damage, set())
 
 
-def _replace(host: Host, found: StateCorrupt, tried: set[Path]) -> None:
-    known = [(how, said) for pattern, how, said in DECISIONS if found.path.match(pattern)]
-    if found.path in tried or not known:
-        raise found
-    tried.add(found.path)
-    how, words = known[0]
+def _replace(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
+    rules = [
+        (rebuild, text) for pattern, rebuild, text in REPLACEMENTS if damage.path.match(pattern)
+    ]
+    if damage.path in tried or not rules:
+        raise damage
+    tried.add(damage.path)
+    rebuild, text = rules[0]
     while True:
         try:
-            instead = how(host, found) if how else None
+            content = rebuild(host, damage) if rebuild else None
             break
-        except StateCorrupt as other:  # what it follows from is damaged as well
+        except StateCorrupt as other:  # the file that it is rebuilt from is damaged too
             _replace(host, other, tried)
-    became = f"{found.problem}; {words}"
-    setaside.set_aside(host, found.path, became=became, instead=instead)
-    host.console.say(f"{found.path} was set aside: {became}")
+    became = f"{damage.problem}; {text}"
+    setaside.set_aside(host, damage.path, became=became, instead=content)
+    host.console.say(f"{damage.path} was set aside: {became}")
 
 
-def _copy(host: Host, found: StateCorrupt) -> bytes:
-    raw = host.files.read(host.paths.copies / found.path.name)
-    if not raw or raw == setaside.readable(host, found.path):
-        raise found
+def _from_copy(host: Host, damage: StateCorrupt) -> bytes:
+    raw = host.files.read(host.paths.copies / damage.path.name)
+    if not raw or raw == setaside.readable(host, damage.path):
+        raise damage
     return raw
 
 
-def _ask_first(host: Host, _found: StateCorrupt) -> None:
-    """It may have been somebody's removal: until a member was heard this node obeys nobody."""
+def _catch_up(host: Host, _found: StateCorrupt) -> None:
+    """The lost record may be a removal, so obey nobody until rosters were exchanged."""
     catchup.mark(host)
 
 
-def _signer_asks(host: Host, _found: StateCorrupt) -> None:
+def _pause_signing(host: Host, _found: StateCorrupt) -> None:
     stalesigner.ask_first(host)
 
 
-def _whole_lines(host: Host, found: StateCorrupt) -> bytes:
-    _signer_asks(host, found)
-    return ledger.whole_lines(setaside.readable(host, found.path) or b"")
+def _whole_lines(host: Host, damage: StateCorrupt) -> bytes:
+    _pause_signing(host, damage)
+    return ledger.whole_lines(setaside.readable(host, damage.path) or b"")
 
 
-def _new_note(host: Host, _found: StateCorrupt) -> bytes:
+def _restart_catch_up(host: Host, _found: StateCorrupt) -> bytes:
     return codec.dumps(Restored(since=host.clock.now()))
 
 
 def _statement(host: Host, _found: StateCorrupt) -> bytes | None:
-    """The roster's newest that a root signed which is trusted here."""
+    """The roster's newest statement that a trusted root signed."""
     node, roots = store.require(host), files.load_roots(host)
     signed = []
     for raw in node.roster.raws.values():
-        try:
+        with contextlib.suppress(Refused):
             signed.append((check_signer(raw, roots).epoch, raw))
-        except Refused:
-            continue
     return max(signed, default=(0, None))[1]
 
 
-def _signing(host: Host, found: StateCorrupt) -> bytes:
-    """The roster's. One that never travelled bound nobody but this signer, which must not guess."""
+def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
+    """The roster's copy. If the record never got there, the signer must not guess it."""
     raw = signerrecord.newest_told(host, store.require(host))
     if raw is None:
-        raise found
+        raise damage
     return raw
 
 
-def _root_anew(host: Host, _found: StateCorrupt) -> None:
-    """Only the root that the obeyed statement names is taken from whoever grants; without one, the
-    token's."""
+def _pin_root(host: Host, _found: StateCorrupt) -> None:
+    """Accept only the statement's root with the next grant. Without one the token's pin stays."""
     with contextlib.suppress(StateCorrupt):
         root = signer.obeyed_root(State(host))
         if root is not None:
             host.files.write(host.paths.etcd_pinned, root.encode())
 
 
-def _own_root(host: Host, found: StateCorrupt) -> bytes:
-    key = certs.load_key(Secret(host.files.read(found.path.with_name("root.key")) or b""))
+def _own_root(host: Host, damage: StateCorrupt) -> bytes:
+    key = certs.load_key(Secret(host.files.read(damage.path.with_name("root.key")) or b""))
     for root in files.load_roots(host):
         if root.public_key() == key.public_key():
             return certs.pem(root)
-    raise found
+    raise damage
 
 
-def _key_anew(host: Host, found: StateCorrupt) -> None:
-    """Without its key the certificate is worth nothing."""
-    host.files.remove(found.path.with_name("cert.pem"))
+def _drop_certificate(host: Host, damage: StateCorrupt) -> None:
+    host.files.remove(damage.path.with_name("cert.pem"))
 
 
 def _cluster(host: Host, _found: StateCorrupt) -> bytes:
-    """What record and marker say. As a formed one: that starts over no empty directory, and begins
-    no cluster. The marker of no record stops etcd's start by itself."""
+    """Rebuild from the record and the data marker, as FORMED: in that stage etcd never starts over
+    an empty directory. A marker without its record stops the start by itself."""
     raw, marker = files.load_record(host), files.read_marker(host)
     if raw is None or marker is None:
         return codec.dumps(Cluster())
@@ -147,31 +141,28 @@ def _cluster(host: Host, _found: StateCorrupt) -> bytes:
 
 
 def _marker(host: Host, _found: StateCorrupt) -> bytes | None:
-    """A formed member's data is that of its marker. Of any other it is not known, and etcd is not
-    started over it."""
+    """Only a formed member knows whose data it has. Without a marker etcd does not start."""
     cluster = files.load_cluster(host)
-    if cluster.stage is not Stage.FORMED:
-        return None
-    return codec.dumps(etcdstate.marker_for(cluster))
+    return codec.dumps(etcdstate.marker_for(cluster)) if cluster.stage is Stage.FORMED else None
 
 
-def _lived(host: Host, _found: StateCorrupt) -> bytes:
-    """What this node told the others last."""
+def _disk_age(host: Host, _found: StateCorrupt) -> bytes:
+    """The count in this node's self record."""
     node = store.require(host)
     me = node.view.by_key(node.key)
     return codec.dumps(Lived(counter=me.lived if me else 0))
 
 
 ASKED_AGAIN = "it is asked for again"
-KEY_ANEW = "a new one is made, and its certificate asked for"
+NEW_KEY = "a new one is made, and its certificate asked for"
 SIGNER_ASKS = "this signer signs nothing until the members showed what it had signed"
 
-DECISIONS: tuple[tuple[str, Instead | None, str], ...] = (
-    ("keel/mesh/genesis", _copy, "its copy was put in its place"),
-    ("keel/mesh/trust.json", _copy, "its copy was put in its place"),
+REPLACEMENTS: tuple[tuple[str, Rebuild | None, str], ...] = (
+    ("keel/mesh/genesis", _from_copy, "its copy was put in its place"),
+    ("keel/mesh/trust.json", _from_copy, "its copy was put in its place"),
     (
         "keel/mesh/roster/*",
-        _ask_first,
+        _catch_up,
         "the other members have that record, and send it with the next sync",
     ),
     (
@@ -188,16 +179,16 @@ DECISIONS: tuple[tuple[str, Instead | None, str], ...] = (
         "the clock is judged by the members and NTP alone until they agreed with it once",
     ),
     ("keel/etcd/grants.jsonl", _whole_lines, SIGNER_ASKS),
-    ("keel/etcd/formation.json", _signer_asks, SIGNER_ASKS),
-    ("keel/etcd/growth.json", _signer_asks, SIGNER_ASKS),
-    ("keel/etcd/restored.json", _new_note, SIGNER_ASKS),
+    ("keel/etcd/formation.json", _pause_signing, SIGNER_ASKS),
+    ("keel/etcd/growth.json", _pause_signing, SIGNER_ASKS),
+    ("keel/etcd/restored.json", _restart_catch_up, SIGNER_ASKS),
     ("keel/etcd/holder", _statement, "the roster has it as well"),
-    ("keel/etcd/signing", _signing, "the roster has it as well"),
-    ("keel/etcd/trust.pem", _root_anew, ASKED_AGAIN),
+    ("keel/etcd/signing", _signing_record, "the roster has it as well"),
+    ("keel/etcd/trust.pem", _pin_root, ASKED_AGAIN),
     ("keel/etcd/roots/*/root.pem", _own_root, "the trusted roots have it as well"),
     ("keel/etcd/*/*/cert.pem", None, ASKED_AGAIN),
-    ("keel/etcd/intermediate/*/key.pem", _key_anew, KEY_ANEW),
-    ("keel/etcd/server/*/key.pem", _key_anew, KEY_ANEW),
+    ("keel/etcd/intermediate/*/key.pem", _drop_certificate, NEW_KEY),
+    ("keel/etcd/server/*/key.pem", _drop_certificate, NEW_KEY),
     ("keel/etcd/leaf/*/*.pem", None, "a new one is issued"),
     (
         "keel/etcd/cluster.json",
@@ -205,7 +196,7 @@ DECISIONS: tuple[tuple[str, Instead | None, str], ...] = (
         "it is made anew where the cluster's record and the marker of etcd's data are there",
     ),
     ("keel/etcd/record", None, "the signer sends it again"),
-    ("keel/etcd/lived", _lived, "this node's own record has it as well"),
+    ("keel/etcd/lived", _disk_age, "this node's own record has it as well"),
     (
         "keel/etcd/queue.json",
         None,
@@ -219,5 +210,4 @@ DECISIONS: tuple[tuple[str, Instead | None, str], ...] = (
     ("keel/snapshots/*", None, "the next snapshot writes it anew"),
     ("keel-etcd/marker.json", _marker, "it is made anew where the cluster was formed"),
 )
-"""For the files of a pattern below /var/lib: what stands in the place of one (None: nothing), and
-what became of it in words. Any other is for a person (D1)."""
+"""Path pattern below /var/lib, how to rebuild the file (None: drop it), and the text for status."""

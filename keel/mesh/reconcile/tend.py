@@ -1,11 +1,11 @@
 """`keel mesh etcd tend`: one bounded pass over what the etcd cluster needs on this node.
 
-Crash-only; a second flock keeps two passes apart. While something is open a faster timer runs the
-same pass.
+A pass may be killed at any point. While a transition is open, a faster timer repeats it.
 """
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Callable
 from functools import cached_property
 
@@ -45,29 +45,24 @@ STAGES = {
     etcdstate.Stage.STARTING: "etcd was started here and waits for a leader",
     etcdstate.Stage.FORMED: "etcd runs here as a member of the cluster",
 }
-"""How far this node is in its cluster, for whoever watches a pass."""
-
-ASKS_FIRST = "holder-restored"
-"""The signer's refusal while it asks its members. The step `memory` says for whom that waits."""
-
-AT_ONCE = 3
-"""Rounds of the steps in one pass; what is left after them the fast timer goes on with."""
-AT_ONCE_SECONDS = 30.0
-"""After that no further one begins: its unit gives a pass two minutes."""
+MAX_ROUNDS = 3
+ROUNDS_SECONDS = 30.0
+"""No round of the steps begins after this: the unit gives a pass two minutes."""
+STATE_SECONDS = 5.0
+"""An older State is read again: a step has waited, and messages may have come meanwhile."""
 
 REMOVED = "removed"
-"""All that is left to do on a node that knows of its own removal."""
-
+"""The step of a node that knows of its own removal."""
 BESIDE_ANOTHER = "a pass of the timer is at work just now and goes on with it"
-"""Said by a command that is done, but for a pass of its own."""
+"""Printed by a command that would end with a pass, and finds one running."""
 
 
 class Pass:
-    """Runs steps over one State, which is read again only after this pass changed something."""
+    """Runs steps over one State, which is read again only after this pass wrote or waited."""
 
     def __init__(self, host: Host) -> None:
         self.host = host
-        self._failing = {entry.subject for entry in _failures(host).entries}
+        self.failures = _load_failures(host)
         self._read_again()
 
     @cached_property
@@ -79,37 +74,51 @@ class Pass:
         try:
             result = mended(self.host, lambda: self._call(name))
         except KeelError as error:
-            code = error.rule if isinstance(error, Refused) else error.code
-            if code != ASKS_FIRST:
-                _keep(self.host, name, (code, error.summary(), error.remedy()))
-                self._failing.add(name)
+            # the signer refuses so while it catches up, and that step reports what it waits for
+            if _code(error) != "holder-restored":
+                self._record(name, error)
                 return StepResult(name=name, result=Result.FAILED, text=error.summary())
             result = nothing(name, error.summary())
-        if name in self._failing:
-            _keep(self.host, name, None)
+        if any(failure.subject == name for failure in self.failures.entries):
+            self._record(name, None)
         if result.result is Result.DONE:
             self._read_again()
             vars(self).pop("local_status", None)
         return result
 
     def _call(self, name: str) -> StepResult:
-        if self._changes != self.host.files.changes:
+        if self._changes != self.host.files.changes or self._expiry.passed(self.host.clock):
             self._read_again()
         try:
-            if name in SIGNERS and self.state.authority is None:
+            if name in SIGNER_STEPS and self.state.authority is None:
                 return nothing(name, "this node is not the signer")
             return _stop_removed(self.state) if name == REMOVED else STEPS[name](self)
         except KeelError:
             raise
         except Exception as bug:  # it must stop no other step; its message might quote a secret
-            import traceback
-
             last = traceback.extract_tb(bug.__traceback__)[-1]
             raise Internal(f"{type(bug).__name__} at {last.filename}:{last.lineno}") from bug
 
     def _read_again(self) -> None:
         self.state = State(self.host)
         self._changes = self.host.files.changes
+        self._expiry = Deadline.after(self.host.clock, STATE_SECONDS)
+
+    def _record(self, step: str, error: KeelError | None) -> None:
+        """Replace the step's entry in failures.json. An unchanged code keeps its `since`."""
+        failures = before = _load_failures(self.host)
+        code = _code(error) if error else ""
+        for entry in before.entries:
+            if entry.subject == step and entry.code != code:
+                failures = etcdstate.mend(failures, code=entry.code, subject=step)
+        if error is not None:
+            text, remedy, now = error.summary(), error.remedy(), self.host.clock.now()
+            failures = etcdstate.fail(
+                failures, code=code, subject=step, text=text, remedy=remedy, now=now
+            )
+        if failures != before:
+            files.save_failures(self.host, failures)
+        self.failures = failures
 
 
 def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
@@ -127,49 +136,37 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         else:
             results = _run_all(this)
         lastpass.note(host)
-        _pace(host, node, results)
+        _switch_fast_timer(host, node, results)
     return results
 
 
 def _run_all(this: Pass) -> tuple[StepResult, ...]:
     """Run every step, and again at once if one did what an earlier one may have waited for."""
     results: tuple[StepResult, ...] = ()
-    deadline = Deadline.after(this.host.clock, AT_ONCE_SECONDS)
-    for _ in range(AT_ONCE):
+    deadline = Deadline.after(this.host.clock, ROUNDS_SECONDS)
+    for _ in range(MAX_ROUNDS):
         latest = tuple(this.run(name) for name in STEPS)
-        results = tuple(map(_together, results, latest)) if results else latest
+        results = tuple(map(_merge, results, latest)) if results else latest
         goes_on = any(step.result is Result.DONE and step.open for step in latest)
         if not goes_on or deadline.passed(this.host.clock):
             break
     return results
 
 
-def _together(before: StepResult, after: StepResult) -> StepResult:
-    """What one step came to in two rounds: what it did, and what it waits for now."""
+def _merge(before: StepResult, after: StepResult) -> StepResult:
+    """Merge a step's results of two rounds: all that it did, and what it waits for now."""
     if before.result is not Result.DONE or after.result is Result.FAILED:
         return after
     text = f"{before.text}; {after.text}" if after.result is Result.DONE else before.text
     return replace(before, text=text, waiting=after.waiting, open=before.open or after.open)
 
 
-def _keep(host: Host, name: str, failed: tuple[str, str, str] | None) -> None:
-    """What a step fails with now (code, text, remedy) in place of what it failed with before."""
-    before = _failures(host)
-    after = before
-    for entry in before.entries:
-        if entry.subject == name and (failed is None or entry.code != failed[0]):
-            after = etcdstate.mend(after, code=entry.code, subject=name)
-    if failed is not None:
-        code, text, remedy = failed
-        now = host.clock.now()
-        after = etcdstate.fail(after, code=code, subject=name, text=text, remedy=remedy, now=now)
-    if after != before:
-        files.save_failures(host, after)
+def _code(error: KeelError) -> str:
+    return error.rule if isinstance(error, Refused) else error.code
 
 
-def _failures(host: Host) -> etcdstate.Failures:
-    """What fails by the last pass. A damaged list is begun anew, so that it stops no step: it says
-    only what fails now, which this pass finds again."""
+def _load_failures(host: Host) -> etcdstate.Failures:
+    """A damaged list is emptied, so that it stops no step: this pass finds its entries again."""
     try:
         return files.load_failures(host)
     except StateCorrupt:
@@ -177,20 +174,20 @@ def _failures(host: Host) -> etcdstate.Failures:
         return etcdstate.Failures()
 
 
-def _own_etcd(this: Pass) -> StepResult:
+def _reconcile_etcd(this: Pass) -> StepResult:
     host, state = this.host, this.state
-    own = this.local_status = localstatus.ask_local(host)  # a bootstrap may have started it
-    if own.status is None:
+    local = this.local_status = localstatus.ask_local(host)  # a bootstrap may have started it
+    if local.status is None:
         memberremoval.refuse_unlisted(host, state.node)
     elif state.cluster.stage is etcdstate.Stage.FORMED:
-        plan = localetcd.plan_for(state, own, host.units.state(ETCD_UNIT))
+        plan = localetcd.plan_for(state, local, host.units.state(ETCD_UNIT))
         if not plan.steps and not plan.waiting:
             return nothing("etcd", STAGES[state.cluster.stage])
     before = files.load_cluster(host)
-    left = localetcd.reconcile(host, state.node, own)
+    plan = localetcd.reconcile(host, state.node, local)
     after = files.load_cluster(host)
-    if left.waiting:
-        return waits("etcd", *left.waiting)
+    if plan.waiting:
+        return waits("etcd", *plan.waiting)
     if before != after:  # the earlier steps have not seen this: another round follows
         return done("etcd", STAGES[after.stage], is_open=True)
     return nothing("etcd", STAGES[after.stage])
@@ -202,16 +199,16 @@ def _stop_removed(state: State) -> StepResult:
     memberremoval.stop_removed(state.host, state.node)
 
 
-def _pace(host: Host, node: Node, steps: tuple[StepResult, ...]) -> None:
-    """The fast timer runs while a transition is open on this node. Its own pass stops it: to ask
-    systemd costs as much CPU as a step."""
+def _switch_fast_timer(host: Host, node: Node, steps: tuple[StepResult, ...]) -> None:
+    """Run the fast timer while a transition is open. Only a pass that it started stops it: a call
+    to systemd costs as much CPU as a step."""
     if any(step.open for step in steps) or _is_open(host, node):
         host.units.start(FAST_TIMER, block=False)
         return
     if host.units.woken_by() != FAST_TIMER:
         return
     host.units.stop(FAST_TIMER)
-    # one may have come while this pass ended: its kick met a running unit
+    # a message may have opened one just now, and could not start a unit that still runs
     if _is_open(host, node):
         host.units.start(FAST_TIMER, block=False)
 
@@ -222,7 +219,7 @@ def _is_open(host: Host, node: Node) -> bool:
     try:
         return bootstrap.is_open(host, removed) or enrol.is_open(State(host, node))
     except KeelError:
-        return False  # the steps met the same, and tell it: a person is needed, and no hurry
+        return False  # the steps report the same error, and fast retries would not mend it
 
 
 STEPS: dict[str, Callable[[Pass], StepResult]] = {
@@ -236,7 +233,7 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     revocation.CRL_NAME: lambda this: revocation.spread_crl(this.state),
     resetrecord.NAME: lambda this: reset.go_on(this.state),
     bootstrap.NAME: lambda this: bootstrap.bootstrap(this.state, lambda: this.run("etcd")),
-    "etcd": _own_etcd,
+    "etcd": _reconcile_etcd,
     member.NAME: lambda this: member.follow(this.state),
     signer.NAME: lambda this: signer.advance(this.state),
     renew.SERVED: lambda this: renew.check_served(this.state),
@@ -249,11 +246,10 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     space.NAME: lambda this: space.tend(this.host, this.state.node, this.local_status.status),
     stalemember.NAME: lambda this: stalemember.count_disk_age(this.state),
     daily.NAME: lambda this: daily.snapshot_daily(this.state),
-    notify.NAME: lambda this: notify.send_alerts(this.host, this.state.spec),
+    notify.NAME: lambda this: notify.raise_alerts(this.state, this.failures),
 }
-"""Every step of a pass, in its order: what comes later may lean on what came before."""
+"""The steps of a pass in their order: a later one may depend on an earlier one."""
 
-SIGNERS = frozenset(
+SIGNER_STEPS = frozenset(
     {signercatchup.NAME, revocation.CLAIMS, revocation.NAME, bootstrap.NAME, scale.NAME}
 )
-"""The steps of the signer alone."""

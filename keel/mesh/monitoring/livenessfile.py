@@ -1,0 +1,25 @@
+"""liveness.json in /run: the peers' counters as the last sync or status sampled them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from keel import codec
+from keel.mesh.channel import broadcast
+from keel.mesh.membership.members import Member
+from keel.mesh.monitoring import liveness
+from keel.mesh.monitoring.liveness import Samples
+from keel.mesh.node import store
+from keel.ports import Host, WgDevice
+
+
+def load(host: Host) -> Samples:
+    return store.load_hint(host, Samples, host.paths.liveness) or Samples()
+
+
+def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]) -> Samples:
+    """Sample the counters and save them. `answers`: each member's reply or error of just now."""
+    answered = [member.wireguard for member in broadcast.answered(answers) if member.wireguard]
+    samples = liveness.take(load(host), device, now=host.clock.monotonic(), answered=answered)
+    store.keep_hint(host, host.paths.liveness, codec.dumps(samples))
+    return samples
