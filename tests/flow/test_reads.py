@@ -1,44 +1,159 @@
-"""What a pass of an idle node reads from its disk: what it knows is handed on, not read again."""
+"""A pass reads each file once, and what arrives after that does no harm and is not lost."""
 
 from collections import Counter
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from keel.cli import status
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate.state import State
+from keel.mesh.monitoring import notify
+from keel.outcome import Result
 from keel.system.files import DurableFiles
+from tests.flow.arranged import begun
 from tests.flow.world import World
 
+pytestmark = pytest.mark.lives
 
-class CountedFiles(DurableFiles):
-    """They count how often each file is read."""
 
-    def __init__(self, disk):
+class WatchedFiles(DurableFiles):
+    def __init__(self, disk, before_read: Callable[[Path], object]):
         super().__init__(disk)
-        self.read_of: Counter[Path] = Counter()
+        self.before_read = before_read
 
     def read(self, path, *, max_bytes=1 << 20):
-        self.read_of[path] += 1
+        self.before_read(path)
         return super().read(path, max_bytes=max_bytes)
 
 
-PASSES: dict[str, tuple[Callable[[World], object], int, int]] = {
-    "sync": (lambda world: world.sync("a"), 1, 45),
-    "tend": (lambda world: world.tend("a"), 3, 190),
-    "status": (lambda world: status.look(world.host("a")), 1, 75),
+@begun
+def make_idle(world: World, names: str) -> None:
+    world.cluster(names, spare="e")
+    world.timers(*names, rounds=2)
+
+
+def tend_without_status(world):
+    assert world.duty("a", notify.NAME).text == "looked a moment ago"
+
+
+def tend_with_status(world):
+    world.host("a").paths.looked.unlink()
+    assert world.duty("a", notify.NAME).text == "0 open, nothing new to tell"
+
+
+def full_status(world):
+    assert status.look(world.host("a"))["warnings"] == []
+
+
+def sync(world):
+    world.sync("a")
+
+
+TEND = {
+    "the node and the spec are both made of it": "window.json",
+    "the clock is judged by it, and so is what the CRL may drop": "clock.json",
+    "etcd may have started between two steps": "etcd-loaded.json",
+    "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
 }
-"""What is run, how often it may load this node, and how many files it may read in all."""
+STATUS = {"status reads it on both sides of its ping": "window.json cluster.json"}
+LOCAL_ETCD = {
+    "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived"
+}
+SYNC = {
+    "under the lock, before a copy is written": "spec.yaml .spec.json genesis trust.json",
+    "under the lock, before the interface is set": "window.json network.json " * 2,
+    "before and after ended invites are deleted": "invite invite",
+    "before and after the members answered": "liveness.json clocks.json clock.json clock.json",
+}
+READ_AGAIN = {
+    tend_without_status: TEND,
+    tend_with_status: TEND | STATUS | LOCAL_ETCD,
+    full_status: STATUS | {"the node and the spec are both made of it": "window.json"},
+    sync: SYNC,
+}
+"""For each kind of pass: a reason, and the files that are read once more for it."""
 
 
-@pytest.mark.parametrize("name", PASSES)
-def test_an_idle_signer_reads_little_twice(tmp_path, name):
-    run, loads, most = PASSES[name]
-    world = World(tmp_path)
-    world.cluster("abc")
-    world.timers(rounds=2)
-    node = world.net.nodes["a"]
-    node.files = files = CountedFiles(node.disk)
+@pytest.mark.parametrize("run", READ_AGAIN)
+def test_an_idle_signer_reads_each_file_once(world, run):
+    make_idle(world, "abc")
+    node, reads = world.net.nodes["a"], list[Path]()
+    node.files = WatchedFiles(node.disk, reads.append)
     run(world)
-    assert 0 < files.read_of[node.paths.signing_key] <= loads
-    assert files.read_of.total() <= most, files.read_of.most_common(12)
+    assert node.paths.signing_key in reads
+    repeats = (Counter(reads) - Counter(set(reads))).elements()
+    again = Counter("invite" if path.parent.name == "invites" else path.name for path in repeats)
+    allowed = Counter(" ".join(READ_AGAIN[run].values()).split())
+    assert not again - allowed
+
+
+def tend_interrupted(world, at_read: int, event: Callable[[], object]) -> bool:
+    """Run a pass on the signer, with `event` before its n-th read outside the lock; False if it has
+    fewer. The event writes through other Files, as the channel does, so the pass cannot tell."""
+    node, numbers = world.net.nodes["a"], count()
+    channel_files = node.files
+
+    def before_read(_path):
+        if node.paths.lock not in node.locks.held and next(numbers) == at_read:
+            node.files = channel_files
+            event()
+
+    node.paths.looked.unlink()
+    node.files = WatchedFiles(node.disk, before_read)
+    results = world.tend("a")
+    assert [step for step in results if step.result is Result.FAILED] == [], at_read
+    assert not [step for step in results if "put back" in step.text], at_read
+    assert not node.paths.holder_restored.exists(), at_read
+    assert not [line for line in node.console.said if line.startswith("alert:")], at_read
+    return node.files is channel_files
+
+
+def own_serial(world, name):
+    grant = State(world.host(name)).intermediate
+    assert grant is not None
+    return certs.serial_of(grant[1].certificate)
+
+
+def grant(world, at_read):
+    make_idle(world, "abc")
+    token = world.invite("a")
+    if not tend_interrupted(world, at_read, lambda: world.join("e", token)):
+        return False
+    serial = own_serial(world, "e")
+    world.rest(*"abce")
+    assert world.formed("abce"), at_read
+    ledger = State(world.host("a")).ledger
+    assert serial in {line.serial for line in ledger.lines} - ledger.revoked.keys(), at_read
+    return True
+
+
+def revocation(world, at_read):
+    make_idle(world, "abcd")
+    serial = own_serial(world, "d")
+    # as after a boot: the signer compares its CRL with the members', which then have a newer one
+    world.host("a").paths.holder_compared.unlink()
+
+    def leave():
+        world.leave("d")
+        world.sync("b")
+        world.tend("b")
+
+    if not tend_interrupted(world, at_read, leave):
+        return False
+    world.settle()
+    for name in "abc":
+        crl = State(world.host(name)).crl
+        assert crl is not None
+        assert serial in {entry.serial for entry in crl.revoked}, at_read
+    return True
+
+
+@pytest.mark.parametrize("story", [grant, revocation])
+def test_a_message_in_mid_pass_neither_stops_the_signer_nor_is_lost(tmp_path, story):
+    at_read = stride = 15  # 1 tries every read, and takes minutes
+    while story(World(tmp_path / str(at_read)), at_read):
+        at_read += stride
+    assert at_read > 3 * stride
