@@ -464,3 +464,17 @@ def test_a_learner_that_lost_its_data_before_it_heard_of_a_leader_is_told_the_cu
     world.timers("a", "b", "c", "d")
     assert files.load_failures(d.host).entries == ()
     assert d.host.etcd_at(LOCALHOST).get(b"early") == b"kept"
+
+
+def test_a_replaced_learner_has_a_new_hour_to_start(world):
+    world.etcd.catch_up_seconds = 10**6
+    world.admit("d")
+    world.timers("a", "d", seconds=5.0, rounds=4)
+    world.net.clock.sleep(3600)
+    lose(world, "d")
+    first = own_id(world, "d")
+    assert isinstance(recover(world, "d"), Done)
+    second = own_id(world, "d")
+    world.net.clock.sleep(10)
+    world.tend("a")  # before d's etcd has started
+    assert own_id(world, "d") == second != first

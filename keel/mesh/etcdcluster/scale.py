@@ -222,6 +222,8 @@ def _readd(
         result = _take_out(host, old, snapshot)
         if isinstance(result, Waiting):
             return result
+        if old.learner:  # or the new one would inherit its time, and go as one that never started
+            _update_log(host, [member for member in snapshot.view.members if member is not old])
     elif scaleplan.former_id(files.load_learner_log(host), asker.key) is None:
         # removed by hand, so its old ID is unknown; any ID tells it to give up its data
         _retire(host, asker.key, EtcdMemberId(int.from_bytes(host.random.bytes(8))))
