@@ -14,7 +14,7 @@ from keel.outcome import Result
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
-from tests.flow.removing import sign
+from tests.flow.removing import finish, sign
 from tests.flow.world import World
 
 NAMES = "abcde"
@@ -89,3 +89,13 @@ def test_of_two_that_were_removed_each_goes_by_what_the_members_say_then(world):
     (cluster,) = world.etcd.births()
     assert (found.result, len(cluster.members)) == (Result.DONE, 3)
     assert world.net.clock.monotonic() == before  # nobody who is a member still is silent
+
+
+def test_a_removal_that_waits_beside_another_names_its_own_member(world):
+    """b's etcd keeps the quorum, but its keel cannot say so."""
+    world.etcd.lead("a")
+    world.host("b").paths.etcd_cluster.write_bytes(b"")
+    for name in "cd":
+        sign(world, "a", name)
+    for name in "cd":
+        assert finish(world, "a", name).waiting[0].what == f"the end of {name}'s place in etcd"

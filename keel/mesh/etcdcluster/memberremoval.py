@@ -1,8 +1,8 @@
 """What a removal from the mesh does in etcd: the checks before it, and `member remove` after it.
 
 etcd comes last, once the removal counts and the WireGuard peer is gone; any member's tend finishes
-it. Only one of two voters leaves etcd first, while both can still agree. A local block leaves
-etcd's list alone.
+it. With just two voters etcd comes first, while both can still agree. A local block leaves etcd's
+list alone.
 """
 
 from __future__ import annotations
@@ -235,7 +235,8 @@ def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiti
     deadline = Deadline.after(host.clock, SETTLE_SECONDS)
     while waiting := take_out_removed(State(host, node)).waiting:
         if deadline.passed(host.clock):
-            return next((wait for wait in waiting if name in wait.what), waiting[0])
+            what = quorumpolicy.end_of(name_of(node.roster, key))
+            return next((wait for wait in waiting if wait.what == what), waiting[0])
         host.clock.sleep(PAUSE_SECONDS)
     was_listed = node.roster.founding.address_of(key) in _recorded(State(host))
     return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
