@@ -65,7 +65,7 @@ def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
         return host.etcd_at(address)
 
     restarts = replace(host, etcd_at=and_restarts)
-    stalemember.count_disk_age(State(restarts, world.loaded("b")), world.spec("b"))
+    stalemember.count_disk_age(State(restarts, world.loaded("b")))
     world.tend("b")
     world.tend("b")
     assert files.load_lived(host).counter == before + 2
