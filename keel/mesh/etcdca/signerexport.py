@@ -33,7 +33,6 @@ from keel.types import Fingerprint, MeshId, Secret, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
 MIN_PASSPHRASE = 12
-PING_SECONDS = 10.0
 EXPORTED_WITHIN = timedelta(days=7)
 
 
@@ -89,10 +88,10 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     instead = f"with the same root, instead of {gone}; nothing restarts"
     host.begin(Plan.of((True, "sign", "this node", instead)))
     state = decrypt(host, source, ask()) if ask else signerstate.collect(host, node, source)
-    with store.locked(host, "the mesh"):
-        node = store.require(host)
+    with State(host).locked() as current:
+        node = current.node
         raw = signerrecord.draft_takeover(host, node, state)
-        now, previous = host.clock.now(), signer.obeyed(State(host)) or state.signer
+        now, previous = host.clock.now(), signer.obeyed(current) or state.signer
         files.save_restored(host, Restored(since=now, heard=(previous,)))  # not to be waited for
         signerstate.stage(host, structs.replace(state, time=now))
         files.save_signing_record(host, raw)
@@ -109,8 +108,9 @@ def _announce(host: Host) -> None:
 
 def _require_signer_gone(host: Host, node: Node) -> str:
     """Refuse unless another member is the signer and does not answer. Returns its name."""
-    key = signer.obeyed(State(host))
-    if key is None or not files.load_roots(host):
+    state = State(host, node)
+    key = signer.obeyed(state)
+    if key is None or not state.roots:
         raise Refused(
             "no-certificate",
             "this node is no member of the etcd cluster, and knows no signer",
@@ -122,7 +122,7 @@ def _require_signer_gone(host: Host, node: Node) -> str:
     name = members.name_of(node.roster, key) if member is None else member.display
     if member is not None:
         host.console.waiting(f"asking {name} whether it still signs")
-        answers = broadcast.ping(host, node, (member,), timeout_seconds=PING_SECONDS)
+        answers = broadcast.ping(host, node, (member,))
         if broadcast.answered(answers):
             raise Refused(
                 "signer-answers",
@@ -146,9 +146,9 @@ def begin_new_root(host: Host, node: Node) -> None:
             (True, "wait", "the operator", "`keel mesh etcd rotate-ca drop-old` ends the old root"),
         )
     )
-    with store.locked(host, "the mesh"):
-        node = store.require(host)
-        old = signer.signing_root(State(host)) or files.load_roots(host)[0]
+    with State(host).locked() as current:
+        node = current.node
+        old = signer.signing_root(current) or current.roots[0]
         number = signerrecord.next_epoch(host, node)  # above the number of any earlier root
         stalesigner.ask_first(host)  # sign nothing until every running etcd has loaded the new root
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
@@ -160,9 +160,10 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     """Refuse until every capable member would follow a new root: the old signer, `name`, must be
     removed, and this node must be a trust root of each."""
     refuse_removed(host, node)
-    gone = signer.obeyed(State(host))
+    state = State(host, node)
+    gone = signer.obeyed(state)
     others = [member for member in healthprobe.capable_others(node) if member.key != gone]
-    answers = healthprobe.probe(State(host, node), others)
+    answers = healthprobe.probe(state, others)
     epoch = signer.held_epoch(State(host))
     if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
         raise Refused(

@@ -14,12 +14,7 @@ from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.records import in_range
 from keel.outcome import Step
 from keel.publicrecord import PublicRecord
-from keel.types import (
-    Capability,
-    EtcdClusterId,
-    Fingerprint,
-    FormationId,
-)
+from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"
 PROBE_SECONDS = 8.0  # two round trips and a lost packet, within the 15 s that a joiner waits
