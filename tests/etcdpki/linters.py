@@ -59,15 +59,7 @@ def good_chains() -> Iterator[tuple[str, Chain]]:
     for name, (root, under, now) in members.items():
         for kind, factory in ((Kind.MEMBER, make.member), (Kind.CLIENT, make.client)):
             leaf = factory(under, now=now).leaf
-            yield (
-                f"good {name} {kind}",
-                Chain(
-                    root=root.certificate,
-                    intermediate=under.certificate,
-                    leaf=leaf,
-                    leaf_kind=kind,
-                ),
-            )
+            yield f"good {name} {kind}", Chain(root.certificate, under.certificate, leaf, kind)
 
 
 def good_crls() -> Iterator[tuple[str, Authority, bytes]]:
@@ -87,11 +79,7 @@ def good_crls() -> Iterator[tuple[str, Authority, bytes]]:
         ("second generation", two, entries),
         ("rsa", other, entries),
     ):
-        yield (
-            f"good crl {name}",
-            signer,
-            crls.new_crl(signer, revoked, number=7, now=make.NOW),
-        )
+        yield f"good crl {name}", signer, crls.new_crl(signer, revoked, number=7, now=make.NOW)
 
 
 def write_chain(out: Path, case: str, chain: Chain, linters: frozenset[str]) -> list[Run]:
@@ -101,28 +89,12 @@ def write_chain(out: Path, case: str, chain: Chain, linters: frozenset[str]) -> 
         (out / place / f"{name}.pem").write_bytes(certs.pem(getattr(chain, name)))
     when = int(chain.leaf.not_valid_before_utc.timestamp()) + 7200
     purposes = ["sslclient"] if chain.leaf_kind is Kind.CLIENT else ["sslserver", "sslclient"]
-    return [
-        *(
-            _run(case, OPENSSL, *_verify(place, when, purpose))
-            for purpose in purposes
-            if OPENSSL in linters
-        ),
-        *(
-            _run(case, ZLINT, f"{place}/{name}.pem")
-            for name in ("root", "intermediate", "leaf")
-            if ZLINT in linters
-        ),
-        *(
-            _run(case, PKILINT, "cert", f"{place}/{name}.pem")
-            for name in ("root", "intermediate", "leaf")
-            if PKILINT in linters
-        ),
-        *(
-            _run(case, PKILINT_CHAIN, "chain", f"{place}/{issuer}.pem", f"{place}/{subject}.pem")
-            for issuer, subject in (("root", "intermediate"), ("intermediate", "leaf"))
-            if PKILINT_CHAIN in linters
-        ),
-    ]
+    root, middle, leaf = (f"{place}/{name}.pem" for name in ("root", "intermediate", "leaf"))
+    runs = [_run(case, OPENSSL, *_verify(place, when, purpose)) for purpose in purposes]
+    for file in (root, middle, leaf):
+        runs += [_run(case, ZLINT, file), _run(case, PKILINT, "cert", file)]
+    runs += [_run(case, PKILINT_CHAIN, "chain", *pair) for pair in ((root, middle), (middle, leaf))]
+    return [run for run in runs if run.linter in linters]
 
 
 def write_crl(
@@ -152,7 +124,7 @@ def write_all(out: Path) -> list[Run]:
         runs += write_crl(out, case, signer, raw, CRL_LINTERS)
     for defect in CERTIFICATES:
         made = write_chain(out, defect.name, defect.chain(), defect.linters)
-        runs += _displeased(made, defect.kind)
+        runs += _expect_complaints(made, defect.kind)
     revoked = make.intermediate().certificate
     entry = Revoked(serial=certs.serial_of(revoked), reason=Reason.CESSATION, at=make.NOW)
     raw = crls.new_crl(make.root(), [entry], number=7, now=make.NOW)
@@ -160,7 +132,7 @@ def write_all(out: Path) -> list[Run]:
     return [*runs, *(replace(run, complains=True) for run in made)]
 
 
-def _displeased(runs: list[Run], kind: Kind) -> list[Run]:
+def _expect_complaints(runs: list[Run], kind: Kind) -> list[Run]:
     """Only the runs that look at the one wrong certificate: of openssl's the server's (the
     client's when it is a client leaf), of a linter's the one over its file."""
     file = {Kind.ROOT: "root", Kind.INTERMEDIATE: "intermediate"}.get(kind, "leaf")
@@ -183,16 +155,14 @@ def _verify(place: str, when: int, purpose: str) -> list[str]:
 
 def _verify_revocation(place: str) -> list[str]:
     when = str(int(make.NOW.timestamp()) + 60)
-    files = ["-CAfile", f"{place}/root.pem", "-CRLfile", f"{place}/crl.pem"]
-    return [
-        "verify",
-        "-x509_strict",
-        "-attime",
-        when,
-        "-crl_check",
-        *files,
+    files = [
+        "-CAfile",
+        f"{place}/root.pem",
+        "-CRLfile",
+        f"{place}/crl.pem",
         f"{place}/intermediate.pem",
     ]
+    return ["verify", "-x509_strict", "-attime", when, "-crl_check", *files]
 
 
 def _run(case: str, linter: str, *arguments: str) -> Run:
@@ -211,22 +181,24 @@ def faults(runs: Sequence[Run], out: Path, needed: str, pkilint: Path) -> list[s
     program = str(pkilint / "bin/python") if needed == PKILINT else needed
     if not mine or shutil.which(program) is None:
         return [f"{needed}: not here, or nothing to look at"]
-    said = _said(mine, out, needed, program)
+    complaints = _complaints(mine, out, needed, program)
     return [
-        f"{run.linter}: {run.case}: wanted {'a' if run.complains else 'no'} complaint: {words!r}"
-        for run, words in zip(mine, said, strict=True)
-        if bool(words) != run.complains
+        f"{run.linter}: {run.case}: wanted {'a' if run.complains else 'no'} complaint: {text!r}"
+        for run, text in zip(mine, complaints, strict=True)
+        if bool(text) != run.complains
     ]
 
 
-def _said(runs: Sequence[Run], out: Path, needed: str, program: str) -> list[str]:
+def _complaints(runs: Sequence[Run], out: Path, needed: str, program: str) -> list[str]:
     """What it says about each run; an empty text is no complaint."""
     if needed == OPENSSL:
         done = [_process(out, program, *run.arguments) for run in runs]
         return [each.stderr + each.stdout if each.returncode else "" for each in done]
     if needed == ZLINT:
-        found = [_process(out, program, "-includeSources", SOURCES, *run.arguments) for run in runs]
-        return [_bad(json.loads(each.stdout)) for each in found]
+        results = [
+            _process(out, program, "-includeSources", SOURCES, *run.arguments) for run in runs
+        ]
+        return [_bad(json.loads(each.stdout)) for each in results]
     # all in one process: starting it takes most of a second
     script = Path(__file__).with_name("pkilint_all.py").resolve()
     asked = json.dumps([run.arguments for run in runs])

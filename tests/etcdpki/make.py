@@ -91,48 +91,25 @@ def member(
     return Credential(leaf=leaf, chain=(under.certificate,), key=own)
 
 
-def server(
+def _leaf_of_root(
+    kind: Kind,
     under: Authority | None = None,
     *,
+    name: str,
     address: IPv6Address = ADDRESS,
-    name: str = "b",
     now: datetime = NOW,
 ) -> Credential:
-    """Of the client port."""
     under = under or root()
-    own = key_under("server", under)
-    certificate = etcdpki.sign_leaf(
-        under,
-        Kind.SERVER,
-        etcdpki.new_request(own, address),
-        address=address,
-        name=name,
-        serial=serial(f"server {now}"),
-        now=now,
+    own = key_under(kind.value, under)
+    request, number = etcdpki.new_request(own, address), serial(f"{kind} {now}")
+    leaf = etcdpki.sign_leaf(
+        under, kind, request, address=address, name=name, serial=number, now=now
     )
-    return Credential(leaf=certificate, chain=(), key=own)
+    return Credential(leaf=leaf, chain=(), key=own)
 
 
-def program(
-    under: Authority | None = None,
-    *,
-    address: IPv6Address = ADDRESS,
-    name: str = "patroni",
-    now: datetime = NOW,
-) -> Credential:
-    """Of a program that the member got it for."""
-    under = under or root()
-    own = key_under("program", under)
-    certificate = etcdpki.sign_leaf(
-        under,
-        Kind.PROGRAM,
-        etcdpki.new_request(own, address),
-        address=address,
-        name=name,
-        serial=serial(f"program {now}"),
-        now=now,
-    )
-    return Credential(leaf=certificate, chain=(), key=own)
+server = functools.partial(_leaf_of_root, Kind.SERVER, name="b")
+program = functools.partial(_leaf_of_root, Kind.PROGRAM, name="patroni")
 
 
 def client(

@@ -15,10 +15,9 @@ from tests.raises import raises
 
 @pytest.mark.parametrize("defect", CERTIFICATES, ids=lambda defect: defect.name)
 def test_a_wrong_certificate_is_refused_by_the_rule_it_breaks(defect):
-    certificate, issuer = defect.chain().subject(defect.kind)
-    with pytest.raises(PkiRejected) as caught:
-        profile_check(defect.kind, certificate, issuer, address=defect.address)
-    assert caught.value.check == defect.check
+    issuer = make.root() if defect.kind is Kind.INTERMEDIATE else make.intermediate()
+    with raises(PkiRejected, defect.check):
+        profile_check(defect.kind, defect.certificate, issuer.certificate, address=make.ADDRESS)
 
 
 @pytest.mark.parametrize(("name", "called"), [("b", ["b", f"b.{make.MESH}"]), ("", [])])
