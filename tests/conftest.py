@@ -1,9 +1,11 @@
 """What holds for every test."""
 
+import functools
+import gc
 import os
 import tempfile
 from collections import Counter
-from pathlib import Path
+from pathlib import Path, PosixPath
 
 from _pytest.terminal import TerminalReporter
 from hypothesis import settings
@@ -27,7 +29,29 @@ def _in_memory() -> None:
         os.environ["TMPDIR"] = tempfile.tempdir = str(MEMORY)
 
 
+def _cache_path_joins() -> None:
+    """Share the result of `path / "name"`. Simulated nodes build the same few hundred paths in
+    every pass, and pathlib parses each new one again: a tenth of the flow tests' time."""
+    join = PosixPath.__truediv__
+
+    @functools.lru_cache(maxsize=4096)
+    def cached(path: str, name: str) -> Path:
+        return PosixPath(path, name)
+
+    PosixPath.__truediv__ = lambda path, name: (
+        cached(str(path), name) if type(name) is str else join(path, name)
+    )
+
+
 _in_memory()
+_cache_path_joins()
+gc.set_threshold(50_000)
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector off the modules and collected tests, also in forked children."""
+    gc.freeze()
+
 
 KILLED = "killed at"
 """The property in which a kill test says (story, revival, points died at, points there are)."""

@@ -95,6 +95,9 @@ class RecordingDisk(Disk):
         self._happen("sync_dir", path)
 
     def _below(self, path: Path) -> str:
+        text, root = str(path), f"{self._root}/"
+        if text.startswith(root):  # relative_to is slower than the write itself
+            return text.removeprefix(root)
         return str(path.relative_to(self._root))
 
     def _happen(
