@@ -41,6 +41,14 @@ mount -t overlay overlay "$disk/root" \
     -o "lowerdir=$2,upperdir=$disk/upper,workdir=$disk/work,index=off,metacopy=off,redirect_dir=off"
 """
 
+# $1 name. Each appliance gets a small TCP hash table of its own, sized by the namespace that makes
+# it (Linux 6.1). Otherwise every read of /proc/net/tcp6 walks this machine's whole table.
+ADD_NAMESPACE = """
+size=/proc/sys/net/ipv4/tcp_child_ehash_entries
+[ ! -w $size ] || echo 1024 > $size
+exec ip netns add "$1"
+"""
+
 # $1 name, $2 machine name, $3 control group. A given network namespace does not bring CAP_NET_ADMIN
 # along, as a private one does. Leaves systemd-nspawn behind, a child of the anchor.
 BOOT = """
@@ -111,7 +119,7 @@ class Machine:
         self._within("umount", "--lazy", f"{anchor.DISKS}/{self.name}/root")
 
     def add_namespace(self) -> None:
-        self._within("ip", "netns", "add", self.name)
+        self._within("unshare", "--net", "sh", "-c", ADD_NAMESPACE, "add", self.name)
 
     def delete_namespace(self) -> None:
         """What a power cut takes along: interfaces, addresses, routes, rules, sysctls."""

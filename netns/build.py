@@ -33,9 +33,9 @@ cp -a /run/source /build/source
 cd /build/source
 chown -R root:root .
 DEB_BUILD_OPTIONS=nocheck dpkg-buildpackage -us -uc -b
-lintian --allow-root --fail-on error,warning --info --color never ../*.changes
 cp ../*.deb /run/out/
 """
+LINT = "lintian --allow-root --fail-on error,warning --info --color never ../*.changes"
 INSTALL = """
 apt-get install -q -y --no-install-recommends /run/packages/*.deb
 rm -rf /var/log/apt /var/log/dpkg.log /var/lib/apt/lists/*
@@ -70,10 +70,10 @@ def packages(checkout: Path = CHECKOUT) -> Path | None:
         return None
     names = files(checkout)
     key = hashlib.sha256(
-        f"{digest(checkout, names)} {image.RECIPES['build'].key()} {BUILD}".encode()
+        f"{digest(checkout, names)} {image.RECIPES['build'].key()} {BUILD}{LINT}".encode()
     ).hexdigest()
     target = image.cache() / "packages" / key[:12]
-    return image.made_once(target, partial(_build, partial(copied, checkout, names)))
+    return image.made_once(target, partial(_build, partial(copied, checkout, names), BUILD + LINT))
 
 
 def released_packages() -> Path:
@@ -81,7 +81,7 @@ def released_packages() -> Path:
     recipe = f"{LAST_RELEASE} {image.RECIPES['build'].key()} {BUILD}"
     key = hashlib.sha256(recipe.encode()).hexdigest()
     target = image.cache() / "packages" / key[:12]
-    return image.made_once(target, partial(_build, _unpack_release))
+    return image.made_once(target, partial(_build, _unpack_release, BUILD))
 
 
 def package_layer(base: str = "appliance") -> Path | None:
@@ -138,7 +138,7 @@ def _unpack_release(source: Path) -> None:
     archive.unlink()
 
 
-def _build(fill: Callable[[Path], object], scratch: Path) -> None:
+def _build(fill: Callable[[Path], object], script: str, scratch: Path) -> None:
     image.layer("build")
     say("building the packages")
     source = scratch / "source"
@@ -148,7 +148,7 @@ def _build(fill: Callable[[Path], object], scratch: Path) -> None:
     log = scratch / "log"
     run_in_layers(
         image.roots("build"),
-        BUILD,
+        script,
         what="building the packages",
         binds={source: "/run/source", scratch / "out": "/run/out"},
         log=log,

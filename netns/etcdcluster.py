@@ -19,6 +19,7 @@ from netns.topology import Name
 
 ETCDCTL = """\
 env=/run/etcdctl.env
+[ -e $env ] || [ -d /var/lib/keel/etcd/leaf ] || { echo "no certificate yet" >&2; exit 1; }
 [ $env -nt /var/lib/keel/etcd/leaf ] || { keel mesh etcd env >$env.$$ && mv $env.$$ $env; } || exit
 . $env
 exec etcdctl "$@"

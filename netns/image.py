@@ -67,13 +67,21 @@ BARE = Recipe(
         *("openssh-server", "curl", "openssl", "ca-certificates"),
     ),
     # No network in a lab: what would look for one is masked. The ssh keys are everybody's, which
-    # harms nobody here.
+    # harms nobody here. Dozens of appliances share this machine's cores, so they skip boot work
+    # that a container has no use for, and Go programs keep no second thread spinning.
     setup="""
         for unit in apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer \\
                 e2scrub_all.timer fstrim.timer systemd-networkd-wait-online.service \\
-                getty.target console-getty.service; do
+                getty.target console-getty.service ldconfig.service \\
+                systemd-journal-catalog-update.service; do
             ln -sf /dev/null "/etc/systemd/system/$unit"
         done
+        mkdir -p /etc/systemd/system-generators /etc/systemd/system.conf.d
+        for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update tpm2; do
+            ln -s /dev/null "/etc/systemd/system-generators/systemd-$name-generator"
+        done
+        printf '[Manager]\\nDefaultEnvironment=GOMAXPROCS=1\\n' > /etc/systemd/system.conf.d/lab.conf
+        echo 'Acquire::Languages "none";' > /etc/apt/apt.conf.d/90lab
         mkdir -p /var/log/journal /etc/systemd/journald.conf.d
         printf '[Journal]\\nRateLimitIntervalSec=0\\n' > /etc/systemd/journald.conf.d/lab.conf
         rm -f /etc/hostname /etc/resolv.conf

@@ -24,9 +24,9 @@ python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 export COVERAGE_CORE=sysmon
 pytest="python3 -m pytest -n 2 --dist worksteal"
+$pytest -m "not tools and (slow or fuzz)" tests  # first: a long test at the end would run alone
 $pytest -m "not tools and not slow and not fuzz and not long and not exhaustive" \\
     --cov --cov-config=tests/coveragerc --cov-report=term-missing:skip-covered tests
-$pytest -m "not tools and (slow or fuzz)" tests
 """
 
 

@@ -72,7 +72,9 @@ class Shaper:
     def offer(self, pair: Pair, packet: bytes, now: float) -> None:
         """A packet enters the link at `now`."""
         quality = self._qualities.get(pair)
-        counters = self.counters.setdefault(pair, Counters())
+        counters = self.counters.get(pair)
+        if counters is None:
+            counters = self.counters[pair] = Counters()
         if quality is None or quality.cut:
             counters.cut += 1
             return
