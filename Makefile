@@ -23,7 +23,7 @@ $(VENV)/done: pyproject.toml
 .PHONY: venv
 venv: $(VENV)/done ## the pinned Python environment of developers, cached outside the checkout
 
-# Read again and assertions rewritten anew, the tests' modules cost each worker twice the time.
+# Without cached bytecode, each worker takes twice as long to collect the tests.
 test lives slow coverage kill kill-all fuzz: export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: test
@@ -52,7 +52,7 @@ kill-all: venv ## every flow killed at every one of its effects; takes two hours
 	$(PY) -m pytest -n 2 --dist worksteal -m exhaustive tests/flow
 
 .PHONY: fuzz
-fuzz: venv ## ten thousand generated messages to every door of the channel
+fuzz: venv ## ten thousand generated messages to every endpoint of the channel
 	$(PY) -m pytest -n 2 --dist worksteal -m fuzz tests
 
 .PHONY: lint
@@ -65,6 +65,6 @@ lint: venv ## ruff, mypy, import contracts, spelling, and that each of them can 
 	$(PY) -m pytest -m tools tests/house
 
 .PHONY: format
-format: venv ## let ruff lay the code out
+format: venv ## format the code with ruff
 	$(VENV)/bin/ruff format .
 	$(VENV)/bin/ruff check --fix .

@@ -72,7 +72,7 @@ def start(state: Path, group: str) -> int:
 
 
 def cpu_seconds(pid: int, group: str) -> float:
-    """What a lab's appliances have computed, those that are off by now too."""
+    """The CPU seconds that a lab's appliances have used, including those now off."""
     stat = Path(f"/proc/{pid}/root{CONTROL_GROUPS}/{group}/cpu.stat").read_text()
     return int(stat.split()[1]) / 1e6
 

@@ -96,7 +96,7 @@ class Machine:
         return Path(f"/proc/{self.anchor_pid}/root{anchor.CONTROL_GROUPS}/{self._group}")
 
     def create(self, lower: Sequence[Path], mode: Mode) -> None:
-        """Make the disk and what an installer would have written on it."""
+        """Make the disk, with the files that an installer would write."""
         self.mount(lower)
         machine_id = hashlib.sha256(f"{self.instance} {self.name}".encode()).hexdigest()[:32]
         hosts = f"127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 {self.name}\n"
@@ -122,7 +122,8 @@ class Machine:
         self._within("unshare", "--net", "sh", "-c", ADD_NAMESPACE, "add", self.name)
 
     def delete_namespace(self) -> None:
-        """What a power cut takes along: interfaces, addresses, routes, rules, sysctls."""
+        """Drop the network state, as a power cut does: interfaces, addresses, routes, rules,
+        sysctls."""
         if Path(f"/proc/{self.anchor_pid}/root/run/netns/{self.name}").exists():
             self._within("ip", "netns", "delete", self.name)
 
@@ -167,10 +168,8 @@ class Machine:
         return None
 
     def command(self, argv: Sequence[str]) -> list[str]:
-        """What to run on this machine so that `argv` runs in the appliance, with the rights of its
-        systemd and no others: this machine's clock and modules are all appliances'. Raises
-        NotRunning.
-        """
+        """The host command that runs `argv` in the appliance, with only its systemd's capabilities:
+        the clock and the kernel modules are shared with the host. Raises NotRunning."""
         leader = self.leader()
         if leader is None:
             raise NotRunning(self.name)
@@ -179,13 +178,11 @@ class Machine:
         return [*enter, *bounded, "env", "-i", *ENVIRONMENT, *argv]
 
     def network_command(self, argv: Sequence[str]) -> list[str]:
-        """The same with this machine's files and programs: only the network is the appliance's."""
+        """The host command that runs `argv` with the host's files and the appliance's network."""
         return within(self.anchor_pid, ["ip", "netns", "exec", self.name, *argv])
 
     def booted(self) -> bool:
-        """Whether systemd has started everything, or failed to, but for what may wait for other
-        appliances: an etcd waits for its quorum.
-        """
+        """Whether systemd has finished booting, except for an etcd that waits for its quorum."""
         try:
             command = self.command(["systemctl", "is-system-running"])
         except NotRunning:
@@ -197,7 +194,6 @@ class Machine:
         return verdict in ("running", "degraded")
 
     def failed_units(self) -> list[str]:
-        """The units that failed."""
         argv = ["systemctl", "--failed", "--plain", "--no-legend"]
         return run(self.command(argv), timeout=SHORT_PATIENCE_SECONDS).stdout.splitlines()
 
@@ -206,7 +202,7 @@ class Machine:
 
 
 def only_waits(jobs: str) -> bool:
-    """Whether what `systemctl list-jobs` shows at work is only what may take for ever."""
+    """Whether etcd is the only running job in `systemctl list-jobs`, apart from timers' passes."""
     rows = [line.split() for line in jobs.splitlines()]
     running = {unit for _, unit, _, state in rows if state == "running"}
     return running - PASSES == {WAITS_FOR_OTHERS}
@@ -225,7 +221,7 @@ def _bounding_set(pid: str) -> int:
 
 
 def within(anchor_pid: int, argv: Sequence[str]) -> list[str]:
-    """What to run so that `argv` runs in the lab's own namespaces."""
+    """The host command that runs `argv` in the lab's namespaces."""
     return ["nsenter", "-t", str(anchor_pid), "-m", "-p", "--", *argv]
 
 

@@ -1,7 +1,7 @@
 """`make bench`: keel beside bare etcd in the same run, on the same appliances and links.
 
-Prints a table; docs/figures.md has today's figures. `netns/bench birth rejoin` measures those two
-alone.
+Prints a table; docs/figures.md has today's figures. `netns/bench bootstrap rejoin` measures only
+those two.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from netns import build, etcdcluster, mesh
-from netns.benches import alone, bare, birth, cuts, rotation, weight, writes
+from netns.benches import alone, bare, bootstrap, cuts, rotation, weight, writes
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
 from netns.cli import EXPECTED
@@ -30,11 +30,11 @@ THREE = names(3)
 
 
 class Part(StrEnum):
-    """What can be asked for by name."""
+    """A benchmark that can be selected by name."""
 
     CERTS = "certs"
     SCALE = "scale"
-    BIRTH = "birth"
+    BOOTSTRAP = "bootstrap"
     SHORT = "short"
     JOIN = "join"
     LEARNER = "learner"
@@ -44,13 +44,13 @@ class Part(StrEnum):
     ROTATION = "rotation"
 
 
-BORN = (Part.BIRTH, Part.SHORT, Part.JOIN, Part.LEARNER)
+FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
 PAIRED = (Part.WRITES, Part.REJOIN, Part.ROTATION)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """What is run."""
+    """The parsed command line."""
 
     parts: tuple[Part, ...]
     rounds: int = ROUNDS
@@ -58,7 +58,7 @@ class Wanted:
 
 
 def wanted(argv: Sequence[str]) -> Wanted:
-    """The command line; nothing named is all."""
+    """Parse the command line; without names, all parts run."""
     top = argparse.ArgumentParser(prog="netns/bench", description=__doc__.splitlines()[0])
     top.add_argument("parts", metavar="PART", nargs="*", help=", ".join(Part))
     top.add_argument("--rounds", type=int, default=ROUNDS, help="of what is done by turns")
@@ -85,10 +85,10 @@ def main(argv: Sequence[str] | None = None) -> int:
             found += alone.certificates()
         if Part.SCALE in asked.parts:
             found += alone.simulation()
-        if set(asked.parts) & {*BORN, *PAIRED}:
+        if set(asked.parts) & {*FROM_TWO, *PAIRED}:
             build.package_layer()
-        if set(asked.parts) & set(BORN):
-            found += born(asked)
+        if set(asked.parts) & set(FROM_TWO):
+            found += from_two(asked)
         if Part.WEIGHT in asked.parts:
             found += weighed()
         if set(asked.parts) & set(PAIRED):
@@ -103,33 +103,33 @@ def main(argv: Sequence[str] | None = None) -> int:
     return 0
 
 
-def born(asked: Wanted) -> list[Row]:
-    """What begins with two members and an invite: one lab, loaded anew each time."""
+def from_two(asked: Wanted) -> list[Row]:
+    """Run the parts that start from two members and an invite, reloading that snapshot for each."""
     found: list[Row] = []
-    lab = Lab(f"{_instance()}-born")
+    lab = Lab(f"{_instance()}-joins")
     snapshot = f"{lab.instance}-two"
     try:
         with lab:
             lab.up(members=4, link=STANDARD)
             describe(lab)
-            token = birth.two_members(lab, snapshot)
-            if Part.BIRTH in asked.parts:
-                found += birth.births(lab, snapshot, token, asked.rounds, out)
+            token = bootstrap.two_members(lab, snapshot)
+            if Part.BOOTSTRAP in asked.parts:
+                found += bootstrap.bootstraps(lab, snapshot, token, asked.rounds, out)
             if Part.JOIN in asked.parts:
                 lab.load(snapshot)
-                found.append(birth.plain_join(lab, token))
+                found.append(bootstrap.plain_join(lab, token))
             if set(asked.parts) & {Part.LEARNER, Part.SHORT}:
                 lab.load(snapshot)
-                found.append(birth.promotion(lab, token))
+                found.append(bootstrap.promotion(lab, token))
             if Part.SHORT in asked.parts:
-                found += birth.commands(lab, birth.round_trip(lab, birth.B))
+                found += bootstrap.commands(lab, bootstrap.round_trip(lab, bootstrap.B))
     finally:
         forget_snapshot(snapshot)
     return found
 
 
 def paired(asked: Wanted) -> list[Row]:
-    """What is done to two clusters at once: two labs from one snapshot, one of them bare."""
+    """Run the parts that compare two clusters from one snapshot: keel's and a bare one."""
     instance = _instance()
     ours = Side(label="keel", lab=Lab(f"{instance}-keel"), unit="etcd.service")
     theirs = Side(label="bare", lab=Lab(f"{instance}-bare"), unit=bare.UNIT)
@@ -158,7 +158,7 @@ def paired(asked: Wanted) -> list[Row]:
 
 
 def weighed() -> list[Row]:
-    """A mesh of today's and one of the last release, side by side."""
+    """Compare a mesh of this checkout with one of the last release."""
     today, before = Lab(f"{_instance()}-today"), Lab(f"{_instance()}-before")
     with today, before:
         for lab, base in ((today, "appliance"), (before, "released")):
@@ -168,11 +168,11 @@ def weighed() -> list[Row]:
 
 
 def make_ready(side: Side) -> None:
-    """The standard link, and etcd as this side has it."""
+    """Set the standard link and start this side's etcd."""
     for name in THREE:
         side.lab.set_link(name, STANDARD)
     if side.unit == bare.UNIT:
-        bare.lay(side.lab, THREE, "bare")
+        bare.install(side.lab, THREE, "bare")
         bare.without_keel(side.lab, THREE)
         for name in THREE:
             side.lab.exec(name, bare.START)

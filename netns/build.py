@@ -2,7 +2,7 @@
 `netns/build` is its command.
 
 Both are kept in the cache, the packages under a hash of the sources, the layer under a hash of the
-packages. `netns/`, `tests/` and `.ci/` are no sources: a change of a scenario builds nothing anew.
+packages. `netns/`, `tests/` and `.ci/` are no sources: a change of a scenario builds nothing again.
 """
 
 from __future__ import annotations
@@ -23,8 +23,7 @@ from netns.sandbox import SandboxFailed, run_in_layers
 CHECKOUT = Path(__file__).resolve().parent.parent
 NO_SOURCES = ("netns/", "tests/", ".ci/")
 LAST_RELEASE = "d75afd2753d97972e75124ed218645d5303c32d0"
-"""What members run that are not upgraded yet. Each release moves it on, and with it what is kept of
-such members in tests/state."""
+"""The commit that upgrades are tested from. Each release updates it, together with tests/state."""
 
 # The copy is writable and the checkout is not touched. Tests have their own ways to run.
 BUILD = """
@@ -43,7 +42,7 @@ rm -rf /var/log/apt /var/log/dpkg.log /var/lib/apt/lists/*
 
 
 def files(checkout: Path, *, skipped: tuple[str, ...] = NO_SOURCES) -> list[Path]:
-    """What the packages are made of: tracked files and new ones that aren't ignored."""
+    """The source files: tracked ones, and new ones that are not ignored."""
     argv = ["git", "-c", "safe.directory=*", "ls-files", "-z", "--cached", "--others"]
     argv += ["--exclude-standard"]
     listed = subprocess.run(argv, cwd=checkout, check=True, capture_output=True, text=True).stdout
@@ -118,7 +117,7 @@ def installed_version(layers: Sequence[Path], package: str) -> str:
 
 
 def copied(checkout: Path, names: Iterable[Path], target: Path) -> Path:
-    """Those files of the checkout in a directory where a build may leave what it makes."""
+    """Copy these files of the checkout to a directory that a build may write to."""
     for name in names:
         (target / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(checkout / name, target / name, follow_symlinks=False)

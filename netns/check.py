@@ -119,7 +119,7 @@ def lab_name(scenario: Scenario, run: int) -> str:
 
 
 def in_order(scenarios: Sequence[Scenario], required: Sequence[str]) -> list[Scenario]:
-    """As required.txt lists them: the long ones first, so that the last to end is a short one."""
+    """Sort as in required.txt: long scenarios first, so that the run ends with short ones."""
     places = {name: place for place, name in enumerate(required)}
     return sorted(scenarios, key=lambda one: places.get(one.name, len(places)))
 
@@ -159,7 +159,7 @@ def run_scenario(scenario: Scenario, run: int) -> Result:
 
 
 def reason(error: Exception) -> str:
-    """The scenario's own line that raised, and what was raised; bounded."""
+    """The exception and the scenario's line that raised it, truncated."""
     frames = traceback.extract_tb(error.__traceback__)
     inside = [one for one in frames if Path(one.filename).parent.name == "scenarios"] or frames
     place = f"{Path(inside[-1].filename).name}:{inside[-1].lineno}"
@@ -177,7 +177,7 @@ def run_all(
     work: Work | None = None,
     clean: Callable[[Scenario, int], None] | None = None,
 ) -> list[Result]:
-    """Each in a process and a lab of its own, so many side by side (C3, C4)."""
+    """Run each scenario in its own process and lab, `at_once` in parallel (C3, C4)."""
     run = os.getpid()
     each = partial(_run_apart, run=run, work=work or _run_named, clean=clean or _take_down)
     pool = ThreadPoolExecutor(at_once)
@@ -187,14 +187,14 @@ def run_all(
         pool.shutdown(cancel_futures=True)
         for name in {snapshot_name(one, run) for one in scenarios}:
             forget_snapshot(name)
-            image.forget_turns(name)
+            image.remove_lock(name)
 
 
 def _run_apart(
     scenario: Scenario, *, run: int, work: Work, clean: Callable[[Scenario, int], None]
 ) -> Result:
     begun = time.monotonic()
-    result, why = heard_from(work, scenario.name, run, LONGEST_SECONDS)
+    result, why = run_in_child(work, scenario.name, run, LONGEST_SECONDS)
     if result is not None:
         return result
     Report(scenario.name).note(f"-- failed: its process {why}")
@@ -207,8 +207,8 @@ def _run_apart(
     )
 
 
-def heard_from(work: Work, name: str, run: int, seconds: float) -> tuple[Result | None, str]:
-    """What a process of its own says, or None and what became of the process (C4)."""
+def run_in_child(work: Work, name: str, run: int, seconds: float) -> tuple[Result | None, str]:
+    """Run `work` in a child process; returns its result, or None and how the child ended (C4)."""
     hear, tell = SPAWN.Pipe(duplex=False)
     process = SPAWN.Process(target=work, args=(name, run, tell))
     process.start()
@@ -238,7 +238,7 @@ def _take_down(scenario: Scenario, run: int) -> None:
 
 
 class VoidLink(Failed):
-    """Twice, the link was not what was asked for."""
+    """The link's measurement was out of bounds twice."""
 
 
 def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report) -> int:
@@ -256,8 +256,8 @@ def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report) -> int:
 
 
 def _join(lab: Lab, scenario: Scenario) -> None:
-    """One mesh of them all, made over a short link: how joining goes over the bad one is what other
-    scenarios show."""
+    """Join all appliances into one mesh over a fast link; other scenarios test joins over the bad
+    one."""
     everyone = names(scenario.members)
     for name in everyone:
         lab.set_link(name, SHORT)

@@ -56,7 +56,6 @@ own. An appliance that reboots itself stays off until `start`, as after a power 
 
 
 def parser() -> argparse.ArgumentParser:
-    """The command line."""
     top = argparse.ArgumentParser(
         prog="netns/lab",
         description="Debian appliances on this machine, joined by bad links. Needs root.",
@@ -127,14 +126,14 @@ def parser() -> argparse.ArgumentParser:
 
 
 def members(text: str) -> int:
-    """How many appliances."""
+    """Parse the number of appliances."""
     if not text.isdecimal() or not 1 <= int(text) <= MAX_MEMBERS:
         raise argparse.ArgumentTypeError(f"1 to {MAX_MEMBERS}")
     return int(text)
 
 
 def quality(text: str) -> Quality:
-    """One direction's quality."""
+    """Parse one direction's quality."""
     try:
         return parse_quality(text)
     except BadLink as error:

@@ -12,7 +12,7 @@ GUARD = "/usr/libexec/keel/etcd-guard"
 
 
 def environment(offset: str) -> dict[str, str]:
-    """What libfaketime wants to be told; timers and time-outs go on as they are."""
+    """The variables for libfaketime; the monotonic clock is left alone."""
     return {
         "LD_PRELOAD": LIBRARY,
         "FAKETIME": offset,
@@ -26,7 +26,7 @@ PACKAGE = "/usr/lib/python3/dist-packages/keel/__init__.py"
 
 
 def older_keel(lab: Lab, name: Name) -> None:
-    """keel takes no time before the one at which it was built: let that be long ago."""
+    """Backdate keel's build time, since keel refuses a clock that is earlier."""
     lab.exec(name, ["sh", "-euc", BUILT, "sh", PACKAGE])
 
 

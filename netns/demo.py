@@ -32,7 +32,7 @@ def main() -> int:
 
 
 def demo(lab: Lab) -> None:
-    """Everything from the build to the last look."""
+    """Build, boot, join and show the result."""
     begun = time.monotonic()
     everyone = names(MEMBERS)
     title(f"{MEMBERS} Debian appliances, each direction between them {STANDARD}")
@@ -72,8 +72,7 @@ def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
 
 
 def show(lab: Lab, name: Name, command: str, stdin: str = "") -> None:
-    """Print a command as typed on an appliance, run it, print what it says in its own order: its
-    remarks are not all said after its answer."""
+    """Print a command, run it on an appliance, and print its stdout and stderr interleaved."""
     sys.stdout.write(f"{name}# {command}\n")
     done = lab.exec(name, ["sh", "-c", f"exec 2>&1; {command}"], input=stdin)
     sys.stdout.write(done.stdout)

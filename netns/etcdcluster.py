@@ -1,5 +1,4 @@
-"""The etcd cluster as its clients see it: etcdctl in the appliances, never keel's own word for
-it."""
+"""The etcd cluster as clients see it: through etcdctl in the appliances, independently of keel."""
 
 from __future__ import annotations
 
@@ -24,9 +23,9 @@ env=/run/etcdctl.env
 . $env
 exec etcdctl "$@"
 """
-"""What an operator types, keel asked once for each certificate: it is asked every fifth of a
-second, on two processors that others want."""
-BIRTH_SECONDS = PATIENCE_SECONDS
+"""Runs etcdctl as an operator would. Polling is frequent, so `keel mesh etcd env` runs only once
+for each certificate."""
+BOOTSTRAP_SECONDS = PATIENCE_SECONDS
 ROTATION_SECONDS = 600.0
 
 
@@ -46,22 +45,22 @@ def etcdctl(
     return lab.exec(name, argv, check=check)
 
 
-def asked(lab: Lab, name: Name, *words: str) -> Any:
-    """The same, its JSON read; asked again for as long as it takes them to elect a leader."""
-    heard: list[str] = []
+def query(lab: Lab, name: Name, *words: str) -> Any:
+    """Run etcdctl and parse its JSON, retrying while there is no leader."""
+    replies: list[str] = []
 
     def answers() -> bool:
         done = etcdctl(lab, name, *words, "-w", "json", check=False)
-        heard[:] = [done.stdout.strip()]
-        return done.returncode == 0 and heard != [""]
+        replies[:] = [done.stdout.strip()]
+        return done.returncode == 0 and replies != [""]
 
     lab.wait(answers, PATIENCE_SECONDS, f"{name}'s etcd to answer `{' '.join(words)}`")
-    return json.loads(heard[0])
+    return json.loads(replies[0])
 
 
 def cluster(lab: Lab, name: Name) -> Cluster:
     """The member list, as this member has it."""
-    found = asked(lab, name, "member", "list")
+    found = query(lab, name, "member", "list")
     members = (
         (f"{one['ID']:x}", one["peerURLs"][0], one.get("isLearner", False))
         for one in found["members"]
@@ -70,9 +69,11 @@ def cluster(lab: Lab, name: Name) -> Cluster:
 
 
 def address(lab: Lab, name: Name) -> str:
-    """Its /128, by the interface."""
-    said = lab.exec(name, ["ip", "-j", "-6", "address", "show", "dev", "keel0", "scope", "global"])
-    (own,) = (one["local"] for one in json.loads(said.stdout)[0]["addr_info"] if one)
+    """The member's overlay address, read from its interface."""
+    result = lab.exec(
+        name, ["ip", "-j", "-6", "address", "show", "dev", "keel0", "scope", "global"]
+    )
+    (own,) = (one["local"] for one in json.loads(result.stdout)[0]["addr_info"] if one)
     return str(own)
 
 
@@ -83,7 +84,7 @@ def put(lab: Lab, name: Name, key: str, value: str) -> bool:
 
 def get(lab: Lab, name: Name, key: str) -> str | None:
     """A linearizable read; None when there is no such key. It waits for a leader."""
-    found = asked(lab, name, "get", key).get("kvs", [])
+    found = query(lab, name, "get", key).get("kvs", [])
     return base64.b64decode(found[0]["value"]).decode() if found else None
 
 
@@ -93,7 +94,7 @@ def wait_for_write(lab: Lab, name: Name, key: str, value: str, seconds: float) -
 
 
 def is_voter(lab: Lab, name: Name) -> bool:
-    """Whether the member itself says so, and knows a leader."""
+    """Whether the member's etcd reports that it is a voter and has a leader."""
     done = etcdctl(lab, name, "endpoint", "status", "-w", "json", check=False)
     if done.returncode != 0 or not done.stdout.strip():
         return False
@@ -102,32 +103,31 @@ def is_voter(lab: Lab, name: Name) -> bool:
 
 
 def rotate(lab: Lab, signer: Name, *words: str) -> Any:
-    """`keel mesh etcd rotate-ca`: where it stands then."""
+    """Run `keel mesh etcd rotate-ca`; returns its JSON document."""
     argv = ["keel", "mesh", "etcd", "rotate-ca", *words, "--json"]
     return json.loads(lab.exec(signer, argv, timeout=ROTATION_SECONDS).stdout)
 
 
 def restart_around(lab: Lab, name: Name, script: str) -> None:
-    """What is done while a member's etcd is stopped. No pass of keel's is at work meanwhile: it
-    would start etcd again, over what is half done."""
+    """Stop a member's etcd, run a script, and start etcd. Tend passes are locked out meanwhile, or
+    they would start etcd too early."""
     steps = f"systemctl stop etcd.service; {script}; systemctl start --no-block etcd.service"
     lab.exec(name, without_passes("sh", "-euc", steps))
 
 
 def without_passes(*argv: str) -> list[str]:
-    """A command that runs while no tend does: it waits for the one at work, and the next ones see
-    that another is."""
+    """Wrap a command so that it holds the tend lock."""
     return ["flock", "/run/keel/tend.lock", *argv]
 
 
-def wait_for_voters(lab: Lab, names: Sequence[Name], seconds: float = BIRTH_SECONDS) -> None:
+def wait_for_voters(lab: Lab, names: Sequence[Name], seconds: float = BOOTSTRAP_SECONDS) -> None:
     """Wait until each of them serves as a voter."""
     for name in names:
         lab.wait(partial(is_voter, lab, name), seconds, f"{name} to be a voter")
 
 
-def judge_one_cluster(lab: Lab, report: Report, names: Sequence[Name], key: str) -> Cluster:
-    """One cluster with exactly these members as voters, the same to each of them; what is written
+def expect_one_cluster(lab: Lab, report: Report, names: Sequence[Name], key: str) -> Cluster:
+    """Check that all these members report one cluster with exactly them as voters, and that a write
     through the first is read through the last. Raises Failed."""
     with ThreadPoolExecutor(len(names)) as pool:
         seen = dict(zip(names, pool.map(partial(cluster, lab), names), strict=True))

@@ -80,7 +80,7 @@ BARE = Recipe(
         for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update tpm2; do
             ln -s /dev/null "/etc/systemd/system-generators/systemd-$name-generator"
         done
-        printf '[Manager]\\nDefaultEnvironment=GOMAXPROCS=1\\n' > /etc/systemd/system.conf.d/lab.conf
+        printf '[Manager]\\nDefaultEnvironment=GOMAXPROCS=1\\n' > /etc/systemd/system.conf.d/go.conf
         echo 'Acquire::Languages "none";' > /etc/apt/apt.conf.d/90lab
         mkdir -p /var/log/journal /etc/systemd/journald.conf.d
         printf '[Journal]\\nRateLimitIntervalSec=0\\n' > /etc/systemd/journald.conf.d/lab.conf
@@ -194,13 +194,13 @@ def made_once(target: Path, make: Callable[[Path], None]) -> Path:
 
 @contextlib.contextmanager
 def one_at_a_time(what: str) -> Iterator[None]:
-    """Only one process at a time does what has this name."""
+    """Hold a named lock across processes."""
     with _locked(_lock_of(what)):
         yield
 
 
-def forget_turns(what: str) -> None:
-    """Nobody will do it any more."""
+def remove_lock(what: str) -> None:
+    """Delete the file of a named lock that is no longer needed."""
     _lock_of(what).unlink(missing_ok=True)
 
 

@@ -1,10 +1,9 @@
-"""Runs the unit tests with Debian 13's own Python and packages (`netns/imagetest`), demands that
-they run every line of keel/mesh, and has zlint, which is there alone, look at every kind of
-certificate and CRL. Branches, which take Python twice the time, are for `make coverage`.
+"""`netns/imagetest`: runs the unit tests with Debian 13's own Python and packages, checks the line
+coverage of keel/mesh, and runs zlint on every kind of certificate and CRL. Branch coverage doubles
+the time and is left to `make coverage`.
 
-In `make check` the scenarios run beside them. They have the priority of anybody else: some wait in
-real time, and a low one got them nothing for minutes.
-"""
+In `make check` these tests run beside the scenarios at normal priority: some wait in real time, and
+a low priority starves them."""
 
 from __future__ import annotations
 
@@ -51,7 +50,7 @@ def main() -> int:
 
 
 def copy_source(scratch: Path) -> None:
-    """The checkout as git knows it."""
+    """Copy the checkout without its ignored files."""
     for name in build.files(build.CHECKOUT, skipped=()):
         target = scratch / name
         target.parent.mkdir(parents=True, exist_ok=True)

@@ -41,7 +41,7 @@ in-the-lab:
 	$(MAKE) scenarios
 
 .PHONY: bench
-bench: lab-deps ## keel beside bare etcd in one run (PARTS="birth rejoin" for some); not in CI
+bench: lab-deps ## keel beside bare etcd in one run (PARTS="bootstrap rejoin" for some); not in CI
 	netns/bench $(PARTS)
 
 .PHONY: soak

@@ -35,7 +35,7 @@ PERFECT = Quality()
 
 
 class LabError(Exception):
-    """Something that the lab's user did or forgot; the text ends with a hint."""
+    """A usage error; the text ends with a hint."""
 
 
 class ExecFailed(Exception):
@@ -216,7 +216,7 @@ class Lab:
     # --- the links
 
     def cut(self, name: Name) -> None:
-        """Nothing reaches the appliance and nothing leaves it."""
+        """Drop all packets to and from the appliance."""
         self._reshape(name, lambda quality: dataclasses.replace(quality, cut=True))
 
     def heal(self, name: Name) -> None:
@@ -276,7 +276,9 @@ class Lab:
         saved.seed = seed or saved.seed
         gone = [str(layer) for layer in saved.layers if not layer.exists()]
         if gone:
-            raise LabError(f"the snapshot's image is gone: {gone[0]}\nhint: make the snapshot anew")
+            raise LabError(
+                f"the snapshot's image is gone: {gone[0]}\nhint: make the snapshot again"
+            )
         self.down()
         with self._starting(
             lambda pid: dataclasses.replace(
@@ -290,7 +292,7 @@ class Lab:
             self._power_on(saved.members)
 
     def put_back(self, name: Name, snapshot: str) -> None:
-        """An appliance's disk as it was when the lab was saved, as from a backup; leaves it off."""
+        """Restore one appliance's disk from a snapshot, as from a backup; leaves it off."""
         with state.locked(self.instance):
             machine = self.machine(name)
             self._power_off(machine)
@@ -301,14 +303,14 @@ class Lab:
             machine.mount(self.state().layers)
 
     def backends(self) -> dict[str, str]:
-        """What carries packets here: `link` and `wireguard`."""
+        """The backends in use: `link` and `wireguard`."""
         return {
             "link": self.state().backend,
             "wireguard": probe.decide(probe.observe()).wireguard.value,
         }
 
     def describe(self) -> str:
-        """One line: what runs and on what; every result prints it."""
+        """One line with versions, backends and seed, printed with every result."""
         current = self.state()
         wireguard = self.backends()["wireguard"]
         etcd = build.installed_version(current.layers, "etcd-server") or "none"
@@ -340,10 +342,10 @@ class Lab:
         return directory
 
     def wait(self, predicate: Callable[[], bool], deadline: float, what: str) -> float:
-        """Poll until it holds; returns the seconds it took. Raises TimeoutError naming `what`.
+        """Poll until the predicate holds; returns the seconds it took. Raises TimeoutError naming
+        `what`.
 
-        The pause is as long as the look was: what is waited for wants the processors as well.
-        """
+        Each pause is at least as long as the last poll, to leave CPU for the appliances."""
         begun = looked = time.monotonic()
         while not predicate():
             now = time.monotonic()
@@ -356,7 +358,7 @@ class Lab:
     # --- what the verbs are made of
 
     def state(self) -> State:
-        """What the lab remembers. Raises LabError when it isn't up."""
+        """The lab's saved state. Raises LabError when it isn't up."""
         found = state.read(self.instance)
         if found is None or not state.alive(found):
             raise LabError(f"lab {self.instance!r} is not up\nhint: netns/lab up")

@@ -1,6 +1,4 @@
-"""keel as the lab types it: the only place that knows the commands and the fields of `keel mesh
-status --json`.
-"""
+"""keel's commands, and the fields of `keel mesh status --json`, as the lab uses them."""
 
 from __future__ import annotations
 
@@ -20,7 +18,7 @@ from netns.lab import Lab
 from netns.process import PATIENCE_SECONDS
 from netns.topology import Mode, Name
 
-JOIN_SECONDS = WHOLE_SECONDS = BIRTH_SECONDS = PATIENCE_SECONDS
+JOIN_SECONDS = WHOLE_SECONDS = BOOTSTRAP_SECONDS = PATIENCE_SECONDS
 JOIN = ["keel", "mesh", "join", "--token-file", "-"]
 STATE = "var/lib/keel/mesh"
 
@@ -47,8 +45,8 @@ def join(lab: Lab, name: Name, token: str) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Tried:
-    """What a command came to, with the JSON document that it printed; empty when it was killed."""
+class Attempt:
+    """A command's exit status and JSON document; the document is empty if it was killed."""
 
     exit: int
     document: dict[str, Any]
@@ -60,12 +58,12 @@ class Tried:
         return str(self.document.get("rule", ""))
 
     def __str__(self) -> str:
-        said = self.document.get("summary") or self.document.get("address") or "nothing said"
-        return f"exit {self.exit}, {self.rule or 'no refusal'}: {said} ({self.seconds:.0f} s)"
+        output = self.document.get("summary") or self.document.get("address") or "nothing said"
+        return f"exit {self.exit}, {self.rule or 'no refusal'}: {output} ({self.seconds:.0f} s)"
 
 
-def try_join(lab: Lab, name: Name, token: str, *, clock: str = "") -> Tried:
-    """`keel mesh join`, whatever comes of it; `clock` shifts the command's clock."""
+def try_join(lab: Lab, name: Name, token: str, *, clock: str = "") -> Attempt:
+    """Run `keel mesh join` without raising on failure; `clock` shifts the command's clock."""
     argv = [*JOIN, "--json"]
     begun = time.monotonic()
     done = lab.exec(
@@ -76,7 +74,7 @@ def try_join(lab: Lab, name: Name, token: str, *, clock: str = "") -> Tried:
         check=False,
     )
     document = json.loads(done.stdout) if done.stdout else {}
-    return Tried(exit=done.returncode, document=document, seconds=time.monotonic() - begun)
+    return Attempt(exit=done.returncode, document=document, seconds=time.monotonic() - begun)
 
 
 def invite_of(token: str) -> str:
@@ -86,7 +84,7 @@ def invite_of(token: str) -> str:
 
 
 def invites(lab: Lab, name: Name) -> list[dict[str, str]]:
-    """What `keel mesh invite --list` knows, in no order."""
+    """The invites of `keel mesh invite --list`, unordered."""
     argv = ["keel", "mesh", "invite", "--list", "--json"]
     found: list[dict[str, str]] = json.loads(lab.exec(name, argv).stdout)["invites"]
     return found
@@ -105,7 +103,7 @@ def record(lab: Lab, name: Name, pattern: str) -> dict[str, Any]:
 
 
 def status(lab: Lab, name: Name) -> Status:
-    """What `keel mesh status --json` says."""
+    """The document of `keel mesh status --json`."""
     found: Status = json.loads(lab.exec(name, ["keel", "mesh", "status", "--json"]).stdout)
     return found
 
@@ -153,7 +151,7 @@ def wait_for_cluster(lab: Lab, names: Sequence[Name]) -> None:
     """Wait until each of them is a voter of a cluster with a leader."""
     for name in names:
         voter = partial(_sees, lab, name, has_cluster)
-        lab.wait(voter, BIRTH_SECONDS, f"{name} to be a voter")
+        lab.wait(voter, BOOTSTRAP_SECONDS, f"{name} to be a voter")
 
 
 def _sees(lab: Lab, name: Name, judge: Callable[[Status], bool]) -> bool:

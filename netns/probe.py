@@ -24,7 +24,7 @@ class WireGuard(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """What was tried, in a namespace of its own."""
+    """The kernel's features, each tried in a throwaway namespace."""
 
     kernel: str
     veth: bool
@@ -36,7 +36,7 @@ class Facts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Choice:
-    """What the lab uses."""
+    """The backends that the lab uses."""
 
     link: Backend
     wireguard: WireGuard

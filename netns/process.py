@@ -1,4 +1,4 @@
-"""The lab's door to other programs."""
+"""Runs subprocesses for the lab."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PATIENCE_SECONDS = 300.0
-"""How long a command or a look is waited for that has no limit of its own: against waiting for
-ever, and no measure of speed. On a machine that others load too, the slowest seen took a third."""
+"""The default timeout of commands and polls. It guards against hangs and measures no speed: on a
+loaded machine the slowest took a third of it."""
 SHORT_PATIENCE_SECONDS = 60.0
-"""The same for what takes moments: a process that was told to end, a question to systemd."""
+"""The timeout of quick operations, such as ending a process or querying systemd."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -63,6 +63,6 @@ def output(argv: Sequence[str]) -> str:
 
 
 def copy(source: Path, target: Path) -> None:
-    """A directory with owners, modes, devices and overlayfs's attributes."""
+    """Copy a directory with owners, modes, devices and overlayfs's attributes."""
     target.parent.mkdir(parents=True, exist_ok=True)
     subprocess.run(["cp", "-a", source, target], check=True)

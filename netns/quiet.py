@@ -31,7 +31,7 @@ SCRAPE = f"cat {DIRECTORY}/keel.prom; curl -s http://[::1]:2381/metrics"
 SAMPLE = re.compile(r"^([a-z_]+)(?:\{(.*)\})? ([^ ]+)$", re.MULTILINE)
 
 Series = dict[str, dict[int, str]]
-"""The values of each, by the number of the scrape."""
+"""Each series' values, by scrape number."""
 
 
 def main() -> int:
@@ -60,7 +60,7 @@ def main() -> int:
 
 
 def watch(lab: Lab, report: Report) -> Series:
-    """Whatever the rules look at, of every member."""
+    """Scrape the metrics that the rules use from every member."""
     used = set(re.findall(r"\b(?:keel|etcd)_[a-z_]+", RULES.read_text()))
     series: Series = defaultdict(dict)
     begun = time.time()
@@ -69,8 +69,8 @@ def watch(lab: Lab, report: Report) -> Series:
         for name in EVERYONE:
             for metric, labels, value in SAMPLE.findall(scrape(lab, name)):
                 if metric in used:
-                    said = ",".join(filter(None, (f'instance="{name}"', labels)))
-                    series[f"{metric}{{{said}}}"][number] = since(begun, metric, value)
+                    output = ",".join(filter(None, (f'instance="{name}"', labels)))
+                    series[f"{metric}{{{output}}}"][number] = since(begun, metric, value)
     missing = used - {one.partition("{")[0] for one in series} - {"keel_warning"}
     report.expect(not missing, f"{len(series)} series for {SECONDS} s; none of: {missing or '-'}")
     return series

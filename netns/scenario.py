@@ -30,7 +30,7 @@ from netns.topology import Family, Mode, Name, Quality, node, parse_quality
 
 STANDARD = parse_quality("125ms,12.5ms,1%")
 SHORT = parse_quality("5ms,0ms,0%")
-"""Of what a scenario needs first and does not show."""
+"""A fast link, for setup that a scenario needs but does not test."""
 PINGS = 400
 RTT_MS = (225.0, 290.0)
 LOSS_PERCENT = (0.5, 8.0)
@@ -38,7 +38,7 @@ OUTLIERS = 0.01  # of the round trips, for a machine that is busy for a moment
 
 
 class Failed(AssertionError):
-    """What a scenario expected did not hold."""
+    """A scenario's expectation did not hold."""
 
 
 class Report:
@@ -54,7 +54,7 @@ class Report:
         sys.stdout.flush()
 
     def expect(self, holds: bool, what: str) -> None:
-        """Note what holds; raise Failed when it doesn't."""
+        """Print the expectation if it holds; raise Failed otherwise."""
         if not holds:
             raise Failed(what)
         self.note(what)
@@ -102,7 +102,6 @@ def discover() -> list[Scenario]:
 
 
 def load(module: str) -> Scenario:
-    """One scenario."""
     found = importlib.import_module(f"netns.scenarios.{module}")
     return Scenario(
         name=found.NAME,

@@ -15,7 +15,7 @@ SPACE = re.compile(rb"\\n|\s")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """A secret that stands somewhere."""
+    """An occurrence of a secret."""
 
     secret: str
     form: str
@@ -26,7 +26,7 @@ class Found:
 
 
 def forms(secret: bytes) -> dict[str, tuple[bytes, ...]]:
-    """How the bytes may have been written."""
+    """The encodings in which the bytes may have been written."""
     shown = repr(secret)[2:-1].encode()
     return {
         "raw bytes": (secret,),

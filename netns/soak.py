@@ -1,9 +1,7 @@
-"""`make soak`: a cluster's whole life at 250 ms and 2 %, a client writing all the while.
+"""`make soak`: a cluster's whole life at 250 ms and 2 %, under a client that writes.
 
-Born by three; two join at one moment and come in one after the other; a member loses its data and
-gets a new place; two are removed again. Every write that was acknowledged is read back through
-every member that is left.
-"""
+Three members bootstrap; two join at once and are promoted in turn; one loses its data and is
+replaced; two are removed. Every acknowledged write is read back through every remaining member."""
 
 from __future__ import annotations
 
@@ -65,7 +63,7 @@ def live(lab: Lab, report: Report) -> None:
 
 
 def both_at_once(lab: Lab, report: Report) -> None:
-    """One after the other, and no error is shown to either."""
+    """Two nodes join at once and are promoted in turn, without an error on either."""
     tokens = {name: mesh.invite(lab, A) for name in (D, E)}
     with ThreadPoolExecutor(2) as pool:
         tried = list(pool.map(lambda name: mesh.try_join(lab, name, tokens[name]), tokens))
@@ -74,7 +72,7 @@ def both_at_once(lab: Lab, report: Report) -> None:
     for name in tokens:
         etcdcluster.wait_for_voters(lab, (name,))
         report.note(f"{name} votes {time.monotonic() - begun:.1f} s after both joins")
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "five")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "five")
     for name in tokens:
         lab.wait(partial(is_quiet, lab, name), PATIENCE_SECONDS, f"{name} to wait for nothing")
         report.expect(True, f"{name}: no failure, nothing waits")
@@ -97,17 +95,17 @@ def new_place(lab: Lab, report: Report, name: Name) -> None:
     lab.exec(name, argv)
     etcdcluster.wait_for_voters(lab, (name,))
     report.note(f"{name} lost its data and votes again {time.monotonic() - begun:.1f} s later")
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "replaced")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "replaced")
 
 
 def remove(lab: Lab, report: Report, name: Name, left: tuple[Name, ...]) -> None:
-    """By the node that admitted it; etcd's list follows."""
+    """Remove a member at the node that admitted it; etcd's list follows."""
     begun = time.monotonic()
     lab.exec(A, ["keel", "mesh", "remove", name], check=False)
     gone = partial(listed_are, lab, len(left))
     lab.wait(gone, PATIENCE_SECONDS, f"{name} to be out of etcd's list")
     report.note(f"{name} is out of etcd's list {time.monotonic() - begun:.1f} s later")
-    etcdcluster.judge_one_cluster(lab, report, left, f"without-{name}")
+    etcdcluster.expect_one_cluster(lab, report, left, f"without-{name}")
 
 
 def listed_are(lab: Lab, count: int) -> bool:

@@ -96,7 +96,7 @@ def locked(instance: str) -> Iterator[None]:
 
 
 def forget(instance: str) -> None:
-    """Remove everything of the instance but what runs; the last act of who holds its lock."""
+    """Delete the instance's files, its lock last; processes are left alone."""
     shutil.rmtree(directory(instance), ignore_errors=True)
     _lock_path(instance).unlink(missing_ok=True)
     with contextlib.suppress(OSError):  # another lab is there

@@ -197,8 +197,8 @@ def _setns(libc: ctypes.CDLL, descriptor: int) -> None:
 
 
 def hurry() -> None:
-    """Before everybody else: a link that waits for a processor is not the link that was asked for.
-    Where that is forbidden the measurement before a scenario says what comes of it."""
+    """Take real-time priority, since waiting for a core would add delay. Where that is forbidden,
+    the measurement before each scenario shows the effect."""
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
 

@@ -20,7 +20,7 @@ from netns.sandbox import run_in_layers
 PYTHON = "3.13"  # Debian 13's
 LIBC = ("2_17", "2_28", "2_34")
 PLACES = ("/opt/keel", "/root/my keel")
-"""The second where the units' sandbox hides it, and with a space in its name."""
+"""The second is hidden by the units' sandbox and has a space in its name."""
 INSTALL = "".join(
     f"""
 python3 -m venv "{place}"
@@ -58,7 +58,7 @@ def _make(checkout: Path, names: Sequence[Path], scratch: Path) -> None:
 
 
 def _fetch(checkout: Path, names: Sequence[Path], wheels: Path, source: Path, venv: Path) -> None:
-    """keel's wheel, and those of all that it needs: where they are installed is no network."""
+    """Build keel's wheel and download its dependencies, for an installation without a network."""
     build.copied(checkout, names, source)
     needs = tomllib.loads((checkout / "pyproject.toml").read_text())["project"]["dependencies"]
     subprocess.run([sys.executable, "-m", "venv", venv], check=True)

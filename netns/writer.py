@@ -1,4 +1,4 @@
-"""A client that writes through one member without a pause, and what of it must be found again."""
+"""A client that writes continuously through one member, and the check that no write is lost."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ eval "$(keel mesh etcd env)"
 number=0
 until [ -e {STOP} ]; do
   number=$((number + 1))
-  said=$(etcdctl --dial-timeout=2s --command-timeout=15s put {PREFIX}$number $number 2>/dev/null)
-  if [ "$said" = OK ]; then echo "$number $(date +%s.%N)" >>{ACKED}
+  reply=$(etcdctl --dial-timeout=2s --command-timeout=15s put {PREFIX}$number $number 2>/dev/null)
+  if [ "$reply" = OK ]; then echo "$number $(date +%s.%N)" >>{ACKED}
   else eval "$(keel mesh etcd env)"; fi  # its certificate may have been replaced
   sleep 0.2
 done
@@ -58,7 +58,7 @@ class Writer:
         self.process.communicate(timeout=PATIENCE_SECONDS)
         wanted = self.acked()
         for name in members:
-            found = etcdcluster.asked(self.lab, name, "get", PREFIX, "--prefix").get("kvs", [])
+            found = etcdcluster.query(self.lab, name, "get", PREFIX, "--prefix").get("kvs", [])
             read = {_text(one["key"]): _text(one["value"]) for one in found}
             lost = [number for number in wanted if read.get(f"{PREFIX}{number}") != str(number)]
             report.expect(

@@ -1,4 +1,4 @@
-"""What holds for every test."""
+"""Settings for all tests."""
 
 import functools
 import gc
@@ -54,11 +54,11 @@ def pytest_collection_finish() -> None:
 
 
 KILLED = "killed at"
-"""The property in which a kill test says (story, revival, points died at, points there are)."""
+"""The property in which a kill test records (story, revival, points tried, points in all)."""
 
 
 def pytest_terminal_summary(terminalreporter: TerminalReporter) -> None:
-    """How many kill points there were is part of the result, so that they cannot vanish unseen."""
+    """Print the number of kill points, so that they cannot vanish unnoticed."""
     points: dict[str, int] = {}
     died: Counter[str] = Counter()
     for report in terminalreporter.stats.get("passed", []):

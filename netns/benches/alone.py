@@ -1,6 +1,5 @@
-"""What needs no appliances: certificates beside the openssl command, and simulated meshes, with
-Debian 13's own Python and packages.
-"""
+"""Benchmarks without appliances, on Debian 13's Python: certificates against the openssl command,
+and simulated meshes."""
 
 from __future__ import annotations
 
@@ -20,15 +19,15 @@ SCRIPT = "cp -a /run/source /tmp/source; cd /tmp/source; python3 -m {module}"
 CERTIFICATES, SIMULATION = "tests.etcdpki.bench", "tests.scale"
 GOALS_MS = {"a leaf": 5.0, "an intermediate": 5.0, "a CRL of 10000": 200.0}
 FLAT = 1.5
-"""Bytes or seconds of the largest mesh beside those of a mesh of 30."""
+"""The most that the largest mesh may cost in bytes or seconds, relative to a mesh of 30."""
 
 
 def certificates() -> list[Row]:
-    return certificate_rows(_said_by(CERTIFICATES))
+    return certificate_rows(_run_json(CERTIFICATES))
 
 
 def simulation() -> list[Row]:
-    return simulation_rows(_said_by(SIMULATION))
+    return simulation_rows(_run_json(SIMULATION))
 
 
 def certificate_rows(found: Mapping[str, tuple[float, float]]) -> list[Row]:
@@ -45,7 +44,7 @@ def certificate_rows(found: Mapping[str, tuple[float, float]]) -> list[Row]:
 
 
 def simulation_rows(found: Mapping[str, Mapping[str, float]]) -> list[Row]:
-    """By how many members there are."""
+    """The rows for simulation results, which are keyed by mesh size."""
     return [
         _growth(found, "nothing", "bytes of a sync between two, nothing changed", 0),
         _growth(found, "told", "the same, one record told", 0),
@@ -69,8 +68,8 @@ def _growth(
     )
 
 
-def _said_by(module: str) -> Any:
-    """The JSON that it printed last."""
+def _run_json(module: str) -> Any:
+    """Run a module in the image and parse the last JSON that it prints."""
     with tempfile.TemporaryDirectory() as scratch:
         source, log = Path(scratch) / "source", Path(scratch) / "log"
         copy_source(source)

@@ -30,11 +30,9 @@ KEEL_SYNC = (
 KERNELS_OWN = ("net.ipv4.tcp_rto_max_ms=120000", "net.ipv4.tcp_retries2=15")
 
 
-def lay(lab: Lab, names: Sequence[Name], token: str) -> str:
-    """Stop keel's etcd for good and lay a bare one's settings; what they are on the first.
-
-    keel's cluster must be whole: its tends are stopped before any etcd, or they start it again.
-    """
+def install(lab: Lab, names: Sequence[Name], token: str) -> str:
+    """Stop keel's etcd and install the settings of a bare one; returns those of the first member.
+    keel's cluster must be healthy. Its tend passes stop first, or they would restart etcd."""
     etcdcluster.wait_for_voters(lab, names)
     for name in names:
         lab.exec(name, ["systemctl", "stop", *KEEL_TIMERS])
@@ -61,7 +59,7 @@ def settings(env: str, token: str) -> str:
 
 
 def without_keel(lab: Lab, names: Sequence[Name]) -> None:
-    """The kernel's own TCP, and nothing that sets keel's again or ends connections."""
+    """Restore the kernel's TCP defaults and stop the units that tune TCP or close connections."""
     for name in names:
         lab.exec(name, ["systemctl", "stop", *KEEL_SYNC])
         for setting in KERNELS_OWN:

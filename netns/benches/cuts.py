@@ -23,7 +23,8 @@ from netns.topology import Name
 
 CUT_SECONDS = 120.0
 PATIENCE = 30.0
-"""For bare etcd's return, which may take as long as the cut; then it is restarted."""
+"""How long bare etcd gets to rejoin before it is restarted; it may need as long as the cut
+lasted."""
 SETTLE_SECONDS = 10.0
 LOOPING_SECONDS = 3.0
 """A loop has asked keel for its environment by then."""
@@ -76,7 +77,7 @@ def measure(keel: Side, bare: Side, names: Sequence[Name], rounds: int, out: Say
 
 
 def one_round(side: Side, names: Sequence[Name], follower: Name, mark: str, out: Say) -> None:
-    """What follows a cut of 120 s, on one side."""
+    """Measure one side after a cut of 120 s."""
     rest = [name for name in names if name != follower]
     etcdcluster.wait_for_write(side.lab, rest[0], "away", mark, LOOP_SECONDS)
     side.rejoin.append(returned(side, follower, mark))
@@ -120,7 +121,8 @@ def leader_lost(side: Side, names: Sequence[Name], mark: str) -> float:
 
 
 def _settle(side: Side, names: Sequence[Name], healed: Name, mark: str) -> None:
-    """Wait until all is as before; who takes too long is restarted, and not measured."""
+    """Wait until the cluster is healthy; a member that takes too long is restarted and not
+    measured."""
     try:
         etcdcluster.wait_for_write(side.lab, healed, "back", mark, PATIENCE)
     except TimeoutError:
@@ -131,7 +133,7 @@ def _settle(side: Side, names: Sequence[Name], healed: Name, mark: str) -> None:
 
 
 def leader_of(lab: Lab, names: Sequence[Name]) -> Name:
-    """By the members' own words. Raises TimeoutError without one."""
+    """The member that reports itself as leader. Raises TimeoutError without one."""
     found: list[Name] = []
 
     def led() -> bool:
@@ -143,7 +145,8 @@ def leader_of(lab: Lab, names: Sequence[Name]) -> Name:
 
 
 def common_follower(leaders: Sequence[Name], names: Sequence[Name]) -> Name:
-    """The last one that leads nowhere: two clusters of three have one."""
+    """The last member that is a follower in both clusters; with three members there always is
+    one."""
     return next(name for name in reversed(names) if name not in leaders)
 
 
@@ -171,14 +174,14 @@ def table(keel: Side, bare: Side) -> list[Row]:
     ]
 
 
-def says_it_leads(said: str) -> bool:
-    """In what `etcdctl endpoint status -w json` printed."""
-    status = json.loads(said)[0]["Status"]
+def says_it_leads(output: str) -> bool:
+    """Whether the output of `etcdctl endpoint status -w json` is a leader's."""
+    status = json.loads(output)[0]["Status"]
     return bool(status["header"]["member_id"] == status.get("leader", 0))
 
 
 def bounded(values: Sequence[float]) -> str:
-    """Those that nobody waited for to the end are said to be more."""
+    """Format durations; those that timed out are shown as a lower bound."""
     shown = (f"> {PATIENCE:.0f}" if one >= PATIENCE else f"{one:.2f}" for one in values)
     return ", ".join(shown)
 
@@ -189,7 +192,7 @@ def _leads(lab: Lab, name: Name) -> bool:
 
 
 def _moment(loop: Popen[str], seconds: float) -> float:
-    """When it ended, by its own word."""
+    """The end time that the process printed."""
     deadline = time.monotonic() + seconds
     while loop.poll() is None:
         if time.monotonic() > deadline:

@@ -18,12 +18,12 @@ RESTARTS = 2
 
 
 def measure(lab: Lab, names: Sequence[Name]) -> Row:
-    """The signer is the first. What a person would wait before each command is not in it."""
+    """Time a rotation on the first member, the signer, without an operator's pauses."""
     begun = time.monotonic()
     for _ in range(RESTARTS):
         for name in names:
             lab.exec(name, ["systemctl", "restart", "--no-block", "etcd.service"])
-            etcdcluster.wait_for_write(lab, name, "restarted", name, etcdcluster.BIRTH_SECONDS)
+            etcdcluster.wait_for_write(lab, name, "restarted", name, etcdcluster.BOOTSTRAP_SECONDS)
     restarted = time.monotonic()
     for step in ("start", "drop-old"):
         etcdcluster.rotate(lab, names[0], step, "--follow")

@@ -22,7 +22,7 @@ class Row:
 
 
 def table(rows: Sequence[Row]) -> str:
-    """In Markdown."""
+    """The rows as a Markdown table."""
     return "\n".join([HEAD, *map(str, rows)])
 
 
@@ -31,13 +31,13 @@ def listed(values: Sequence[float], digits: int = 2) -> str:
 
 
 def at_most(values: Sequence[float], limit: float, unit: str) -> str:
-    """A goal for every run."""
+    """The verdict on a limit that every run must meet."""
     kept = sum(value <= limit for value in values)
     return f"{limit:g}{unit}, every run: {_verdict(kept, len(values))}"
 
 
 def ratios(ours: Sequence[float], theirs: Sequence[float], limit: float) -> str:
-    """A goal beside what ran in the same round."""
+    """The verdict on a limit relative to the reference run of the same round."""
     found = [one / other for one, other in zip(ours, theirs, strict=True)]
     kept = sum(value <= limit for value in found)
     return f"{limit:g} x, every round: {listed(found)}: {_verdict(kept, len(found))}"

@@ -47,14 +47,14 @@ def measure(today: Lab, before: Lab) -> list[Row]:
 
 
 def cpu(lab: Lab) -> dict[str, float]:
-    """Each command once, with all that it starts."""
+    """The CPU seconds of one run of each command, including its children."""
     argv = ["python3", "-", "1", *COMMANDS]
     found = json.loads(lab.exec(SIGNER, argv, input=STOPWATCH.read_text()).stdout)
     return {command: seconds for command, ((_, seconds),) in found.items()}
 
 
 def resident(lab: Lab, unit: str) -> float:
-    """Megabytes; 0 when it does not run."""
+    """A unit's resident memory in megabytes; 0 when it does not run."""
     return int(lab.exec(SIGNER, ["sh", "-c", MEMORY, "sh", unit]).stdout) / 1024
 
 

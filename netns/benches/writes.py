@@ -44,7 +44,7 @@ class Written:
 
 
 def measure(keel: Side, bare: Side, names: Sequence[Name], seconds: float) -> Row:
-    """Both at once, for that long."""
+    """Write to both clusters at once for the given time."""
     with ThreadPoolExecutor(2) as pool:
         ours, theirs = pool.map(lambda side: write(side, names, seconds), (keel, bare))
     return row(ours, theirs, seconds)

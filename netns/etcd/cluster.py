@@ -41,7 +41,7 @@ from tests.etcdpki import make as pki
 T = TypeVar("T")
 
 ELECTIONS = range(5)
-"""Each try of what an election in between spoils."""
+"""Attempts at a step that a leader election can spoil."""
 
 CLONE_NEWNET = 0x40000000
 FORMATION = FormationId("0123456789abcdef")
@@ -90,7 +90,7 @@ class Member:
     name: str
     scratch: Path
     root: Authority
-    holder: subprocess.Popen[bytes]
+    anchor: subprocess.Popen[bytes]
     process: subprocess.Popen[bytes] | None = None
     program: Path = field(default_factory=lambda: binary())
 
@@ -111,7 +111,7 @@ class Member:
         )
 
     def inside(self, *argv: str) -> list[str]:
-        return ["nsenter", "-t", str(self.holder.pid), "-n", "--", *argv]
+        return ["nsenter", "-t", str(self.anchor.pid), "-n", "--", *argv]
 
     def start(self, members: str, state: RecordState = RecordState.NEW) -> None:
         """Start its etcd with keel's environment, paths aside."""
@@ -123,7 +123,9 @@ class Member:
                 token=TOKEN,
             )
         ).decode()
-        env = env.replace(LAID_DIR, str(self.scratch)).replace(DATA_DIR, str(self.scratch / "data"))
+        env = env.replace(LAID_DIR, str(self.scratch)).replace(
+            DATA_DIR, str(self.scratch / "data")
+        )
         pairs = dict(line.split("=", 1) for line in env.splitlines() if line and line[0] != "#")
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
@@ -141,8 +143,8 @@ class Member:
 
 
 class Patient(GatewayClient):
-    """Who asks again what an election in between spoils, as it may on a busy machine at any time.
-    Asked with a limit of its own it asks once: there the answer is what the test is about."""
+    """A client that retries requests which an election spoils, as can happen on a busy machine. A
+    request with an explicit timeout is sent once, since the test is about its answer."""
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 0.0) -> None:
         self._again(partial(super().put, key, value), timeout_seconds)
@@ -176,15 +178,15 @@ class Network:
     members: dict[str, Member] = field(default_factory=dict)
 
     def member(self, name: str) -> Member:
-        """A namespace with the member's /128, joined to the hub, and its laid files."""
+        """A namespace with the member's /128, joined to the hub, and its installed files."""
         scratch = self.scratch / name
         scratch.mkdir()
-        holder = subprocess.Popen(["unshare", "-n", "sleep", "infinity"])
-        made = Member(name=name, scratch=scratch, root=self.root, holder=holder)
+        anchor = subprocess.Popen(["unshare", "-n", "sleep", "infinity"])
+        made = Member(name=name, scratch=scratch, root=self.root, anchor=anchor)
         self.members[name] = made
-        until(lambda: os.readlink(f"/proc/{holder.pid}/ns/net") != os.readlink("/proc/self/ns/net"))
+        until(lambda: os.readlink(f"/proc/{anchor.pid}/ns/net") != os.readlink("/proc/self/ns/net"))
         link = f"to-{name}"
-        run("ip", "link", "add", link, "type", "veth", "peer", "eth0", "netns", str(holder.pid))
+        run("ip", "link", "add", link, "type", "veth", "peer", "eth0", "netns", str(anchor.pid))
         run("ip", "link", "set", link, "master", "hub", "up")
         for words in (
             "link set lo up",
@@ -192,7 +194,7 @@ class Network:
             f"addr add {made.address}/64 dev eth0 nodad",
         ):
             run(*made.inside("ip", *words.split()))
-        lay(made, self.root)
+        install(made, self.root)
         return made
 
     def client(self, at: str, *, of: str | None = None, local: bool = False) -> GatewayClient:
@@ -204,8 +206,8 @@ class Network:
         for member in self.members.values():
             member.kill()
             run("ip", "link", "del", f"to-{member.name}")  # the kernel would take its time
-            member.holder.kill()
-            member.holder.wait(SHORT_PATIENCE_SECONDS)
+            member.anchor.kill()
+            member.anchor.wait(SHORT_PATIENCE_SECONDS)
 
 
 def credential(
@@ -220,7 +222,7 @@ def credential(
     return Credential(leaf=leaf, chain=(under.certificate,), key=key)
 
 
-def lay(member: Member, root: Authority, *revoked: Revoked, number: int = 1) -> None:
+def install(member: Member, root: Authority, *revoked: Revoked, number: int = 1) -> None:
     for kind in ("member", "client"):
         data = encode_credential(credential(member.name, root, kind=kind))
         (member.scratch / f"{kind}.pem").write_bytes(data.reveal())
@@ -245,11 +247,9 @@ def until(holds: Callable[[], object], *, seconds: float = PATIENCE_SECONDS) -> 
 
 
 def panics(member: Member, by: GatewayClient, start: Callable[[], None]) -> bool:
-    """Whether its etcd, started so, ends in a panic over a log that is shorter than it said.
-
-    False when another one leads before that: only the leader that heard it remembers, and on a busy
-    machine the others may elect anew at any time. Only then is it right to try again.
-    """
+    """Whether the member's etcd panics over a log that is shorter than it had acknowledged. False
+    if the leader changes first: only the old leader remembers the acknowledgement. Only then may
+    the caller retry."""
     term = by.status().raft_term
     start()
     process = member.process
@@ -263,7 +263,7 @@ def from_inside(member: Member, act: Callable[[], T]) -> T:
     libc = ctypes.CDLL(None, use_errno=True)
 
     def there() -> T:
-        with open(f"/proc/{member.holder.pid}/ns/net") as namespace:
+        with open(f"/proc/{member.anchor.pid}/ns/net") as namespace:
             if libc.setns(namespace.fileno(), CLONE_NEWNET) != 0:
                 raise OSError(ctypes.get_errno(), "setns")
         return act()

@@ -1,4 +1,4 @@
-"""A birth of three, shared by the tests that leave it healthy."""
+"""Fixtures: a private network, and a cluster of three in it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def network(_own_network: None, tmp_path: Path) -> Iterator[Network]:
 
 
 @pytest.fixture
-def born(network: Network) -> Network:
+def cluster(network: Network) -> Network:
     for name in "abc":
         network.member(name)
     for name in "abc":

@@ -13,28 +13,28 @@ RIGHT, WRONG = b"the right value", b"a wrong value.."
 
 
 def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_listed(
-    born: Network,
+    cluster: Network,
 ) -> None:
-    born.client("a").put(b"key", RIGHT)
-    until(lambda: born.client("b").get(b"key") == RIGHT)
-    b = born.members["b"]
+    cluster.client("a").put(b"key", RIGHT)
+    until(lambda: cluster.client("b").get(b"key") == RIGHT)
+    b = cluster.members["b"]
     kept = b.scratch / "data/member/snap/db"
     until(lambda: RIGHT in kept.read_bytes())
     b.kill()
     kept.write_bytes(kept.read_bytes().replace(RIGHT, WRONG))
     b.start("abc")
-    until(lambda: born.client("b").get(b"key") == WRONG)
+    until(lambda: cluster.client("b").get(b"key") == WRONG)
     wish = {"action": "ACTIVATE", "memberID": "0", "alarm": "CORRUPT"}  # as 3.5 raises it
-    born.client("a")._post("maintenance/alarm", wish, 10)
-    found = memberlist.read_list(host(born))
+    cluster.client("a")._post("maintenance/alarm", wish, 10)
+    found = memberlist.read_list(host(cluster))
     assert isinstance(found, memberlist.MemberList)
     assert found.corrupt == {NAMELESS}
-    said = datahash.ask(host(born), found.members)
-    assert datahash.differing(said) == {member_id(address("b"), TOKEN)}
-    assert memberlist.disarm_gone(host(born), found) == ()
+    output = datahash.ask(host(cluster), found.members)
+    assert datahash.differing(output) == {member_id(address("b"), TOKEN)}
+    assert memberlist.disarm_gone(host(cluster), found) == ()
     b.kill()
     kept.write_bytes(kept.read_bytes().replace(WRONG, RIGHT))
     b.start("abc")
-    until(lambda: datahash.agree(datahash.ask(host(born), found.members)))
-    assert memberlist.disarm_gone(host(born), found) == (NAMELESS,)
-    born.client("c").put(b"any", b"thing")
+    until(lambda: datahash.agree(datahash.ask(host(cluster), found.members)))
+    assert memberlist.disarm_gone(host(cluster), found) == (NAMELESS,)
+    cluster.client("c").put(b"any", b"thing")

@@ -24,9 +24,9 @@ with grpc.secure_channel(target, credentials) as channel:
 """Asks for the key `key`: field 1 of a RangeRequest. In a process of its own, for its namespace."""
 
 
-def test_it_reads_by_every_name_of_the_client_port(born: Network) -> None:
-    born.client("a").put(b"key", b"of-grpcio")
-    a = born.members["a"]
+def test_it_reads_by_every_name_of_the_client_port(cluster: Network) -> None:
+    cluster.client("a").put(b"key", b"of-grpcio")
+    a = cluster.members["a"]
     hosts = a.scratch / "hosts"
     names = ("a", f"a.{pki.MESH}")
     hosts.write_text("::1 localhost\n" + "".join(f"{a.address} {name}\n" for name in names))

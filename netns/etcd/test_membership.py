@@ -49,7 +49,7 @@ class Deaf:
 
 
 def host(network: Network, *, lost: str = "") -> Host:
-    """Only what etcdchange takes of one: the gateways, a's own as ::1."""
+    """The part of a Host that membership changes use: the gateways, a's own as ::1."""
 
     def at(where: IPv6Address) -> Deaf:
         name = "a" if where == LOCALHOST else next(n for n in "abcde" if address(n) == where)
@@ -62,7 +62,7 @@ Change = Callable[..., memberlist.Members | Waiting]
 
 
 def why_not(change: Change, of: Host, whom: int | IPv6Address) -> str:
-    """Empty once it is so."""
+    """Why the change is not done yet; empty once it is."""
     found = change(of, whom, (), "it")
     return found.why if isinstance(found, Waiting) else ""
 
@@ -74,21 +74,21 @@ def add(network: Network, name: str) -> EtcdMemberId:
 
 
 def seen(network: Network, names: str) -> ScaleView:
-    """What the signer would see: etcd's list, and the word of every etcd that answers."""
+    """The signer's view: etcd's member list and the health of every etcd that answers."""
     found = memberlist.read_list(host(network))
     assert isinstance(found, memberlist.MemberList)
     health = {}
     for name in names:
         try:
-            said = network.client(name).status(timeout_seconds=3)
+            output = network.client(name).status(timeout_seconds=3)
         except EtcdError:
             continue
-        health[EtcdMemberId(said.member_id)] = EtcdHealth(
-            member_id=EtcdMemberId(said.member_id),
-            leader=EtcdMemberId(said.leader),
-            commit=said.raft_index,
-            applied=said.applied_index,
-            learner=said.learner,
+        health[EtcdMemberId(output.member_id)] = EtcdHealth(
+            member_id=EtcdMemberId(output.member_id),
+            leader=EtcdMemberId(output.leader),
+            commit=output.raft_index,
+            applied=output.applied_index,
+            learner=output.learner,
         )
     members = tuple(
         ClusterMember(
@@ -113,91 +113,91 @@ def decided(network: Network) -> scaleplan.Change | None:
     return scaleplan.plan_change(seen(network, "abcd"), NOW)
 
 
-def test_a_learner_is_brought_in_by_keels_own_gate(born: Network) -> None:
-    learner = add(born, "d")
-    assert isinstance(decided(born), Waiting)
-    assert "not caught up" in why_not(memberlist.promote, host(born), learner)
-    assert why_not(memberlist.add, host(born), address("e")) == scaleplan.ONE_AT_A_TIME
-    born.members["d"].start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(born), scaleplan.Promote))
-    until(lambda: not why_not(memberlist.promote, host(born), learner))
-    born.client("d").put(b"by", b"d")
-    assert born.client("a").get(b"by") == b"d"
+def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
+    learner = add(cluster, "d")
+    assert isinstance(decided(cluster), Waiting)
+    assert "not caught up" in why_not(memberlist.promote, host(cluster), learner)
+    assert why_not(memberlist.add, host(cluster), address("e")) == scaleplan.ONE_AT_A_TIME
+    cluster.members["d"].start("abcd", RecordState.EXISTING)
+    until(lambda: isinstance(decided(cluster), scaleplan.Promote))
+    until(lambda: not why_not(memberlist.promote, host(cluster), learner))
+    cluster.client("d").put(b"by", b"d")
+    assert cluster.client("a").get(b"by") == b"d"
 
 
-def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(born: Network) -> None:
-    learner = add(born, "d")
-    born.members["d"].start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(born), scaleplan.Promote))
-    born.members["d"].kill()
-    found = decided(born)
+def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Network) -> None:
+    learner = add(cluster, "d")
+    cluster.members["d"].start("abcd", RecordState.EXISTING)
+    until(lambda: isinstance(decided(cluster), scaleplan.Promote))
+    cluster.members["d"].kill()
+    found = decided(cluster)
     assert isinstance(found, Waiting)
     assert found.why == "its etcd does not answer"
-    born.client("a").promote(learner)
-    assert not any(one.learner for one in born.client("a").members())
+    cluster.client("a").promote(learner)
+    assert not any(one.learner for one in cluster.client("a").members())
 
 
-def test_while_a_voter_is_down_nobody_is_added_and_it_is_named(born: Network) -> None:
-    born.member("d")
-    until(lambda: not why_not(memberlist.add, host(born), address("d")))
-    mine = memberlist.by_address(born.client("a").members(), address("d"))
+def test_while_a_voter_is_down_nobody_is_added_and_it_is_named(cluster: Network) -> None:
+    cluster.member("d")
+    until(lambda: not why_not(memberlist.add, host(cluster), address("d")))
+    mine = memberlist.by_address(cluster.client("a").members(), address("d"))
     assert mine is not None
-    until(lambda: not why_not(memberlist.remove, host(born), mine.id))
-    born.members["c"].kill()
+    until(lambda: not why_not(memberlist.remove, host(cluster), mine.id))
+    cluster.members["c"].kill()
 
     def refused() -> bool:
-        found = memberlist.add(host(born), address("d"), (), "it")
+        found = memberlist.add(host(cluster), address("d"), (), "it")
         if isinstance(found, Waiting):
             return "every voter" in found.why
         added = memberlist.by_address(found, address("d"))  # c was seen a moment ago
         assert added is not None
-        why_not(memberlist.remove, host(born), added.id)
+        why_not(memberlist.remove, host(cluster), added.id)
         return False
 
     until(refused)
-    born.members["c"].start("abc")
-    until(lambda: not why_not(memberlist.add, host(born), address("d")))
+    cluster.members["c"].start("abc")
+    until(lambda: not why_not(memberlist.add, host(cluster), address("d")))
 
 
 @pytest.mark.parametrize("lost", ["add_learner", "promote", "remove"])
-def test_a_change_whose_answer_is_lost_was_made(born: Network, lost: str) -> None:
-    born.member("d")
-    deaf = host(born, lost=lost)
+def test_a_change_whose_answer_is_lost_was_made(cluster: Network, lost: str) -> None:
+    cluster.member("d")
+    deaf = host(cluster, lost=lost)
     until(lambda: not why_not(memberlist.add, deaf, address("d")))
-    mine = memberlist.by_address(born.client("a").members(), address("d"))
+    mine = memberlist.by_address(cluster.client("a").members(), address("d"))
     assert mine is not None
     if lost == "promote":
-        born.members["d"].start("abcd", RecordState.EXISTING)
+        cluster.members["d"].start("abcd", RecordState.EXISTING)
         until(lambda: not why_not(memberlist.promote, deaf, mine.id))
     if lost == "remove":
         assert not why_not(memberlist.remove, deaf, mine.id)
-        assert len(born.client("a").members()) == 3
+        assert len(cluster.client("a").members()) == 3
 
 
-def test_one_that_never_started_goes_by_id_and_the_next_comes_in(born: Network) -> None:
-    add(born, "d")
+def test_one_that_never_started_goes_by_id_and_the_next_comes_in(cluster: Network) -> None:
+    add(cluster, "d")
     late = NOW + timedelta(hours=1)
-    found = scaleplan.plan_change(seen(born, "abc"), late)
+    found = scaleplan.plan_change(seen(cluster, "abc"), late)
     assert isinstance(found, scaleplan.TakeOut)
     gone = found.member.id
-    until(lambda: not why_not(memberlist.remove, host(born), gone))
-    add(born, "e")
+    until(lambda: not why_not(memberlist.remove, host(cluster), gone))
+    add(cluster, "e")
 
 
-def test_lost_data_comes_back_under_a_new_id(born: Network) -> None:
-    born.client("a").put(b"early", b"kept")
-    born.members["b"].kill()
-    born.members["b"].wipe()
+def test_lost_data_comes_back_under_a_new_id(cluster: Network) -> None:
+    cluster.client("a").put(b"early", b"kept")
+    cluster.members["b"].kill()
+    cluster.members["b"].wipe()
     old = member_id(address("b"), TOKEN)
     # it may have been the leader: then the others elect one first
-    until(lambda: not why_not(memberlist.remove, host(born), old))
-    until(lambda: not why_not(memberlist.add, host(born), address("b")))
-    born.members["b"].start("abc", RecordState.EXISTING)
-    mine = memberlist.by_address(born.client("a").members(), address("b"))
+    until(lambda: not why_not(memberlist.remove, host(cluster), old))
+    until(lambda: not why_not(memberlist.add, host(cluster), address("b")))
+    cluster.members["b"].start("abc", RecordState.EXISTING)
+    mine = memberlist.by_address(cluster.client("a").members(), address("b"))
     assert mine is not None
     assert mine.id != old
-    until(lambda: not why_not(memberlist.promote, host(born), mine.id))
-    until(in_sync(born))
+    until(lambda: not why_not(memberlist.promote, host(cluster), mine.id))
+    until(in_sync(cluster))
 
 
 def in_sync(network: Network) -> Callable[[], bool]:
@@ -205,20 +205,20 @@ def in_sync(network: Network) -> Callable[[], bool]:
 
 
 def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
-    born: Network,
+    cluster: Network,
 ) -> None:
     """etcd itself panics over the empty directory; keel asks the others first."""
-    born.client("a").put(b"early", b"kept")
-    learner = add(born, "d")
-    mine = born.members["d"]
+    cluster.client("a").put(b"early", b"kept")
+    learner = add(cluster, "d")
+    mine = cluster.members["d"]
     record = cast(
         ClusterRecord,
         SimpleNamespace(
             members=tuple(address(one) for one in "abcd"),
-            cluster_id=born.client("a").status().cluster_id,
+            cluster_id=cluster.client("a").status().cluster_id,
         ),
     )
-    at = host(born).etcd_at
+    at = host(cluster).etcd_at
     assert not prestart.served(at, record, address("d"))
 
     def start() -> None:
@@ -233,20 +233,23 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
     start()
     for _ in ELECTIONS:
         until(lambda: prestart.served(at, record, address("d")))
-        until(lambda: born.client("d").status().raft_index >= born.client("a").status().raft_index)
-        if panics(mine, born.client("a"), start_without_data):
+        until(
+            lambda: cluster.client("d").status().raft_index
+            >= cluster.client("a").status().raft_index
+        )
+        if panics(mine, cluster.client("a"), start_without_data):
             break
     else:
         raise AssertionError("never a panic")
     mine.wipe()
-    until(lambda: not why_not(memberlist.remove, host(born), learner))
-    anew = add_again(born, "d")
-    assert anew != learner
+    until(lambda: not why_not(memberlist.remove, host(cluster), learner))
+    new_id = add_again(cluster, "d")
+    assert new_id != learner
     assert not prestart.served(at, record, address("d"))
     mine.start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(born), scaleplan.Promote))
-    until(lambda: not why_not(memberlist.promote, host(born), anew))
-    assert born.client("d").get(b"early") == b"kept"
+    until(lambda: isinstance(decided(cluster), scaleplan.Promote))
+    until(lambda: not why_not(memberlist.promote, host(cluster), new_id))
+    assert cluster.client("d").get(b"early") == b"kept"
 
 
 def add_again(network: Network, name: str) -> EtcdMemberId:
@@ -257,24 +260,26 @@ def add_again(network: Network, name: str) -> EtcdMemberId:
     return EtcdMemberId(found.id)
 
 
-def test_the_alarm_of_a_corrupt_member_goes_once_its_id_is_out_of_the_list(born: Network) -> None:
+def test_the_alarm_of_a_corrupt_member_goes_once_its_id_is_out_of_the_list(
+    cluster: Network,
+) -> None:
     gone = member_id(address("b"), TOKEN)
     wish = {"action": "ACTIVATE", "memberID": str(gone), "alarm": "CORRUPT"}
-    born.client("a")._post("maintenance/alarm", wish, 10)
+    cluster.client("a")._post("maintenance/alarm", wish, 10)
     with pytest.raises(EtcdError) as caught:
-        born.client("c").put(b"any", b"thing")
+        cluster.client("c").put(b"any", b"thing")
     assert "corrupt" in caught.value.message
-    found = memberlist.read_list(host(born))
+    found = memberlist.read_list(host(cluster))
     assert isinstance(found, memberlist.MemberList)
     assert found.corrupt == {gone}
-    assert memberlist.disarm_gone(host(born), found) == ()  # it is a member still
-    born.members["b"].kill()
-    until(lambda: not why_not(memberlist.remove, host(born), gone))
-    found = memberlist.read_list(host(born))
+    assert memberlist.disarm_gone(host(cluster), found) == ()  # it is a member still
+    cluster.members["b"].kill()
+    until(lambda: not why_not(memberlist.remove, host(cluster), gone))
+    found = memberlist.read_list(host(cluster))
     assert isinstance(found, memberlist.MemberList)
-    assert memberlist.disarm_gone(host(born), found) == (gone,)
-    born.client("c").put(b"any", b"thing")
-    assert born.client("a").get(b"any") == b"thing"
-    found = memberlist.read_list(host(born))
+    assert memberlist.disarm_gone(host(cluster), found) == (gone,)
+    cluster.client("c").put(b"any", b"thing")
+    assert cluster.client("a").get(b"any") == b"thing"
+    found = memberlist.read_list(host(cluster))
     assert isinstance(found, memberlist.MemberList)
     assert found.corrupt == frozenset()

@@ -42,7 +42,7 @@ from netns.etcd.cluster import (
     binary,
     credential,
     from_inside,
-    lay,
+    install,
     run,
     until,
 )
@@ -66,26 +66,28 @@ def test_every_variable_is_one_that_this_etcd_knows() -> None:
         assert f"--{name} " in known or f"--{name}\n" in known, name
 
 
-def test_a_birth_has_the_ids_that_keel_computed(born: Network) -> None:
-    status = born.client("b").status()
+def test_a_bootstrap_has_the_ids_that_keel_computed(cluster: Network) -> None:
+    status = cluster.client("b").status()
     assert status.cluster_id == bootstrap_cluster_id(ABC, TOKEN)
     assert status.member_id == member_id(address("b"), TOKEN)
     assert status.version == "3.5.16"
     assert not status.learner
-    assert {one.id for one in born.client("a").members()} == {
+    assert {one.id for one in cluster.client("a").members()} == {
         member_id(each, TOKEN) for each in ABC
     }
-    assert {one.name for one in born.client("c").members()} == {member_name(each) for each in ABC}
+    assert {one.name for one in cluster.client("c").members()} == {
+        member_name(each) for each in ABC
+    }
 
 
-def test_what_is_written_through_one_member_is_read_through_another(born: Network) -> None:
-    born.client("a").put(b"key", b"\x00\xff")
-    assert born.client("c").get(b"key") == b"\x00\xff"
-    assert born.client("c").get(b"other") is None
+def test_what_is_written_through_one_member_is_read_through_another(cluster: Network) -> None:
+    cluster.client("a").put(b"key", b"\x00\xff")
+    assert cluster.client("c").get(b"key") == b"\x00\xff"
+    assert cluster.client("c").get(b"other") is None
 
 
-def test_it_listens_on_its_overlay_address_and_loopback_only(born: Network) -> None:
-    a = born.members["a"]
+def test_it_listens_on_its_overlay_address_and_loopback_only(cluster: Network) -> None:
+    a = cluster.members["a"]
     lines = run(*a.inside("ss", "-Hltn")).splitlines()
     assert {line.split()[3] for line in lines} == {
         f"[{a.address}]:2379",
@@ -93,7 +95,7 @@ def test_it_listens_on_its_overlay_address_and_loopback_only(born: Network) -> N
         "[::1]:2379",
         "[::1]:2381",
     }
-    local = from_inside(a, lambda: born.client("a", local=True).status())
+    local = from_inside(a, lambda: cluster.client("a", local=True).status())
     assert local.cluster_id == bootstrap_cluster_id(ABC, TOKEN)
 
 
@@ -110,13 +112,13 @@ def test_the_peer_port_tells_of_a_leader_before_the_client_port_serves(
     until(lambda: from_inside(network.members["b"], ask.had_leader))
 
 
-def test_a_leader_is_remembered_by_one_that_starts_again_alone(born: Network) -> None:
-    until(lambda: from_inside(born.members["b"], born.client("a", of="b").had_leader))
-    born.client("a").put(b"key", b"value")
+def test_a_leader_is_remembered_by_one_that_starts_again_alone(cluster: Network) -> None:
+    until(lambda: from_inside(cluster.members["b"], cluster.client("a", of="b").had_leader))
+    cluster.client("a").put(b"key", b"value")
     for name in "abc":
-        born.members[name].kill()
-    born.members["a"].start("abc")
-    b = born.members["b"]
+        cluster.members[name].kill()
+    cluster.members["a"].start("abc")
+    b = cluster.members["b"]
 
     def at(where: IPv6Address) -> GatewayClient:
         return GatewayClient(where, b.files, SystemClock())
@@ -127,10 +129,10 @@ def test_a_leader_is_remembered_by_one_that_starts_again_alone(born: Network) ->
     )
 
 
-def test_without_its_log_etcd_begins_anew_over_the_rest_and_keel_tells_the_two_apart(
-    born: Network, tmp_path: Path
+def test_without_its_log_etcd_starts_afresh_over_the_rest_and_keel_tells_the_two_apart(
+    cluster: Network, tmp_path: Path
 ) -> None:
-    c, paths = born.members["c"], Paths(root=tmp_path / "root")
+    c, paths = cluster.members["c"], Paths(root=tmp_path / "root")
     paths.etcd_data.parent.mkdir(parents=True)
     paths.etcd_data.symlink_to(c.scratch / "data")
     proc = Programs()
@@ -147,7 +149,7 @@ def test_without_its_log_etcd_begins_anew_over_the_rest_and_keel_tells_the_two_a
 
 def test_the_late_third_is_awaited_and_joins_the_cluster_as_existing(network: Network) -> None:
     record = new_record(
-        birth_of_three(),
+        bootstrap_of_three(),
         mesh=pki.MESH,
         epoch=1,
         nonce=Nonce("ab" * 16),
@@ -178,7 +180,7 @@ def test_the_late_third_is_awaited_and_joins_the_cluster_as_existing(network: Ne
     assert not awaited()
 
 
-def birth_of_three() -> BootstrapAttempt:
+def bootstrap_of_three() -> BootstrapAttempt:
     return BootstrapAttempt(
         formation=FORMATION,
         nonce=Nonce("ab" * 16),
@@ -189,10 +191,10 @@ def birth_of_three() -> BootstrapAttempt:
     )
 
 
-def test_a_learner_is_added_refused_promoted_and_removed(born: Network) -> None:
-    d = born.member("d")
-    client = born.client("a")
-    until(lambda: client.add_learner(peer_url(d.address)))  # refused for 5 s after a birth
+def test_a_learner_is_added_refused_promoted_and_removed(cluster: Network) -> None:
+    d = cluster.member("d")
+    client = cluster.client("a")
+    until(lambda: client.add_learner(peer_url(d.address)))  # refused for 5 s after a bootstrap
     [added] = [one for one in client.members() if one.learner]
     assert (added.name, added.client_urls) == ("", ())
     assert cause(lambda: client.add_learner(peer_url(address("e")))) is Cause.TOO_MANY_LEARNERS
@@ -202,8 +204,8 @@ def test_a_learner_is_added_refused_promoted_and_removed(born: Network) -> None:
     )
     assert cause(lambda: client.promote(added.id)) is Cause.NOT_IN_SYNC
     d.start("abcd", RecordState.EXISTING)
-    until(lambda: born.client("d").status().learner)
-    assert cause(lambda: born.client("d").members()) is Cause.LEARNER_CANNOT
+    until(lambda: cluster.client("d").status().learner)
+    assert cause(lambda: cluster.client("d").members()) is Cause.LEARNER_CANNOT
 
     def promoted() -> bool:
         try:
@@ -213,7 +215,7 @@ def test_a_learner_is_added_refused_promoted_and_removed(born: Network) -> None:
         return True
 
     until(promoted)
-    until(lambda: not born.client("d").status().learner)
+    until(lambda: not cluster.client("d").status().learner)
 
     def removed() -> bool:
         client.remove(added.id)
@@ -223,10 +225,10 @@ def test_a_learner_is_added_refused_promoted_and_removed(born: Network) -> None:
     assert cause(lambda: client.remove(added.id)) is Cause.GONE
 
 
-def test_without_a_quorum_nothing_is_read_or_written_and_it_says_so(born: Network) -> None:
-    born.members["b"].kill()
-    born.members["c"].kill()
-    client = born.client("a")
+def test_without_a_quorum_nothing_is_read_or_written_and_it_says_so(cluster: Network) -> None:
+    cluster.members["b"].kill()
+    cluster.members["c"].kill()
+    client = cluster.client("a")
     until(lambda: client.status().leader == 0)
     assert "etcdserver: no leader" in client.status().errors
     assert cause(lambda: client.get(b"k", timeout_seconds=4)) is Cause.NO_ANSWER
@@ -236,23 +238,27 @@ def test_without_a_quorum_nothing_is_read_or_written_and_it_says_so(born: Networ
 # who is refused
 
 
-def with_files(born: Network, made: Credential, tmp_path: Path, **changes: Path) -> GatewayClient:
+def with_files(
+    cluster: Network, made: Credential, tmp_path: Path, **changes: Path
+) -> GatewayClient:
     (tmp_path / "other.pem").write_bytes(encode_credential(made).reveal())
     other = tmp_path / "other.pem"
-    files = replace(born.members["a"].files, client=other, member=other, **changes)
+    files = replace(cluster.members["a"].files, client=other, member=other, **changes)
     return GatewayClient(address("b"), files, SystemClock())
 
 
-def test_no_certificate_another_root_and_tls_1_2_are_refused(born: Network, tmp_path: Path) -> None:
+def test_no_certificate_another_root_and_tls_1_2_are_refused(
+    cluster: Network, tmp_path: Path
+) -> None:
     stranger = pki.root(generation=2, now=NOW)
-    foreign = with_files(born, credential("a", stranger, kind="client"), tmp_path)
+    foreign = with_files(cluster, credential("a", stranger, kind="client"), tmp_path)
     assert cause(foreign.status) is Cause.NO_ANSWER
-    trust = born.members["a"].files.trust
+    trust = cluster.members["a"].files.trust
     for settings in ({}, {"maximum_version": ssl.TLSVersion.TLSv1_2}):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(trust)
         for name, value in settings.items():
-            context.load_cert_chain(born.members["a"].files.client)
+            context.load_cert_chain(cluster.members["a"].files.client)
             setattr(context, name, value)
         with pytest.raises(OSError, match=r"(?i)ssl|alert|reset|certificate"):
             _speak(context)
@@ -274,40 +280,40 @@ def _speak(context: ssl.SSLContext) -> bytes:
 
 
 def test_the_peer_port_is_shut_to_keel_s_client_leaf_and_to_another_member_s_address(
-    born: Network, tmp_path: Path
+    cluster: Network, tmp_path: Path
 ) -> None:
-    a = born.members["a"]
+    a = cluster.members["a"]
     good = GatewayClient(address("b"), a.files, SystemClock())
     assert from_inside(a, good.had_leader)
     no_address = GatewayClient(address("b"), replace(a.files, member=a.files.client), SystemClock())
     assert cause(lambda: from_inside(a, no_address.had_leader)) is Cause.NO_ANSWER
-    another = with_files(born, credential("c", born.root, kind="member"), tmp_path)
+    another = with_files(cluster, credential("c", cluster.root, kind="member"), tmp_path)
     assert cause(lambda: from_inside(a, another.had_leader)) is Cause.NO_ANSWER
 
 
-def test_a_revoked_intermediate_is_refused_at_once(born: Network) -> None:
-    mine = credential("a", born.root, kind="client").chain[0]
+def test_a_revoked_intermediate_is_refused_at_once(cluster: Network) -> None:
+    mine = credential("a", cluster.root, kind="client").chain[0]
     revoked = Revoked(serial=serial_of(mine), reason=Reason.CESSATION, at=NOW)
-    client = born.client("b", of="a")
+    client = cluster.client("b", of="a")
     until(lambda: client.status().leader)
-    lay(born.members["b"], born.root, revoked, number=2)
+    install(cluster.members["b"], cluster.root, revoked, number=2)
     assert cause(client.status) is Cause.NO_ANSWER
-    until(lambda: born.client("c", of="a").status().leader)
+    until(lambda: cluster.client("c", of="a").status().leader)
 
 
-def test_a_program_reads_and_writes_and_is_no_member(born: Network, tmp_path: Path) -> None:
-    a, made = born.members["a"], pki.program(born.root, address=address("a"), now=NOW)
-    program = with_files(born, made, tmp_path)
+def test_a_program_reads_and_writes_and_is_no_member(cluster: Network, tmp_path: Path) -> None:
+    a, made = cluster.members["a"], pki.program(cluster.root, address=address("a"), now=NOW)
+    program = with_files(cluster, made, tmp_path)
     program.put(b"by", b"a program")
     assert program.get(b"by") == b"a program"
     assert cause(lambda: from_inside(a, program.had_leader)) is Cause.NO_ANSWER
     revoked = Revoked(serial=serial_of(made.leaf), reason=Reason.CESSATION, at=NOW)
-    lay(born.members["b"], born.root, revoked, number=2)
+    install(cluster.members["b"], cluster.root, revoked, number=2)
     assert cause(program.status) is Cause.NO_ANSWER
 
 
-def test_users_that_somebody_enabled_bar_keel_until_its_line_is_typed(born: Network) -> None:
-    a, client = born.members["a"], born.client("a")
+def test_users_that_somebody_enabled_bar_keel_until_its_line_is_typed(cluster: Network) -> None:
+    a, client = cluster.members["a"], cluster.client("a")
     for words in ("user add root:x", "role add root", "user grant-role root root", "auth enable"):
         run(*a.inside(*etcdctl(a), *words.split()))
     until(lambda: cause(client.status) is Cause.BARRED)
@@ -317,7 +323,7 @@ def test_users_that_somebody_enabled_bar_keel_until_its_line_is_typed(born: Netw
 
 
 def etcdctl(of: Member) -> list[str]:
-    """As `keel mesh etcd env` has it."""
+    """Run etcdctl with the settings of `keel mesh etcd env`."""
     files = of.files
     return [
         str(binary().with_name("etcdctl")),
@@ -329,12 +335,12 @@ def etcdctl(of: Member) -> list[str]:
 
 
 PROBED = "etcd_network_peer_round_trip_time_seconds_bucket"
-"""There once etcd has run for half a minute."""
+"""A metric that appears once etcd has run for half a minute."""
 
 
-def test_the_alerts_and_the_dashboard_ask_for_metrics_that_this_etcd_has(born: Network) -> None:
-    said = run(*born.members["a"].inside("curl", "-s", "http://[::1]:2381/metrics"))
+def test_the_alerts_and_the_dashboard_ask_for_metrics_that_this_etcd_has(cluster: Network) -> None:
+    output = run(*cluster.members["a"].inside("curl", "-s", "http://[::1]:2381/metrics"))
     for path in (Path(__file__).parents[2] / "debian" / "monitoring").iterdir():
         asked = set(re.findall(r"\betcd_\w+", path.read_text()))
         assert asked, path
-        assert {name for name in asked if f"\n{name}" not in said} <= {PROBED}, path
+        assert {name for name in asked if f"\n{name}" not in output} <= {PROBED}, path

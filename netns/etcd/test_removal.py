@@ -35,7 +35,7 @@ from netns.etcd.cluster import (
     Network,
     address,
     credential,
-    lay,
+    install,
     panics,
     until,
 )
@@ -104,9 +104,9 @@ def revocation_of(network: Network, name: str) -> Revoked:
 
 
 def leader(network: Network, *names: str) -> str:
-    """Who leads, by the word of each of these; empty while they do not agree on one."""
-    said = {network.client(name).status().leader for name in names}
-    return next((name for name in "abcde" if said == {ident(name)}), "")
+    """The leader that all these members report; empty while they disagree."""
+    output = {network.client(name).status().leader for name in names}
+    return next((name for name in "abcde" if output == {ident(name)}), "")
 
 
 def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
@@ -140,46 +140,46 @@ def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
     ],
 )
 def test_without_a_crl_every_handshake_is_refused_until_it_is_laid_again(
-    born: Network, damage: bytes | None
+    cluster: Network, damage: bytes | None
 ) -> None:
-    crl = born.members["b"].scratch / "crl.der"
+    crl = cluster.members["b"].scratch / "crl.der"
     good = crl.read_bytes()
     crl.unlink() if damage is None else crl.write_bytes(damage)
-    assert refused(born.client("b", of="a").status)
+    assert refused(cluster.client("b", of="a").status)
     with pytest.raises(PkiRejected):
-        read_crl(damage or b"", [born.root.certificate])
+        read_crl(damage or b"", [cluster.root.certificate])
     crl.write_bytes(good)
-    until(lambda: born.client("b", of="a").status().leader)
+    until(lambda: cluster.client("b", of="a").status().leader)
 
 
-def test_an_older_crl_lets_a_revoked_member_in_again_so_keel_takes_none(born: Network) -> None:
-    entry = revocation_of(born, "a")
-    older = (born.members["b"].scratch / "crl.der").read_bytes()
-    lay(born.members["b"], born.root, entry, number=2)
-    assert refused(born.client("b", of="a").status)
-    (born.members["b"].scratch / "crl.der").write_bytes(older)
-    until(lambda: born.client("b", of="a").status().leader)
-    roots = [born.root.certificate]
-    newer = read_crl(new_crl(born.root, [entry], number=2, now=NOW), roots)
+def test_an_older_crl_lets_a_revoked_member_in_again_so_keel_takes_none(cluster: Network) -> None:
+    entry = revocation_of(cluster, "a")
+    older = (cluster.members["b"].scratch / "crl.der").read_bytes()
+    install(cluster.members["b"], cluster.root, entry, number=2)
+    assert refused(cluster.client("b", of="a").status)
+    (cluster.members["b"].scratch / "crl.der").write_bytes(older)
+    until(lambda: cluster.client("b", of="a").status().leader)
+    roots = [cluster.root.certificate]
+    newer = read_crl(new_crl(cluster.root, [entry], number=2, now=NOW), roots)
     assert read_crl(older, roots).number < newer.number
 
 
-def test_a_stranger_s_crl_revokes_so_keel_lays_only_the_root_s(born: Network) -> None:
+def test_a_stranger_s_crl_revokes_so_keel_lays_only_the_root_s(cluster: Network) -> None:
     stranger = pki.root(generation=2, now=NOW)
-    forged = new_crl(stranger, [revocation_of(born, "a")], number=9, now=NOW)
-    (born.members["b"].scratch / "crl.der").write_bytes(forged)
-    assert refused(born.client("b", of="a").status)
+    forged = new_crl(stranger, [revocation_of(cluster, "a")], number=9, now=NOW)
+    (cluster.members["b"].scratch / "crl.der").write_bytes(forged)
+    assert refused(cluster.client("b", of="a").status)
     with pytest.raises(PkiRejected):
-        read_crl(forged, [born.root.certificate])
+        read_crl(forged, [cluster.root.certificate])
 
 
 def test_a_truncated_trust_file_starts_with_fewer_roots_so_the_guard_looks_first(
-    born: Network,
+    cluster: Network,
 ) -> None:
     other = pki.root(generation=2, now=NOW)
-    both = encode_bundle([born.root.certificate, other.certificate])
+    both = encode_bundle([cluster.root.certificate, other.certificate])
     cut = both[: both.rindex(b"-----END") - 20]
-    c = born.members["c"]
+    c = cluster.members["c"]
     c.kill()
     (c.scratch / "trust.pem").write_bytes(cut)
     c.start("abc")
@@ -193,113 +193,115 @@ def test_a_truncated_trust_file_starts_with_fewer_roots_so_the_guard_looks_first
 # --- the list
 
 
-def test_a_removal_whose_answer_is_lost_is_seen_to_be_done(born: Network) -> None:
+def test_a_removal_whose_answer_is_lost_is_seen_to_be_done(cluster: Network) -> None:
     Deaf.lost = 1
-    until(lambda: taken_out(born, "a", "c", Deaf))
+    until(lambda: taken_out(cluster, "a", "c", Deaf))
     assert Deaf.lost == 0
-    assert {one.id for one in born.client("b").members()} == {ident("a"), ident("b")}
+    assert {one.id for one in cluster.client("b").members()} == {ident("a"), ident("b")}
 
 
-def test_the_peer_that_would_cost_the_quorum_is_not_taken_out(born: Network) -> None:
-    until(lambda: leader(born, "a", "b", "c"))
-    born.members["b"].kill()
-    until(lambda: leader(born, "a", "c") in ("a", "c"))  # it may have been b
-    found = seats(born, "b")
+def test_the_peer_that_would_cost_the_quorum_is_not_taken_out(cluster: Network) -> None:
+    until(lambda: leader(cluster, "a", "b", "c"))
+    cluster.members["b"].kill()
+    until(lambda: leader(cluster, "a", "c") in ("a", "c"))  # it may have been b
+    found = seats(cluster, "b")
     assert quorumpolicy.impact_of(found, address("c")) is QuorumImpact.NO_QUORUM
     assert quorumpolicy.impact_of(found, address("b")) is QuorumImpact.OPEN
     # and etcd itself, once it has noticed
-    assert not taken_out(born, "a", "c")
-    until(lambda: taken_out(born, "a", "b"))
-    born.client("a").put(b"after", b"1")
+    assert not taken_out(cluster, "a", "c")
+    until(lambda: taken_out(cluster, "a", "b"))
+    cluster.client("a").put(b"after", b"1")
 
 
 def test_of_two_voters_one_is_taken_out_while_both_serve_and_never_afterwards(
-    born: Network,
+    cluster: Network,
 ) -> None:
-    until(lambda: taken_out(born, "a", "c"))
-    until(lambda: leader(born, "a", "b") in ("a", "b"))
-    until(lambda: taken_out(born, "a", "b"))
-    until(lambda: born.client("a").status().leader)
-    born.client("a").put(b"alone", b"1")
-    b = born.members["b"]
+    until(lambda: taken_out(cluster, "a", "c"))
+    until(lambda: leader(cluster, "a", "b") in ("a", "b"))
+    until(lambda: taken_out(cluster, "a", "b"))
+    until(lambda: cluster.client("a").status().leader)
+    cluster.client("a").put(b"alone", b"1")
+    b = cluster.members["b"]
     assert b.process is not None
     # a removed member ends well: the unit is not `failed`
     assert b.process.wait(SHORT_PATIENCE_SECONDS) == 0
 
 
-def test_a_revoked_leader_leads_on_until_it_is_taken_out_of_the_list(born: Network) -> None:
+def test_a_revoked_leader_leads_on_until_it_is_taken_out_of_the_list(cluster: Network) -> None:
     for elected in ELECTIONS:
-        until(lambda: leader(born, "a", "b", "c"))
-        leads, term = leader(born, "a", "b", "c"), born.client("a").status().raft_term
+        until(lambda: leader(cluster, "a", "b", "c"))
+        leads, term = leader(cluster, "a", "b", "c"), cluster.client("a").status().raft_term
         one, other = (name for name in "abc" if name != leads)
         for name in (one, other):
-            crl = revocation_of(born, leads)
-            lay(born.members[name], born.root, crl, number=2 + 2 * elected)
-        assert refused(born.client(one, of=leads).status)
+            crl = revocation_of(cluster, leads)
+            install(cluster.members[name], cluster.root, crl, number=2 + 2 * elected)
+        assert refused(cluster.client(one, of=leads).status)
         for number in range(20):
-            born.client(one).put(b"committed", str(number).encode())
-        if born.client(one).status().raft_term == term:
+            cluster.client(one).put(b"committed", str(number).encode())
+        if cluster.client(one).status().raft_term == term:
             break
-        # on a busy machine they elected anew by themselves, which says nothing: once more
+        # on a busy machine they elected again by themselves, which says nothing: once more
         for name in (one, other):
-            lay(born.members[name], born.root, number=3 + 2 * elected)
-    assert leader(born, one, other) == leads
-    until(lambda: taken_out(born, one, leads))
-    until(lambda: leader(born, one, other) in (one, other))
-    assert born.client(other).get(b"committed") == b"19"
-    gone = born.members[leads]
+            install(cluster.members[name], cluster.root, number=3 + 2 * elected)
+    assert leader(cluster, one, other) == leads
+    until(lambda: taken_out(cluster, one, leads))
+    until(lambda: leader(cluster, one, other) in (one, other))
+    assert cluster.client(other).get(b"committed") == b"19"
+    gone = cluster.members[leads]
     assert gone.process is not None
     assert gone.process.wait(SHORT_PATIENCE_SECONDS) == 0
 
 
-def test_a_removed_member_that_comes_back_with_its_old_data_ends_at_once(born: Network) -> None:
-    c = born.members["c"]
+def test_a_removed_member_that_comes_back_with_its_old_data_ends_at_once(cluster: Network) -> None:
+    c = cluster.members["c"]
     c.kill()
-    until(lambda: taken_out(born, "a", "c"))
+    until(lambda: taken_out(cluster, "a", "c"))
     c.start("abc")
     assert c.process is not None
     assert c.process.wait(SHORT_PATIENCE_SECONDS) == 0
-    assert {one.id for one in born.client("b").members()} == {ident("a"), ident("b")}
+    assert {one.id for one in cluster.client("b").members()} == {ident("a"), ident("b")}
 
 
-def put_back_an_old_disk(born: Network) -> None:
+def put_back_an_old_disk(cluster: Network) -> None:
     """Last week's data for c, which has acknowledged fifty writes since."""
-    c = born.members["c"]
-    born.client("a").put(b"week", b"last")
-    until(lambda: born.client("c").get(b"week") == b"last")
+    c = cluster.members["c"]
+    cluster.client("a").put(b"week", b"last")
+    until(lambda: cluster.client("c").get(b"week") == b"last")
     c.kill()
-    until(lambda: leader(born, "a", "b") in ("a", "b"))  # c itself may have led, and would again
+    until(lambda: leader(cluster, "a", "b") in ("a", "b"))  # c itself may have led, and would again
     shutil.rmtree(c.scratch / "old", ignore_errors=True)
     shutil.copytree(c.scratch / "data", c.scratch / "old")
     c.start("abc")
-    until(lambda: born.client("c").status().leader)
+    until(lambda: cluster.client("c").status().leader)
     for number in range(50):
-        born.client("c").put(b"week", str(number).encode())
+        cluster.client("c").put(b"week", str(number).encode())
     c.kill()
-    until(lambda: leader(born, "a", "b") in ("a", "b"))
+    until(lambda: leader(cluster, "a", "b") in ("a", "b"))
     c.wipe()
     (c.scratch / "old").rename(c.scratch / "data")
 
 
-def test_an_old_disk_makes_etcd_panic_while_the_leader_remembers(born: Network) -> None:
+def test_an_old_disk_makes_etcd_panic_while_the_leader_remembers(cluster: Network) -> None:
     """Last week's data has the same IDs; the leader knows what this member acknowledged since."""
-    c = born.members["c"]
+    c = cluster.members["c"]
     for _ in ELECTIONS:
-        put_back_an_old_disk(born)
-        if panics(c, born.client("a"), lambda: c.start("abc")):
+        put_back_an_old_disk(cluster)
+        if panics(c, cluster.client("a"), lambda: c.start("abc")):
             break
-        until(lambda: born.client("c").get(b"week") == b"49")
+        until(lambda: cluster.client("c").get(b"week") == b"49")
     else:
         raise AssertionError("never a panic")
     assert b"Was the raft log corrupted, truncated, or lost?" in c.log.read_bytes()
 
 
-def test_an_old_disk_is_taken_without_a_word_by_a_leader_that_never_heard_it(born: Network) -> None:
-    """What it promised since is forgotten: that is for keel's guard to find."""
-    put_back_an_old_disk(born)
+def test_an_old_disk_is_taken_without_a_word_by_a_leader_that_never_heard_it(
+    cluster: Network,
+) -> None:
+    """etcd does not notice the lost acknowledgements, so keel's guard has to."""
+    put_back_an_old_disk(cluster)
     for name in "ab":
-        born.members[name].kill()
-        born.members[name].start("abc")
-    until(lambda: leader(born, "a", "b") in ("a", "b"))
-    born.members["c"].start("abc")
-    until(lambda: born.client("c").get(b"week") == b"49")
+        cluster.members[name].kill()
+        cluster.members[name].start("abc")
+    until(lambda: leader(cluster, "a", "b") in ("a", "b"))
+    cluster.members["c"].start("abc")
+    until(lambda: cluster.client("c").get(b"week") == b"49")

@@ -54,7 +54,7 @@ class Handshakes:
     """Fresh connections to one member's client port, each with a request and its answer."""
 
     answers: list[str] = field(default_factory=list)
-    """Each one's, empty when it was as it should be."""
+    """One entry a handshake: the error, or empty on success."""
 
     @property
     def made(self) -> int:
@@ -62,7 +62,7 @@ class Handshakes:
 
     @property
     def refused(self) -> list[str]:
-        return [said for said in self.answers if said]
+        return [error for error in self.answers if error]
 
 
 @contextmanager
@@ -131,14 +131,16 @@ def made(counted: Handshakes, number: int) -> bool:
     return counted.made >= number
 
 
-def test_no_handshake_is_refused_while_crl_and_leaf_are_replaced_with_kills(born: Network) -> None:
-    a = born.members["a"]
+def test_no_handshake_is_refused_while_crl_and_leaf_are_replaced_with_kills(
+    cluster: Network,
+) -> None:
+    a = cluster.members["a"]
     process = a.process
-    born.client("a").put(b"key", b"value")
+    cluster.client("a").put(b"key", b"value")
     begun = time.monotonic()
     with handshakes(a) as counted:
         for number in range(REPLACEMENTS):
-            crl = new_crl(born.root, (), number=number + 2, now=NOW)
+            crl = new_crl(cluster.root, (), number=number + 2, now=NOW)
             replace_with_kill(a.scratch / "crl.der", crl, KILLED_AFTER[number % 6])
             until(partial(made, counted, EACH * (number + 1)))
             if number % 5 == 0:
@@ -146,7 +148,7 @@ def test_no_handshake_is_refused_while_crl_and_leaf_are_replaced_with_kills(born
                 data = encode_credential(credential).reveal()
                 for path in (a.files.member, a.scratch / "server.pem"):
                     replace_with_kill(path, data, KILLED_AFTER[(number // 5) % 6])
-                shown = from_inside(a, born.client("a").served)
+                shown = from_inside(a, cluster.client("a").served)
                 assert set(shown) == {der(credential.leaf)}
     pace = counted.made / (time.monotonic() - begun)
     print(f"{counted.made} handshakes, {pace:.0f} a second, {REPLACEMENTS} CRLs and")
@@ -155,4 +157,4 @@ def test_no_handshake_is_refused_while_crl_and_leaf_are_replaced_with_kills(born
     assert a.process is process
     assert process is not None
     assert process.poll() is None
-    assert born.client("b").get(b"key") == b"value"
+    assert cluster.client("b").get(b"key") == b"value"

@@ -21,8 +21,7 @@ EVERYONE = "abcde"
 
 @contextmanager
 def writing(network: Network) -> Iterator[list[bytes]]:
-    """Keys that are written one after the other, through one member after the other; those that
-    etcd acknowledged."""
+    """Write keys through each member in turn; yields those that etcd acknowledged."""
     acknowledged: list[bytes] = []
     stopped = threading.Event()
 
@@ -56,7 +55,7 @@ def databases(network: Network) -> tuple[Database, ...]:
 
 
 def listed_learners(member: Member) -> int:
-    """How many there are by a stopped member's database, which is what 3.6 goes by."""
+    """The number of learners in a stopped member's database, which is what etcd 3.6 reads."""
     data = member.scratch / "data"
     tool = member.program.with_name("etcdutl")
     subprocess.run([tool, "defrag", f"--data-dir={data}"], check=True, capture_output=True)
@@ -65,43 +64,43 @@ def listed_learners(member: Member) -> int:
 
 
 def bring_in(network: Network, names: str) -> None:
-    """The last of these as a learner, until it is a voter."""
+    """Add the last of these members as a learner and promote it."""
     learner = add(network, names[-1])
     network.members[names[-1]].start(names, RecordState.EXISTING)
     until(lambda: not why_not(memberlist.promote, host(network), learner))
 
 
 def restart(network: Network, name: str) -> None:
-    """With whatever program it has now, until it serves."""
+    """Restart the member with its current binary and wait until it serves."""
     network.members[name].start(EVERYONE, RecordState.EXISTING)
     until(lambda: network.client(name).get(b"early", timeout_seconds=5) == b"kept")
 
 
 def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
-    born: Network, tmp_path: Path
+    cluster: Network, tmp_path: Path
 ) -> None:
     (package,) = (image.layer("newer") / "repo").glob("etcd-server_*.deb")
     subprocess.run(["dpkg-deb", "-x", package, tmp_path / "newer"], check=True)
-    born.client("a").put(b"early", b"kept")
-    bring_in(born, "abcd")
-    bring_in(born, EVERYONE)
-    born.members["d"].kill()  # not the newest one: etcd writes its database out every 100 ms
-    assert listed_learners(born.members["d"]) > 0
-    restart(born, "d")
-    with writing(born) as acknowledged:
-        for one in sorted(databases(born), key=lambda each: each.leads):
-            born.members[one.name].kill()
-            born.members[one.name].program = tmp_path / "newer/usr/bin/etcd"
-            restart(born, one.name)
+    cluster.client("a").put(b"early", b"kept")
+    bring_in(cluster, "abcd")
+    bring_in(cluster, EVERYONE)
+    cluster.members["d"].kill()  # not the newest one: etcd writes its database out every 100 ms
+    assert listed_learners(cluster.members["d"]) > 0
+    restart(cluster, "d")
+    with writing(cluster) as acknowledged:
+        for one in sorted(databases(cluster), key=lambda each: each.leads):
+            cluster.members[one.name].kill()
+            cluster.members[one.name].program = tmp_path / "newer/usr/bin/etcd"
+            restart(cluster, one.name)
         enough = len(acknowledged) + 20
         until(lambda: len(acknowledged) > enough)
-    held = born.client("e").read_keys(b"key-", limit=2 * len(acknowledged), revision=0)
+    held = cluster.client("e").read_keys(b"key-", limit=2 * len(acknowledged), revision=0)
     assert set(acknowledged) <= {one.key for one in held}
-    found = databases(born)
+    found = databases(cluster)
     upgrade.refuse_order(found, next(one for one in found if not one.leads), "3.6.0")
     for name in EVERYONE:  # the last one has them until the others have started once more
-        born.members[name].kill()
-        restart(born, name)
+        cluster.members[name].kill()
+        restart(cluster, name)
     for name in EVERYONE:
-        born.members[name].kill()
-        assert listed_learners(born.members[name]) == 0
+        cluster.members[name].kill()
+        assert listed_learners(cluster.members[name]) == 0

@@ -120,8 +120,8 @@ def main(target: str, third: str) -> None:
     own = store.require(host).address
     granted = files.load_intermediate(host)
     leaves = files.load_leaves(host)
-    holder = State(host).authority
-    if granted is None or leaves is None or holder is None:
+    signer = State(host).authority
+    if granted is None or leaves is None or signer is None:
         sys.exit("run it on the signer, as a member of the cluster")
     other = IPv6Address(third)
     false_key = key()
@@ -147,7 +147,7 @@ def main(target: str, third: str) -> None:
         "peer port: ::1 alone": (PEER, by_hand(granted[1], (LOCALHOST,))),
         "peer port: for another member's /128": (PEER, by_hand(granted[1], (other, LOCALHOST))),
         # signed by the true root: only the address that it comes from speaks against it
-        "peer port: another member's own": (PEER, member(authority(holder, other), other)),
+        "peer port: another member's own": (PEER, member(authority(signer, other), other)),
         "peer port: the client certificate": (PEER, leaves.client),
     }
     found = {what: knock(target, port, credential) for what, (port, credential) in tried.items()}

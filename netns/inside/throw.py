@@ -43,23 +43,23 @@ def raw(address: str, data: bytes) -> str:
 
 def attempts(address: str) -> dict[str, str]:
     noise = os.urandom(4096)
-    said = {}
+    document = {}
     for path in PATHS:
-        said[f"noise to {path}"] = post(address, path, noise)
-        said[f"nothing to {path}"] = post(address, path, b"")
-        said[f"braces to {path}"] = post(address, path, b"[" * 100_000)
-        said[f"too much to {path}"] = post(address, path, bytes(BOUND + 1))
+        document[f"noise to {path}"] = post(address, path, noise)
+        document[f"nothing to {path}"] = post(address, path, b"")
+        document[f"braces to {path}"] = post(address, path, b"[" * 100_000)
+        document[f"too much to {path}"] = post(address, path, bytes(BOUND + 1))
         time.sleep(1)  # within the rate that a member has
-    said["sixteen megabytes"] = post(address, PATHS[0], bytes(16 << 20))
-    said["a length that lies"] = raw(
+    document["sixteen megabytes"] = post(address, PATHS[0], bytes(16 << 20))
+    document["a length that lies"] = raw(
         address,
         b"POST /v1/hello HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n" + noise,
     )
-    said["a header without an end"] = raw(
+    document["a header without an end"] = raw(
         address, b"POST /v1/hello HTTP/1.1\r\nX: " + b"a" * 100_000
     )
-    said["no HTTP"] = raw(address, noise + b"\r\n\r\n")
-    return said
+    document["no HTTP"] = raw(address, noise + b"\r\n\r\n")
+    return document
 
 
 if __name__ == "__main__":

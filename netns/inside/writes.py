@@ -24,7 +24,7 @@ while time.monotonic() < end:
     try:
         connection.request("POST", "/v3/kv/put", body=json.dumps({"key": key, "value": key}))
         answer = connection.getresponse()
-        said = answer.read()
+        output = answer.read()
     except (OSError, http.client.HTTPException) as error:
         failures.append(f"{type(error).__name__}: {error}")
         connection.close()
@@ -32,5 +32,5 @@ while time.monotonic() < end:
     if answer.status == http.client.OK:
         took.append(time.monotonic() - begun)
     else:
-        failures.append(said.decode("utf-8", "replace"))
+        failures.append(output.decode("utf-8", "replace"))
 print(json.dumps({"took": took, "failures": failures}))

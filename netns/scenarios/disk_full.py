@@ -1,9 +1,7 @@
-"""No room under /var/lib/keel while a node joins, while the roster spreads and while an etcd
-cluster is born: each says so and stops where it is, nothing is lost, and running again is the cure.
-Files that the disk lost are had again. No room for one member's etcd, and a database at its quota:
-status says it, and the runbook leads out. And what a real member throws at another's channel harms
-nobody.
-"""
+"""Full and damaged disks. With /var/lib/keel full, a join, a sync and a bootstrap each report it
+and stop without loss, and succeed when run again. Emptied files are recovered. A full etcd disk and
+a database at its quota show in status, and the runbook fixes them. Garbage that one member sends to
+another's channel does no harm."""
 
 from __future__ import annotations
 
@@ -59,7 +57,7 @@ def run(lab: Lab, report: Report) -> None:
     token = mesh.invite(lab, A)
     joiner_without_room(lab, report, token)
     inviter_without_room(lab, report, token)
-    birth_without_room(lab, report, token)
+    bootstrap_without_room(lab, report, token)
     files_lost(lab, report)
     etcd_without_room(lab, report)
     quota_reached(lab, report)
@@ -76,7 +74,7 @@ def joiner_without_room(lab: Lab, report: Report, token: str) -> None:
 
 
 def inviter_without_room(lab: Lab, report: Report, token: str) -> None:
-    """c has room, a has none: the claim cannot be kept, so that there is none."""
+    """a is full and cannot store the claim, so the invite stays unused."""
     fill(lab, A)
     tried = mesh.try_join(lab, C, token)
     report.expect(tried.exit == INCOMPLETE, f"a cannot keep the claim; c is told: {tried}")
@@ -87,8 +85,8 @@ def inviter_without_room(lab: Lab, report: Report, token: str) -> None:
     make_room(lab, A)
 
 
-def birth_without_room(lab: Lab, report: Report, token: str) -> None:
-    """b is full while c joins and the etcd cluster is born: the other two form and serve."""
+def bootstrap_without_room(lab: Lab, report: Report, token: str) -> None:
+    """b is full during c's join and the bootstrap: the other two form the cluster and serve."""
     fill(lab, B)
     tried = mesh.try_join(lab, C, token)
     report.expect(tried.exit == DONE, f"c joins with the same token: {tried}")
@@ -103,14 +101,15 @@ def birth_without_room(lab: Lab, report: Report, token: str) -> None:
     lab.exec(A, ["keel", "mesh", "etcd", "tend"], check=False)  # as its timer does
     etcdcluster.wait_for_voters(lab, EVERYONE)
     mesh.wait_until_whole(lab, EVERYONE)
-    same = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "room").identity == before
+    same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "room").identity == before
     report.expect(
         same and etcdcluster.get(lab, B, "without") == "b", "with room b is in it as well"
     )
 
 
 def files_lost(lab: Lab, report: Report) -> None:
-    """Emptied, as a power cut leaves files on a disk that lied; b's etcd starts again over them."""
+    """b's state files are emptied, as after a power cut on a disk that ignores fsync; b recovers
+    them."""
     lost = [f"{STATE}/{one}" for one in LOST]
     lab.exec(B, ["truncate", "-s", "0", *lost])
     lab.exec(B, ["systemctl", "restart", "--no-block", "etcd.service"])
@@ -150,11 +149,11 @@ def etcd_without_room(lab: Lab, report: Report) -> None:
 
 
 def quota_reached(lab: Lab, report: Report) -> None:
-    """b's quota is one that a few values fill; then the lines of the manual, as they stand."""
+    """b's database reaches a small quota, and the manual's commands are run verbatim."""
     lab.put(B, SMALL, QUOTA)
     again(lab, B)
-    said = big_values(lab, B)
-    report.expect("database space exceeded" in said, "b's database is at its quota")
+    output = big_values(lab, B)
+    report.expect("database space exceeded" in output, "b's database is at its quota")
     lab.wait(lambda: "etcd-full" in warnings(lab, A), PATIENCE_SECONDS, "a's status to say so")
     report.expect(not etcdcluster.put(lab, A, "more", "1"), "a says so, and takes no more writes")
     report.note(lab.exec(A, ["sh", "-euc", runbook()]).stdout.strip())
@@ -179,7 +178,7 @@ def runbook() -> str:
 
 
 def big_values(lab: Lab, name: Name) -> str:
-    """So many of them written, until one is refused; what was said of it."""
+    """Write large values until one is refused; returns the error."""
     for number in range(VALUES):
         argv = ["sh", "-c", etcdcluster.ETCDCTL, "etcdctl", "put", f"big-{number}"]
         done = lab.exec(name, argv, input=VALUE, check=False)
@@ -204,19 +203,19 @@ def warnings(lab: Lab, name: Name) -> list[str]:
 
 
 def thrown_at(lab: Lab, report: Report) -> None:
-    """From b's own address: what is no message, and what is far too large for one."""
+    """b sends malformed and oversized requests to a's channel."""
     target = mesh.status(lab, A)["self"]["address"]
     before = channel(lab, A)
     done = lab.exec(B, ["python3", "-", target], input=THROW.read_text())
-    said: dict[str, str] = json.loads(done.stdout)
+    document: dict[str, str] = json.loads(done.stdout)
     fine = all(
         one.startswith("4") or one == "closed" or (what.endswith("/v1/join") and one == "200")
-        for what, one in said.items()
+        for what, one in document.items()
     )  # a join is refused with 200, in the same words whatever was wrong
-    report.expect(fine, f"refused or cut off: {said}")
+    report.expect(fine, f"refused or cut off: {document}")
     report.expect(channel(lab, A) == before, "a's channel is the same process")
-    said_of_it = lab.exec(A, ["grep", "VmHWM", f"/proc/{before}/status"]).stdout
-    most = int(said_of_it.split()[1]) >> 10
+    peak = lab.exec(A, ["grep", "VmHWM", f"/proc/{before}/status"]).stdout
+    most = int(peak.split()[1]) >> 10
     report.expect(most < MEMORY_MIB, f"and never had more than {most} MiB")
     lab.wait(partial(syncs, lab, B), PATIENCE_SECONDS, "b's honest sync")
     report.note("b's next honest sync is answered")

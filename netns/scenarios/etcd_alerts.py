@@ -1,8 +1,6 @@
-"""What goes wrong is told by keel-mesh-alert.service as systemd runs it: to a web server across the
-underlay, by a mail server to a mailbox, and to a program; once, again after a day, and once more
-when it is over; a reboot makes nothing of it anew. Who takes nothing is told later, and keeps
-nobody else waiting.
-"""
+"""keel-mesh-alert.service delivers alerts to a webhook, a mailbox and a program: once when raised,
+again after a day, and once when closed. A reboot repeats nothing. A channel that is down gets its
+alerts later and delays no other."""
 
 from __future__ import annotations
 
@@ -46,14 +44,14 @@ monitor:
 DEAD = "".join(
     f'    - {{type: webhook, url: "http://{node(B).hosts[0]}:{port}"}}\n' for port in (81, 82, 83)
 )
-"""Where every packet is dropped."""
+"""Webhooks whose packets are all dropped."""
 DROP = """\
 nft 'add table inet deaf
 add chain inet deaf in { type filter hook input priority 0; }
 add rule inet deaf in tcp dport 81-83 drop'
 """
 LIMIT_SECONDS = 30.0
-"""Of one channel; three in a row would take more."""
+"""The limit for all channels in parallel; three in sequence would exceed it."""
 HOOK = Path(inside.__file__).parent / "webhook.py"
 UNITS = ("keel-mesh-etcd.service", "keel-mesh-alert.service")
 DATA, AWAY = "/var/lib/keel-etcd/data", "/var/lib/keel-etcd.away"
@@ -104,11 +102,11 @@ def trial(lab: Lab, report: Report) -> None:
     lab.put(A, SPEC, spec.replace("  channels:\n", f"  channels:\n{DEAD}"))
     lab.exec(B, ["sh", "-euc", DROP])
     began = time.monotonic()
-    said = lab.exec(A, ["keel", "mesh", "etcd", "alert", "--test"], check=False).stderr
+    output = lab.exec(A, ["keel", "mesh", "etcd", "alert", "--test"], check=False).stderr
     took = time.monotonic() - began
     lab.exec(B, ["nft", "delete", "table", "inet", "deaf"])
     lab.put(A, SPEC, spec)
-    report.expect(said.count("it cannot be reached") == 3, f"three are silent, for {took:.0f} s")
+    report.expect(output.count("it cannot be reached") == 3, f"three are silent, for {took:.0f} s")
     report.expect(took < LIMIT_SECONDS, "and all were told at once")
     found = told(lab, "trial")
     report.expect(found == both(["raised"]), f"`keel mesh etcd alert --test`: {found}")
@@ -117,13 +115,15 @@ def trial(lab: Lab, report: Report) -> None:
 
 
 def raised(lab: Lab, report: Report) -> None:
-    """a's data is away, its guard refuses: told at once, and once only."""
+    """a's data is moved away and its guard refuses: one alert, immediately."""
     etcdcluster.restart_around(lab, A, f"mv {DATA} {AWAY}")
     tend(lab)
     events(lab, report, ["raised"], "told once")
     lab.wait(partial(mailed, lab, f"({CODE})"), TOLD_SECONDS, "the mail")
-    said = lab.journal(A, "-u", "keel-*", "-o", "cat")  # whichever unit's pass looked first
-    report.expect(said.count("alert: critical: etcd: etcd failed") == 1, "and in the journal once")
+    output = lab.journal(A, "-u", "keel-*", "-o", "cat")  # whichever unit's pass looked first
+    report.expect(
+        output.count("alert: critical: etcd: etcd failed") == 1, "and in the journal once"
+    )
     tend(lab)
     events(lab, report, ["raised"], "another pass tells nothing more")
     for unit in UNITS:
@@ -144,7 +144,7 @@ def reminded(lab: Lab, report: Report) -> None:
 def rebooted(lab: Lab, report: Report) -> None:
     lab.reboot(A)
     tend(lab)
-    events(lab, report, REMINDED, "after a reboot nothing is told anew")
+    events(lab, report, REMINDED, "after a reboot nothing is told again")
     silent = told(lab, "tend-silent")
     report.expect(silent == both([]), "nor that nothing tended it while it was off")
 
@@ -170,22 +170,22 @@ def closed(lab: Lab, report: Report) -> None:
 
 
 def tend(lab: Lab) -> None:
-    """A pass as its timer starts it, with a look at once, and what it had the alert's unit tell."""
+    """Run a tend pass that checks for alerts now, and wait for their delivery."""
     lab.exec(A, ["rm", "-f", "/run/keel/looked"])
     lab.exec(A, ["systemctl", "start", "keel-mesh-etcd.service"])
     lab.wait(lambda: not told_now(lab), TOLD_SECONDS, "the alert's unit to end")
 
 
 def tends_until(lab: Lab, holds: Callable[[], bool]) -> bool:
-    """Whether it holds, else after one more pass: one that a timer began sooner may have been at
-    work instead, with the clock or the look of before."""
+    """Check the condition, after one more pass if need be: a pass that a timer started earlier may
+    have seen the old clock or state."""
     if not holds():
         tend(lab)
     return holds()
 
 
 def told_now(lab: Lab) -> bool:
-    """Whether alerts are on their way, or will be by what was started."""
+    """Whether the alert unit is starting or running."""
     argv = ["systemctl", "show", "-P", "ActiveState", "keel-mesh-alert.service"]
     return lab.exec(A, argv).stdout.strip() in {"activating", "active"}
 
@@ -201,7 +201,7 @@ def both(wanted: list[str]) -> dict[str, list[str]]:
 
 
 def told(lab: Lab, code: str) -> dict[str, list[str]]:
-    """The events of one code that web server and pager were told of, in order."""
+    """The events of one code that the web server and the pager received, in order."""
     return {
         "webhook": events_in(lab, C, HOOKED, code),
         "command": events_in(lab, A, PAGED, code),
@@ -224,7 +224,7 @@ def mailed(lab: Lab, text: str) -> bool:
 
 
 def failing(lab: Lab) -> bool:
-    """Whether a pass says that a channel takes nothing; it does not say where the channel is."""
+    """Whether a pass reports the failing channel without revealing its URL."""
     tend(lab)
-    said = lab.journal(A, "-u", "keel-*", "-o", "cat")
-    return "takes no alerts since" in said and "s3cret" not in said
+    output = lab.journal(A, "-u", "keel-*", "-o", "cat")
+    return "takes no alerts since" in output and "s3cret" not in output

@@ -55,13 +55,13 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.etcdctl(lab, A, "del", "kept-", "--prefix")
     etcdcluster.etcdctl(lab, A, "put", "first", "by nobody")
     etcdcluster.etcdctl(lab, A, "put", "since", "new")
-    said = lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--dry-run"]).stdout
-    named = "set-back first: " in said and "delete since: " in said
+    output = lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--dry-run"]).stdout
+    named = "set-back first: " in output and "delete since: " in output
     report.expect(named, "the dry run names what is newer and would be lost")
     done = json.loads(lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--json"]).stdout)
     counts = (done["back"], done["changed"], done["deleted"])
     report.expect(counts == (KEYS, 1, 1), f"restored on the running cluster: {done}")
-    found = etcdcluster.asked(lab, C, "get", "kept-", "--prefix")["kvs"]
+    found = etcdcluster.query(lab, C, "get", "kept-", "--prefix")["kvs"]
     right = all(text(one["key"]) == f"kept-{text(one['value'])}" for one in found)
     report.expect(right and len(found) == KEYS, f"c reads {len(found)} of them with their values")
     first, since = (etcdcluster.get(lab, B, key) for key in ("first", "since"))
@@ -72,20 +72,20 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def on_new_machines(lab: Lab, report: Report, copy: str) -> None:
-    """The old ones are gone with their disks; there is the copy."""
+    """Restore the copy on three new machines; the old ones are gone."""
     raw = lab.exec(A, ["base64", "--wrap=0", copy]).stdout
     lab.down()
     lab.up(members=len(EVERYONE), link=SHORT)
     mesh.join_all(lab, EVERYONE)
     lab.put(B, copy, base64.b64decode(raw), mode=0o600)
     lab.exec(B, ["keel", "mesh", "etcd", "restore", copy])
-    found = etcdcluster.asked(lab, C, "get", "kept-", "--prefix")["kvs"]
+    found = etcdcluster.query(lab, C, "get", "kept-", "--prefix")["kvs"]
     right = all(text(one["key"]) == f"kept-{text(one['value'])}" for one in found)
     report.expect(right and len(found) == KEYS, f"{len(found)} keys are on three new machines")
 
 
 def far_copy(lab: Lab, report: Report, held: int) -> str:
-    """A snapshot as it comes back from where it was copied to: the path of what was decrypted."""
+    """Take a snapshot, have it copied encrypted, and decrypt the copy; returns its path."""
     lab.exec(A, ["mkdir", "-m", "700", FAR])
     recipient = lab.exec(A, ["keel", "mesh", "etcd", "backup", "key", "/root/key"]).stdout.strip()
     lab.put(A, "/etc/keel/spec.yaml", SPEC.format(far=FAR, recipient=recipient), mode=0o640)
@@ -109,9 +109,11 @@ def text(raw: str) -> str:
 
 
 def snapshots(lab: Lab, name: Name) -> list[dict[str, object]]:
-    """Those that keel lists there, the newest first."""
-    said = lab.exec(name, ["keel", "mesh", "etcd", "backup", "list", "--json"], check=False).stdout
-    found: list[dict[str, object]] = json.loads(said)["snapshots"]
+    """The member's snapshots, newest first."""
+    output = lab.exec(
+        name, ["keel", "mesh", "etcd", "backup", "list", "--json"], check=False
+    ).stdout
+    found: list[dict[str, object]] = json.loads(output)["snapshots"]
     return found
 
 
@@ -121,5 +123,5 @@ def has_one(lab: Lab, name: Name) -> bool:
 
 def count(lab: Lab) -> int:
     """How many keys the cluster holds."""
-    found = etcdcluster.asked(lab, A, "get", "", "--prefix", "--keys-only")
+    found = etcdcluster.query(lab, A, "get", "", "--prefix", "--keys-only")
     return int(found.get("count", 0))

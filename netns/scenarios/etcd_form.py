@@ -1,7 +1,6 @@
-"""A mesh that was made without an etcd root is given its cluster by hand, over the bad link, by two
-operators at once, with and without the link between them, and without a fourth that is cut off;
-then a member and the leader are cut off, and etcdctl is the judge. At last the fourth is back.
-"""
+"""`keel mesh etcd form` over the bad link, on a mesh without an etcd root: two operators at once,
+partitioned and connected, while a fourth member is cut off. Then a follower and the leader are cut
+off in turn, and finally the fourth comes back."""
 
 from __future__ import annotations
 
@@ -25,11 +24,11 @@ LINK = "125ms,12.5ms,1%"
 MEMBERS = 4
 
 ELECTIONS = range(3)
-"""Each try of what an election in between spoils."""
+"""Attempts at a step that a leader election can spoil."""
 
 ALL = names(4)
 *EVERYONE, D = ALL
-"""Who forms, and who is cut off meanwhile."""
+"""The three that form the cluster, and the one that is cut off meanwhile."""
 A, B, C = EVERYONE
 FORM = ["keel", "mesh", "etcd", "form"]
 TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer")
@@ -49,7 +48,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def without_a_root(lab: Lab, report: Report) -> None:
-    """The nodes could not run etcd when the mesh was made; then their operators see to it."""
+    """Make a mesh of nodes that cannot run etcd, then make them capable."""
     set_mode(lab, "cloud_advanced", "cloud")
     for name in ALL:
         lab.set_link(name, SHORT)
@@ -70,9 +69,8 @@ def without_a_root(lab: Lab, report: Report) -> None:
 
 
 def dry_run(lab: Lab, report: Report) -> None:
-    """It shows the plan, and no file of any node is another after it. No timer's pass runs beside
-    it, which may write what it has to.
-    """
+    """The dry run shows the plan and changes no file on any node. Timers are stopped, since their
+    passes may write."""
     together(lab, ["systemctl", "stop", *TIMERS])
     together(lab, ["systemctl", "start", *PASSES])  # one that runs has ended when this returns
     before = at_rest(lab)
@@ -89,7 +87,7 @@ def dry_run(lab: Lab, report: Report) -> None:
 
 
 def measured(report: Report, checks: list[dict[str, Any]]) -> None:
-    """Every path in both directions, as the link is, and every member's machine."""
+    """The preflight checks cover every path in both directions and every machine."""
     paths = {one["where"]: one["value"] for one in checks if one["what"] == "round-trip"}
     wanted = {f"{one} -> {other}" for one in ALL for other in ALL if one != other}
     near = [int(value.split()[0]) for value in paths.values() if value.endswith(" ms")]
@@ -111,11 +109,11 @@ def two_apart(lab: Lab, report: Report) -> None:
         lab.set_direction(*pair, Quality(cut=True))
     with ThreadPoolExecutor(2) as pool:
         came_of = dict(zip((A, B), pool.map(partial(form, lab), (A, B)), strict=True))
-    for name, (code, said) in came_of.items():
-        refused = (code, said.get("rule")) == (3, "form-silent")
-        report.expect(refused, f"{name}, cut off from the other: {said.get('summary')}")
-        advised = f"--without {D}" in str(said.get("remedy"))
-        report.expect(advised, f"{name} is told: {said.get('remedy')}")
+    for name, (code, document) in came_of.items():
+        refused = (code, document.get("rule")) == (3, "form-silent")
+        report.expect(refused, f"{name}, cut off from the other: {document.get('summary')}")
+        advised = f"--without {D}" in str(document.get("remedy"))
+        report.expect(advised, f"{name} is told: {document.get('remedy')}")
     held = [name for name in EVERYONE if has(lab, name, "/var/lib/keel/etcd/roots")]
     report.expect(held == [], "no etcd root anywhere, as before")
     for pair in ((A, B), (B, A)):
@@ -138,11 +136,11 @@ def two_at_once(lab: Lab, report: Report) -> None:
     without_d = partial(form, lab, without=(D,))
     with ThreadPoolExecutor(2) as pool:
         came_of = dict(zip((A, B), pool.map(without_d, (A, B)), strict=True))
-    for name, (code, said) in came_of.items():
-        report.note(f"{name}: exit {code}: {said.get('rule') or said.get('changed')}")
+    for name, (code, document) in came_of.items():
+        report.note(f"{name}: exit {code}: {document.get('rule') or document.get('changed')}")
     report.expect(sorted(code for code, _ in came_of.values()) == [0, 3], "one of two wins")
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "formed")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "formed")
     held = [name for name in EVERYONE if has(lab, name, "/var/lib/keel/etcd/roots/g1/root.key")]
     winner = next(name for name, (code, _) in came_of.items() if code == 0)
     report.expect(held == [winner], f"only {winner} holds a root")
@@ -151,12 +149,11 @@ def two_at_once(lab: Lab, report: Report) -> None:
 
 
 def already_so(lab: Lab, report: Report, name: Name) -> bool:
-    """Whether form has nothing left to do; never refused, though d is silent still. What a pass of
-    the tend would note a moment later it may note itself.
-    """
-    code, said = form(lab, name)
-    report.expect(code == 0, f"formed again: {said.get('changed', said)}")
-    return bool(said["changed"] == [])
+    """Whether form has nothing left to do. It is never refused, though d is still silent, but it
+    may record a change just before the tend does."""
+    code, document = form(lab, name)
+    report.expect(code == 0, f"formed again: {document.get('changed', document)}")
+    return bool(document["changed"] == [])
 
 
 def member_cut(lab: Lab, report: Report) -> None:
@@ -168,9 +165,8 @@ def member_cut(lab: Lab, report: Report) -> None:
 
 
 def member_cut_once(lab: Lab, report: Report) -> bool:
-    """Whether leader and term are the same at the end. Not so where the others elected anew
-    meanwhile, as they may on a busy machine at any time: then it shows nothing.
-    """
+    """Whether leader and term are unchanged after the cut. A busy machine can cause an unrelated
+    election, and then the attempt proves nothing."""
     leader = leader_of(lab)
     cut, other = [name for name in EVERYONE if name != leader]
     term = term_at(lab, leader)
@@ -213,12 +209,12 @@ def leader_cut(lab: Lab, report: Report) -> None:
     lab.heal(old)
     lab.wait(partial(reads, lab, old, "elected", "by two"), PATIENCE_SECONDS, f"{old} to catch up")
     back = state_at(lab, old)
-    deposed = not leads(back) or int(back["raftTerm"]) > term  # elected anew, on a busy machine
+    deposed = not leads(back) or int(back["raftTerm"]) > term  # elected again, on a busy machine
     report.expect(deposed, f"{old} is back and leads no more; {elected} was elected")
 
 
 def comes_later(lab: Lab, report: Report) -> None:
-    """d hears the others again: by the timers alone it is in the same cluster."""
+    """d's link is healed, and the timers alone bring it into the cluster."""
     before = etcdcluster.cluster(lab, A).identity
     silent = has(lab, D, "/var/lib/keel/etcd/cluster.json")
     report.expect(not silent, "d was left out, and knows of no cluster")
@@ -226,12 +222,12 @@ def comes_later(lab: Lab, report: Report) -> None:
     begun = time.monotonic()
     etcdcluster.wait_for_voters(lab, (D,), PATIENCE_SECONDS)
     report.note(f"d votes {time.monotonic() - begun:.0f} s after its link is back")
-    after = etcdcluster.judge_one_cluster(lab, report, ALL, "later")
+    after = etcdcluster.expect_one_cluster(lab, report, ALL, "later")
     report.expect(after.identity == before, "in the cluster that the three formed without it")
 
 
 def told(report: Report, name: Name, found: mesh.Status) -> None:
-    """What status says on a member that is cut off: no leader, and who was in the cluster."""
+    """Status on a member that is cut off shows no leader and the last known voters."""
     etcd, codes = found["etcd"], {one["code"] for one in found["warnings"]}
     report.expect(
         (etcd["phase"], etcd["leader"], etcd["voters"], etcd["quorum"], etcd["fault_tolerance"])
@@ -242,14 +238,14 @@ def told(report: Report, name: Name, found: mesh.Status) -> None:
 
 
 def form(lab: Lab, name: Name, *, without: Sequence[Name] = ()) -> tuple[int, dict[str, Any]]:
-    """The command's exit status and document, whatever comes of it."""
+    """Run form; returns its exit status and document."""
     argv = [*FORM, "--json", *(word for one in without for word in ("--without", one))]
     done = lab.exec(name, argv, timeout=PATIENCE_SECONDS, check=False)
     return done.returncode, json.loads(done.stdout)
 
 
 def at_rest(lab: Lab) -> dict[Name, set[str]]:
-    """The disks, once nothing writes: what a message kicked just before may go on for a moment."""
+    """The disks' contents once they stop changing: a pass may still be running."""
     seen: list[dict[Name, set[str]]] = [{}]
 
     def same_again() -> bool:
@@ -261,9 +257,8 @@ def at_rest(lab: Lab) -> dict[Name, set[str]]:
 
 
 def disk(lab: Lab, name: Name) -> set[str]:
-    """Every file with mode, owner, size and, where keel or etcd may write, its hash; without what
-    any message that arrives leaves behind.
-    """
+    """Every non-volatile file with mode, owner, size and, where keel or etcd may write, its
+    hash."""
     skip = " -o ".join(f"-path {path}" for path in VOLATILE)
     script = (
         f"find / -xdev \\( {skip} \\) -prune -o -type f -printf '%m %u %s %p\\n';"
@@ -295,7 +290,7 @@ def reads(lab: Lab, name: Name, key: str, value: str) -> bool:
 
 
 def state_at(lab: Lab, name: Name) -> dict[str, Any]:
-    found: dict[str, Any] = etcdcluster.asked(lab, name, "endpoint", "status")[0]["Status"]
+    found: dict[str, Any] = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]
     return found
 
 
@@ -304,7 +299,7 @@ def term_at(lab: Lab, name: Name) -> int:
 
 
 def leader_of(lab: Lab, among: Sequence[Name] = EVERYONE) -> Name:
-    """Who says of itself that it leads, once one does."""
+    """Wait until a member reports itself as leader, and return it."""
     found: list[Name] = []
 
     def one_leads() -> bool:

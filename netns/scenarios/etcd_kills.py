@@ -1,7 +1,6 @@
-"""Power cuts in the middle of a birth, samples of them: one cluster comes of it, by the timers
-alone or the same command, and what was written before is still there; also when the third is back
-only three hours later. Wiped members stay out.
-"""
+"""Power cuts at sample points of a bootstrap. The timers or a repeated command end in one cluster
+with all earlier writes, even when the third member returns three hours later. Members that lost
+their data stay out."""
 
 import base64
 import contextlib
@@ -27,7 +26,7 @@ LINK = "60ms,5ms,0.5%"
 EVERYONE = names(3)
 A, B, C = EVERYONE
 INVITES = "var/lib/keel/mesh/invites"
-BOOK = "var/lib/keel/etcd/formation.json"
+BOOTSTRAP_LOG = "var/lib/keel/etcd/formation.json"
 CLUSTER = "var/lib/keel/etcd/cluster.json"
 RECORD = "var/lib/keel/etcd/record"
 MARKER = "var/lib/keel-etcd/marker.json"
@@ -35,7 +34,7 @@ DATA, SAVED = "/var/lib/keel-etcd/data", "/var/lib/keel-etcd.saved"
 WAY_OUT = "move it back"
 LATER = "+3h"
 TWO_HOURS = timedelta(hours=2)
-"""Of the machine's clock: a record that was signed three hours later lives for longer than that."""
+"""A record signed three hours ahead expires later than this, by the machine's clock."""
 
 Judge = Callable[[], bool]
 
@@ -49,12 +48,12 @@ def run(lab: Lab, report: Report) -> None:
     lab.save(snapshot)
     try:
         for sample in (
-            holder_before_the_record,
-            holder_after_the_record,
+            signer_before_the_record,
+            signer_after_the_record,
             two_between_record_and_start,
             third_confirmed_and_dead,
         ):
-            if sample is not holder_before_the_record:
+            if sample is not signer_before_the_record:
                 lab.load(snapshot)
             report.note(f"-- {sample.__name__.replace('_', ' ')}")
             sample(lab, report, token)
@@ -63,28 +62,28 @@ def run(lab: Lab, report: Report) -> None:
         forget_snapshot(snapshot)
 
 
-def holder_before_the_record(lab: Lab, report: Report, token: str) -> None:
-    """The claim is on disk, no formation is: the signer goes down before it signed anything."""
+def signer_before_the_record(lab: Lab, report: Report, token: str) -> None:
+    """The signer goes down with the claim on disk, before it signs a bootstrap attempt."""
     joining = in_background(lab, C, token)
     cut_when(lab, {A: lambda: claimed(lab) and not reserved(lab)})
-    report.expect(claimed(lab) and not reserved(lab), "the signer is cut: a claim and no formation")
+    report.expect(claimed(lab) and not reserved(lab), "the signer is cut: a claim and no attempt")
     lab.start(A)
     finish(lab, report, token, joining)
 
 
-def holder_after_the_record(lab: Lab, report: Report, token: str) -> None:
-    """The formation is reserved and on disk, and nothing of it has been confirmed."""
+def signer_after_the_record(lab: Lab, report: Report, token: str) -> None:
+    """The signer goes down with a bootstrap attempt reserved but not confirmed."""
     joining = in_background(lab, C, token)
     cut_when(lab, {A: partial(reserved, lab)})
-    report.expect(reserved(lab), "the signer is cut: the formation is reserved")
+    report.expect(reserved(lab), "the signer is cut: the attempt is reserved")
     report.expect(not on_disk(lab, A, MARKER), "and no etcd of it has started")
     lab.start(A)
     finish(lab, report, token, joining)
 
 
 def two_between_record_and_start(lab: Lab, report: Report, token: str) -> None:
-    """Holder, then second member, each between `starting` and the first start of its etcd: the
-    signer begins at home, and b hears of it only once a is back."""
+    """The signer, then b, goes down between `starting` and its etcd's first start. The signer
+    starts first, so b learns of the bootstrap only once a is back."""
     joining = in_background(lab, C, token)
     cut_when(lab, {A: partial(between, lab, A)})
     report.expect(between(lab, A), "a is cut: it has the record and never started")
@@ -115,7 +114,7 @@ def third_confirmed_and_dead(lab: Lab, report: Report, token: str) -> None:
     begun = time.monotonic()
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.note(f"three hours later: c votes {time.monotonic() - begun:.0f} s after its boot")
-    same = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "later").identity == before
+    same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "later").identity == before
     read = [etcdcluster.get(lab, C, f"by-{name}") for name in (A, B)]
     report.expect(same and read == ["without c"] * 2, f"c is in the same cluster, it reads {read}")
     lives = expires(lab, C) - datetime.now(UTC)
@@ -127,7 +126,7 @@ def third_confirmed_and_dead(lab: Lab, report: Report, token: str) -> None:
 
 
 def three_hours_pass(lab: Lab) -> None:
-    """For all that keel runs there; etcd's certificates are by the machine's clock, as before."""
+    """Shift keel's clock on all members; etcd keeps the machine's."""
     for name in EVERYONE:
         clock.shift(lab, name, LATER)
         clock.shift_guard(lab, name, LATER)
@@ -136,7 +135,7 @@ def three_hours_pass(lab: Lab) -> None:
 
 
 def expires(lab: Lab, name: Name) -> datetime:
-    """When the record that the member has taken ends."""
+    """When the member's bootstrap record expires."""
     payload = json.loads(base64.b64decode(str(document(lab, name, RECORD)["payload"])))
     return datetime.fromisoformat(payload["expires"])
 
@@ -162,21 +161,21 @@ def wiped(lab: Lab, report: Report) -> None:
         put_back = f"rm -rf {DATA}; mv {SAVED} {DATA}"
         lab.exec(name, etcdcluster.without_passes("sh", "-euc", put_back))
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    same = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "back").identity == before
+    same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "back").identity == before
     kept = etcdcluster.get(lab, C, "precious") == "kept"
     report.expect(same and kept, "their data put back: the same cluster, the keys are there")
 
 
 def tend_fails(lab: Lab, name: Name) -> bool:
-    """Exit 4: a duty failed. 5 would be another pass at work."""
+    """Exit 4 means that a step failed; 5 would be another pass at work."""
     return lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).returncode == 4
 
 
 def refuses(lab: Lab, name: Name) -> bool:
     """Whether the guard refused by its rule for lost data, with the way out."""
     argv = ["journalctl", "-u", "etcd.service", "-n", "40", "-o", "cat", "--no-pager"]
-    said = lab.exec(name, argv).stdout
-    return "its data is gone" in said and WAY_OUT in said
+    output = lab.exec(name, argv).stdout
+    return "its data is gone" in output and WAY_OUT in output
 
 
 def tells_of_it(lab: Lab, name: Name) -> bool:
@@ -185,14 +184,14 @@ def tells_of_it(lab: Lab, name: Name) -> bool:
 
 
 def finish(lab: Lab, report: Report, token: str, joining: "threading.Thread") -> None:
-    """The same command again, if it failed; then the timers alone."""
+    """Repeat the join if it failed, then wait for the timers to finish the bootstrap."""
     joining.join(PATIENCE_SECONDS)
     if lab.running(C):
         lab.wait(partial(joined, lab, token), PATIENCE_SECONDS, "c to be a member")
     begun = time.monotonic()
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.note(f"three voters {time.monotonic() - begun:.0f} s later")
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "alive")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "alive")
 
 
 def joined(lab: Lab, token: str) -> bool:
@@ -201,8 +200,8 @@ def joined(lab: Lab, token: str) -> bool:
 
 
 def in_background(lab: Lab, name: Name, token: str) -> threading.Thread:
-    """The join command, which may die with its machine; again, if it came to nothing before the
-    claim: then none of the moments would come."""
+    """Run the join in a thread. It is repeated if it fails before the claim, or the point to cut at
+    would never come."""
     argv = ["keel", "mesh", "join", "--token-file", "-"]
 
     def ask() -> None:
@@ -254,18 +253,18 @@ def claimed(lab: Lab) -> bool:
 
 
 def unclaimed(lab: Lab) -> bool:
-    """Whether nobody came with it yet."""
+    """Whether the last invite is still unused."""
     return "unused" in phases(lab)
 
 
 def phases(lab: Lab) -> list[str]:
-    """Of b's invite, and of the last one."""
+    """The phases of all invites on a."""
     found = disk(lab, A, INVITES).glob("*.json")
     return [json.loads(path.read_bytes())["phase"] for path in found]
 
 
 def formations(lab: Lab) -> list[dict[str, object]]:
-    found = document(lab, A, BOOK).get("formations", [])
+    found = document(lab, A, BOOTSTRAP_LOG).get("formations", [])
     return found if isinstance(found, list) else []
 
 

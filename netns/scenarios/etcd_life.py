@@ -42,20 +42,20 @@ def run(lab: Lab, report: Report) -> None:
 def live(lab: Lab, report: Report) -> str:
     writer = Writer(lab, B)
     grow(lab, report, D)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "grown")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "grown")
     for name in EVERYONE:
         lab.wait(
             partial(voter_by_keel, lab, name), PATIENCE_SECONDS, f"{name} to call itself a voter"
         )
     report.expect(True, "keel says so as well, on each")
     stolen = shrink(lab, report, D)
-    etcdcluster.judge_one_cluster(lab, report, (A, B, C), "shrunk")
+    etcdcluster.expect_one_cluster(lab, report, (A, B, C), "shrunk")
     writer.judge(report, (A, B, C))
     return stolen
 
 
 def three_voters(lab: Lab, report: Report) -> None:
-    """Born over a short link; from then on it is the bad one again."""
+    """Bootstrap three voters over a fast link, then switch to the bad one."""
     for name in EVERYONE:
         lab.set_link(name, SHORT)
     mesh.create(lab, A)
@@ -70,10 +70,12 @@ def three_voters(lab: Lab, report: Report) -> None:
 def grow(lab: Lab, report: Report, name: Name) -> None:
     """Invited by the signer: listed as a learner when the join ends, a voter soon after."""
     token = mesh.invite(lab, A)
-    said = lab.exec(name, mesh.JOIN, input=f"{token}\n").stderr
+    output = lab.exec(name, mesh.JOIN, input=f"{token}\n").stderr
     begun = time.monotonic()
     listed = len(etcdcluster.cluster(lab, A).members) == 4
-    told = [line for line in said.splitlines() if "waits for" in line]  # a voter, held up just then
+    told = [
+        line for line in output.splitlines() if "waits for" in line
+    ]  # a voter, held up just then
     report.expect(listed or bool(told), f"{name} is listed when its join has ended {told or ''}")
     etcdcluster.wait_for_voters(lab, (name,), PATIENCE_SECONDS)
     took = time.monotonic() - begun
@@ -87,14 +89,14 @@ def grow(lab: Lab, report: Report, name: Name) -> None:
 
 
 def shrink(lab: Lab, report: Report, name: Name) -> str:
-    """Removed where it was admitted; then probes from its side, and with what it has on disk."""
+    """Remove the member, then check that neither its tunnel nor its certificate works."""
     stolen = steal(lab, name)
     report.expect(
         stolen_is_good(lab, A, stolen), f"{name}'s certificate is good at a's etcd before"
     )
     target = mesh.status(lab, A)["self"]["address"]
-    said = lab.exec(A, ["keel", "mesh", "remove", name, "--json"], check=False)
-    done = json.loads(said.stdout)
+    result = lab.exec(A, ["keel", "mesh", "remove", name, "--json"], check=False)
+    done = json.loads(result.stdout)
     report.expect(done["mesh_wide"], f"removed: {done['enforced']}, not yet: {done['not_yet']}")
     listed = len(etcdcluster.cluster(lab, A).members)
     true = listed == 3 or bool(done["not_yet"])  # an election just then: the tend goes on
@@ -111,7 +113,7 @@ def shrink(lab: Lab, report: Report, name: Name) -> str:
 
 
 def lived_on(lab: Lab, names: tuple[Name, ...]) -> None:
-    """So that the snapshot is an old one: keel counts the hours, and each start of etcd."""
+    """Age the members' disks past the snapshot: keel counts hours and starts of etcd."""
     for name in names:
         before = lived(lab, name)
         lab.exec(name, ["systemctl", "restart", "etcd.service"])
@@ -121,20 +123,20 @@ def lived_on(lab: Lab, names: tuple[Name, ...]) -> None:
 
 
 def counts_more(lab: Lab, name: Name, before: int) -> bool:
-    """After a pass of this scenario's or of the timer's, of which one may be at work already; and
-    in its own record as well, which a node that is behind may not sign yet."""
-    said = lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).stdout
-    return "counted within the hour" in said and lived(lab, name) > before
+    """Whether the disk age has grown after a pass, also in the member's own record, which it may
+    not sign while it catches up."""
+    output = lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).stdout
+    return "counted within the hour" in output and lived(lab, name) > before
 
 
 def lived(lab: Lab, name: Name) -> int:
-    said = lab.exec(name, ["cat", "/var/lib/keel/etcd/lived"], check=False).stdout
-    return int(json.loads(said)["counter"]) if said else 0
+    output = lab.exec(name, ["cat", "/var/lib/keel/etcd/lived"], check=False).stdout
+    return int(json.loads(output)["counter"]) if output else 0
 
 
 def put_back(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -> None:
-    """Its disk is from before d came and went: its etcd does not start, nothing that was revoked is
-    good again, and the one command gives it a new place."""
+    """Restore a disk from before d joined: its etcd does not start, revocations still hold, and
+    `recover --replace` makes it a member again."""
     left = (A, B, C)
     before = etcdcluster.cluster(lab, B)
     crl = crl_number(lab, B)
@@ -154,7 +156,7 @@ def put_back(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -
     recovers = partial(recovered, lab, report, name)
     lab.wait(recovers, PATIENCE_SECONDS, f"{name} to be heard by a quorum of the others")
     etcdcluster.wait_for_voters(lab, left, PATIENCE_SECONDS)
-    after = etcdcluster.judge_one_cluster(lab, report, left, f"put-back-{name}")
+    after = etcdcluster.expect_one_cluster(lab, report, left, f"put-back-{name}")
     same = len(set(before.members) & set(after.members))
     report.expect(
         (after.identity, same) == (before.identity, 2), f"the same cluster, {name} has a new ID"
@@ -176,14 +178,14 @@ RECOVER = ["keel", "mesh", "etcd", "recover", "--replace", "--json"]
 
 
 def recovered(lab: Lab, report: Report, name: Name) -> bool:
-    """By the one command. On a busy machine the others may seem silent to it for a moment: it is
-    refused for that alone, and typed again."""
+    """Run `recover --replace`. On a busy machine the others may seem silent for a moment; only that
+    refusal is retried."""
     done = lab.exec(name, RECOVER, check=False)
-    said = json.loads(done.stdout)
-    if said.get("rule") == "replace-no-quorum":
-        report.note(f"{name}: {said.get('summary')}")
+    document = json.loads(done.stdout)
+    if document.get("rule") == "replace-no-quorum":
+        report.note(f"{name}: {document.get('summary')}")
         return False
-    report.expect(done.returncode == 0, f"{name}: {' '.join(RECOVER)}: {said}")
+    report.expect(done.returncode == 0, f"{name}: {' '.join(RECOVER)}: {document}")
     return True
 
 
@@ -196,12 +198,12 @@ def crl_number(lab: Lab, name: Name) -> int:
 
 
 def steal(lab: Lab, name: Name) -> str:
-    """What is on the disk of the one that goes."""
+    """The member's client certificate and key."""
     return lab.exec(name, ["sh", "-c", "cat /var/lib/keel/etcd/leaf/*/client.pem"]).stdout
 
 
 def refuses(lab: Lab, report: Report, name: Name, stolen: str) -> None:
-    """Once the CRL has come, and lies where etcd reads it."""
+    """Wait until the member's etcd refuses the revoked certificate."""
     took = lab.wait(
         lambda: not stolen_is_good(lab, name, stolen),
         PATIENCE_SECONDS,
@@ -211,7 +213,7 @@ def refuses(lab: Lab, report: Report, name: Name, stolen: str) -> None:
 
 
 def stolen_is_good(lab: Lab, name: Name, stolen: str) -> bool:
-    """Whether what somebody on this node has in hands opens its etcd."""
+    """Whether the member's etcd accepts the certificate."""
     lab.put(name, STOLEN, stolen, mode=0o600)
     words = (
         f"curl --silent --fail --max-time 20 --cacert /etc/etcd/keel/trust.pem --cert {STOLEN}"
@@ -221,9 +223,9 @@ def stolen_is_good(lab: Lab, name: Name, stolen: str) -> bool:
 
 
 def gate(lab: Lab, name: Name) -> str:
-    """What the signer's tend said when it promoted the learner."""
-    said = lab.journal(A, "-u", "keel-*", "-o", "cat")
-    found = [line for line in said.splitlines() if f"{name} is a voter now" in line]
+    """The signer's journal line about the learner's promotion."""
+    output = lab.journal(A, "-u", "keel-*", "-o", "cat")
+    found = [line for line in output.splitlines() if f"{name} is a voter now" in line]
     return found[-1] if found else ""
 
 

@@ -1,4 +1,4 @@
-"""Proxy variables everywhere, of a dead port: nothing of keel's nor of etcd's heeds them."""
+"""Proxy variables point to a dead port everywhere; keel and etcd ignore them."""
 
 from functools import partial
 
@@ -37,8 +37,8 @@ done
 def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         poison(lab, report, name)
-    said = lab.exec(A, ["env", *VARIABLES, "keel", "mesh", "create"])
-    report.expect(said.returncode == 0, "create")
+    output = lab.exec(A, ["env", *VARIABLES, "keel", "mesh", "create"])
+    report.expect(output.returncode == 0, "create")
     for name in (B, C):
         token = mesh.invite(lab, A)
         argv = ["env", *VARIABLES, "keel", "mesh", "join", "--token-file", "-"]
@@ -50,17 +50,17 @@ def run(lab: Lab, report: Report) -> None:
         lab.wait(fine, PATIENCE_SECONDS, f"{name}'s status to find nothing wrong")
     report.expect(True, "status finds nothing wrong, on each")
     restarts(lab, report)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "proxy")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "proxy")
 
 
 def finds_nothing(lab: Lab, name: Name) -> bool:
-    """Whether status finds nothing wrong, as it is once a pass has seen all to its end."""
+    """Whether `status --check` passes."""
     argv = ["env", *VARIABLES, "keel", "mesh", "status", "--check"]
     return lab.exec(name, argv, check=False).returncode == 0
 
 
 def poison(lab: Lab, report: Report, name: Name) -> None:
-    """Where an administrator sets a proxy: for logins, and for all of systemd's services."""
+    """Set the proxy as an administrator would: for logins and for all services."""
     text = "".join(f"{one}\n" for one in VARIABLES)
     words = " ".join(VARIABLES)
     lab.put(name, "/etc/environment", text)
@@ -77,7 +77,7 @@ def poison(lab: Lab, report: Report, name: Name) -> None:
 
 
 def restarts(lab: Lab, report: Report) -> None:
-    """Each time the gateway dials itself anew, and the peers do."""
+    """Restart etcd repeatedly, so that its gateway and its peers dial again."""
     script = 'eval "$(keel mesh etcd env)"\n' + STEPS.replace("@RESTARTS@", str(RESTARTS))
     lab.exec(B, ["env", *VARIABLES, "sh", "-c", script], timeout=RESTARTS_SECONDS)
     last = etcdcluster.get(lab, A, "restarted")

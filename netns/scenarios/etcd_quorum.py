@@ -32,7 +32,7 @@ def run(lab: Lab, report: Report) -> None:
     saved = lab.exec(B, ["keel", "mesh", "etcd", "reset", "--only-snapshot"]).stdout.strip()
     lab.start(C, D)
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "late")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "late")
     for name in EVERYONE:
         report.expect(etcdcluster.get(lab, name, "early") == "kept", f"{name} has the data")
     etcdcluster.etcdctl(lab, B, "del", "early")
@@ -60,7 +60,7 @@ def corrupted(lab: Lab, report: Report) -> None:
         lab, C, f"LC_ALL=C sed -i s/{RIGHT}/{WRONG}/ {database}; chown etcd: {database}"
     )
     etcdcluster.wait_for_voters(lab, [C])
-    revision = etcdcluster.asked(lab, A, "get", "value")["header"]["revision"]
+    revision = etcdcluster.query(lab, A, "get", "value")["header"]["revision"]
     etcdcluster.etcdctl(lab, A, "compact", str(revision))
     hint = ""
 
@@ -86,5 +86,5 @@ def corrupted(lab: Lab, report: Report) -> None:
 
 
 def hashes(lab: Lab) -> set[int]:
-    found = etcdcluster.asked(lab, A, "endpoint", "hashkv", "--cluster")
+    found = etcdcluster.query(lab, A, "endpoint", "hashkv", "--cluster")
     return {one["HashKV"]["hash"] for one in found}

@@ -1,6 +1,5 @@
-"""Births that do not go by the book: two joiners at one moment, an inviter that is not the signer,
-a party that is off, a node without the overlay. One formation, and no join fails because of etcd.
-"""
+"""Irregular bootstraps: two simultaneous joiners, an inviter that is not the signer, a member that
+is off, a node without the overlay. Each ends in one cluster, and no join fails because of etcd."""
 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -29,7 +28,7 @@ def run(lab: Lab, report: Report) -> None:
         lab.load(snapshot)
         party_off(lab, report)
         lab.load(snapshot)
-        holder_gone(lab, report)
+        signer_gone(lab, report)
     finally:
         forget_snapshot(snapshot)
 
@@ -40,17 +39,19 @@ def at_once(lab: Lab, report: Report) -> None:
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(lambda name: mesh.join(lab, name, tokens[name]), tokens))
     report.note("c and d have joined at once")
-    lab.wait(lambda: len(voters(lab)) >= 3, etcdcluster.BIRTH_SECONDS, "three of four to be voters")
+    lab.wait(
+        lambda: len(voters(lab)) >= 3, etcdcluster.BOOTSTRAP_SECONDS, "three of four to be voters"
+    )
     first = voters(lab)
-    report.note(f"{', '.join(first)} gave birth")
+    report.note(f"{', '.join(first)} bootstrapped")
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "race")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "race")
     mesh.wait_until_whole(lab, EVERYONE)
 
 
 def party_off(lab: Lab, report: Report) -> None:
-    """No overlay on d: it joins all the same. With b off nothing forms when c joins, and the
-    signer says for whom it waits; b comes back, and the timers give birth."""
+    """d joins without the overlay. With b off, c's join starts no cluster and the signer reports
+    that it waits for b. Once b is back, the timers bootstrap."""
     lab.exec(D, ["sed", "-i", "s/cloud_advanced/cloud/", "/etc/keel/spec.yaml"])
     mesh.join(lab, D, mesh.invite(lab, A))
     found = mesh.status(lab, D)
@@ -60,19 +61,19 @@ def party_off(lab: Lab, report: Report) -> None:
     report.expect(True, "c joined while b was off")
     lab.wait(
         partial(_waits_for, lab, A, B),
-        etcdcluster.BIRTH_SECONDS,
+        etcdcluster.BOOTSTRAP_SECONDS,
         "the signer to say that it waits for b",
     )
     report.note("the signer waits for b and says so")
     lab.start(B)
     parties = (A, B, C)
     etcdcluster.wait_for_voters(lab, parties)
-    etcdcluster.judge_one_cluster(lab, report, parties, "back")
+    etcdcluster.expect_one_cluster(lab, report, parties, "back")
 
 
-def holder_gone(lab: Lab, report: Report) -> None:
-    """The third is invited by another than the signer, who is off: joined, and told what is
-    missing. The signer returns and gives birth."""
+def signer_gone(lab: Lab, report: Report) -> None:
+    """b invites the third while the signer is off: it joins and is told what is missing. The signer
+    returns and bootstraps."""
     lab.kill(A)
     argv = ["keel", "mesh", "join", "--token-file", "-"]
     token = mesh.invite(lab, B)
@@ -80,10 +81,12 @@ def holder_gone(lab: Lab, report: Report) -> None:
     told = [line for line in done.stderr.splitlines() if line.startswith("keel: etcd:")]
     report.expect(any("waits for a" in line for line in told), f"c is told: {told}")
     lab.start(A)
-    lab.wait(partial(granted, lab), etcdcluster.BIRTH_SECONDS, "c to be granted its certificate")
+    lab.wait(
+        partial(granted, lab), etcdcluster.BOOTSTRAP_SECONDS, "c to be granted its certificate"
+    )
     report.note("c has its certificate from the signer")
     etcdcluster.wait_for_voters(lab, (A, B, C))
-    etcdcluster.judge_one_cluster(lab, report, (A, B, C), "elsewhere")
+    etcdcluster.expect_one_cluster(lab, report, (A, B, C), "elsewhere")
 
 
 def voters(lab: Lab) -> list[Name]:
@@ -91,12 +94,12 @@ def voters(lab: Lab) -> list[Name]:
 
 
 def granted(lab: Lab) -> bool:
-    """The same that c's timer does every five minutes."""
+    """Whether c has its certificate after a tend pass."""
     lab.exec(C, ["keel", "mesh", "etcd", "tend"], check=False)
     return bool(mesh.status(lab, C)["etcd"]["phase"] != "waiting")
 
 
 def _waits_for(lab: Lab, name: Name, whom: Name) -> bool:
-    """Whether a pass of its tend says so; another pass may be at work meanwhile."""
-    said = lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).stdout
-    return f"waits for {whom}: " in said
+    """Whether a tend pass on the member reports that it waits for `whom`."""
+    output = lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).stdout
+    return f"waits for {whom}: " in output

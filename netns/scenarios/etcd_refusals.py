@@ -30,7 +30,7 @@ def run(lab: Lab, report: Report) -> None:
     nobody(lab, report)
     another_program(lab, report)
     without_its_guard(lab, report)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "refusals")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "refusals")
 
 
 def strangers(lab: Lab, report: Report) -> None:
@@ -65,10 +65,10 @@ def nobody(lab: Lab, report: Report) -> None:
 
 def another_program(lab: Lab, report: Report) -> None:
     """Somebody's drop-in starts etcd by way of another program: told, and refused at a start."""
-    report.expect(not_as_keel_s(lab) == [], "b: nothing is said of etcd.service")
+    report.expect(unit_warnings(lab) == [], "b: nothing is said of etcd.service")
     lab.put(B, WRAPPED, "[Service]\nExecStart=\nExecStart=/usr/bin/env /usr/bin/etcd\n")
     lab.exec(B, ["systemctl", "daemon-reload"])
-    report.expect(not_as_keel_s(lab) == ["etcd-unit-changed"], "b: its unit was changed: told")
+    report.expect(unit_warnings(lab) == ["etcd-unit-changed"], "b: its unit was changed: told")
     started = lab.exec(B, ["systemctl", "restart", "etcd.service"], check=False)
     report.expect(started.returncode != 0, "b: the guard lets no such start happen")
     lab.exec(B, ["systemctl", "reset-failed", "etcd.service"])
@@ -80,7 +80,7 @@ def another_program(lab: Lab, report: Report) -> None:
     lab.exec(B, ["systemctl", "daemon-reload"])
     tend(lab)
     etcdcluster.wait_for_voters(lab, (B,))
-    report.expect(not_as_keel_s(lab) == [], "b: with Debian's own program it is a voter again")
+    report.expect(unit_warnings(lab) == [], "b: with Debian's own program it is a voter again")
 
 
 def without_its_guard(lab: Lab, report: Report) -> None:
@@ -88,24 +88,24 @@ def without_its_guard(lab: Lab, report: Report) -> None:
     again = "systemctl revert etcd.service; systemctl restart etcd.service"
     lab.exec(
         B, etcdcluster.without_passes("sh", "-euc", again)
-    )  # a tend would lay the drop-in anew
-    report.expect(not_as_keel_s(lab) == ["etcd-unguarded"], "b: it runs without its guard: told")
-    said = tend(lab)
-    report.expect("systemctl restart etcd" in said, "b: the tend names the one next command")
-    report.expect(not_as_keel_s(lab) == ["etcd-unguarded"], "b: and restarts nothing by itself")
+    )  # a tend would install the drop-in again
+    report.expect(unit_warnings(lab) == ["etcd-unguarded"], "b: it runs without its guard: told")
+    output = tend(lab)
+    report.expect("systemctl restart etcd" in output, "b: the tend names the one next command")
+    report.expect(unit_warnings(lab) == ["etcd-unguarded"], "b: and restarts nothing by itself")
     lab.exec(B, ["systemctl", "restart", "etcd.service"])
     etcdcluster.wait_for_voters(lab, (B,))
-    report.expect(not_as_keel_s(lab) == [], "b: it is a voter again, and nothing is said")
+    report.expect(unit_warnings(lab) == [], "b: it is a voter again, and nothing is said")
 
 
 def tend(lab: Lab) -> str:
-    """A pass on b; the timer's own may be at work."""
+    """Run a tend pass on b, retrying while the timer's holds the lock."""
     wait = "while keel mesh etcd tend; [ $? = 5 ]; do sleep 1; done"
     done = lab.exec(B, ["sh", "-c", wait], check=False)
     return done.stdout + done.stderr
 
 
-def not_as_keel_s(lab: Lab) -> list[str]:
-    """What b's status says of who starts its etcd, and how."""
+def unit_warnings(lab: Lab) -> list[str]:
+    """b's warnings about a changed or unguarded etcd.service."""
     found = [str(one["code"]) for one in mesh.status(lab, B)["warnings"]]
     return [code for code in found if code in ("etcd-unguarded", "etcd-unit-changed")]

@@ -1,7 +1,6 @@
-"""A cluster that keel's clock made three weeks ago: the first pass at today's renews each member's
-leaf and the CRL, and etcd, which was never told nor restarted, serves the new ones; all the while
-fresh connections come in, and none is refused. One whose etcd runs with other files is told so.
-"""
+"""A cluster is made three weeks ago by keel's clock. The first pass at today's time renews the
+leaves and the CRL, and etcd serves them without a restart and without refusing a connection. A
+member whose etcd reads other files reports that."""
 
 from __future__ import annotations
 
@@ -33,7 +32,7 @@ PASS_SECONDS = PATIENCE_SECONDS
 
 
 def run(lab: Lab, report: Report) -> None:
-    born_long_ago(lab, report)
+    created_long_ago(lab, report)
     run_elsewhere(lab)
     before = {name: served(lab, name, 2380) for name in EVERYONE}
     crl = crl_number(lab, A)
@@ -52,12 +51,12 @@ def run(lab: Lab, report: Report) -> None:
     lab.wait(lambda: crl_number(lab, C) > crl, PASS_SECONDS, "c to have a newer CRL")
     report.expect(True, f"the signer signed CRL {crl_number(lab, C)}, and c has it; it was {crl}")
     lab.exec(A, ["touch", STOP])
-    said = json.loads(running.communicate(timeout=PATIENCE_SECONDS)[0])
-    fine = not said["failures"] and said["made"] > SOME
-    report.expect(fine, f"a's etcd meanwhile: {said}")
+    document = json.loads(running.communicate(timeout=PATIENCE_SECONDS)[0])
+    fine = not document["failures"] and document["made"] > SOME
+    report.expect(fine, f"a's etcd meanwhile: {document}")
     after = {name: main_pid(lab, name) for name in (A, C)}
     report.expect(after == pids, f"no etcd was restarted: {after}")
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "renewed")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "renewed")
     etcdcluster.wait_for_write(lab, B, "restarted", "1", PATIENCE_SECONDS)
     report.expect(True, "b's starts with its new leaf as well")
 
@@ -79,7 +78,7 @@ def restart(lab: Lab) -> None:
 
 
 def not_served(lab: Lab, report: Report, before: tuple[str, str]) -> None:
-    """Renewed on disk, and not what etcd shows: a failure, until etcd runs with keel's files."""
+    """A leaf that is renewed on disk but not served is a failure until etcd reads keel's files."""
     shows = partial(after_a_pass, lab, B, lambda: "renewal-not-served" in failures(lab))
     lab.wait(shows, PASS_SECONDS, "b's failure to show")
     report.expect(served(lab, B, 2380) == before, "b's etcd reads other files: its status says so")
@@ -95,8 +94,8 @@ def failures(lab: Lab) -> list[str]:
     return [str(one["code"]) for one in mesh.status(lab, B)["etcd"]["failures"]]
 
 
-def born_long_ago(lab: Lab, report: Report) -> None:
-    """By all of keel's units and commands; etcd itself and WireGuard have the machine's clock."""
+def created_long_ago(lab: Lab, report: Report) -> None:
+    """Bootstrap with keel's clock shifted back; etcd and WireGuard keep the machine's."""
     for name in EVERYONE:
         clock.older_keel(lab, name)
         clock.shift(lab, name, AGO)
@@ -109,7 +108,7 @@ def born_long_ago(lab: Lab, report: Report) -> None:
 
 
 def renewed(lab: Lab, report: Report, name: Name, before: tuple[str, str]) -> None:
-    """By the pass that its timer starts every five minutes."""
+    """The timer's pass renews the leaf, and etcd serves it."""
     another = partial(after_a_pass, lab, name, lambda: served(lab, name, 2380) != before)
     lab.wait(another, PASS_SECONDS, f"{name}'s etcd to serve a new leaf")
     peer = served(lab, name, 2380)
@@ -122,8 +121,8 @@ def renewed(lab: Lab, report: Report, name: Name, before: tuple[str, str]) -> No
 
 
 def after_a_pass(lab: Lab, name: Name, holds: Callable[[], bool]) -> bool:
-    """Whether it holds once a pass has ended: one that had begun sooner, by a timer, is joined, and
-    then it is the next one that shows it."""
+    """Check the condition after a pass. The start may join a pass that began too early, so callers
+    poll."""
     lab.exec(name, ["systemctl", "start", "keel-mesh-etcd.service"])
     return holds()
 

@@ -1,5 +1,5 @@
 """Two of three machines are destroyed at once under a client that writes, and the third begins the
-cluster anew: every acknowledged write is there. Two new machines join, and the old ones, switched
+cluster again: every acknowledged write is there. Two new machines join, and the old ones, switched
 on again together, are no second cluster.
 """
 
@@ -17,8 +17,7 @@ MEMBERS = 5
 
 A, B, C, D, E = EVERYONE = names(5)
 FAR = parse_quality("100ms,0ms,0%")
-"""While it writes: a survivor is not told at once what was committed. Without loss, so that none
-lacks what the two others have."""
+"""Slow, so that the survivor learns of commits late; lossless, so that it has every entry."""
 BATCH = 100
 """etcd takes 128 changes in one transaction."""
 KEYS = 20_000
@@ -47,8 +46,10 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, (A, B, C))
     old = etcdcluster.cluster(lab, A)
     acked = destroyed_under_a_writer(lab, report)
-    said = lab.exec(A, ["keel", "mesh", "etcd", "reset", "--dry-run"], check=False)
-    report.expect("--dead b --dead c" in said.stderr, f"the dry run: {said.stdout}{said.stderr}")
+    result = lab.exec(A, ["keel", "mesh", "etcd", "reset", "--dry-run"], check=False)
+    report.expect(
+        "--dead b --dead c" in result.stderr, f"the dry run: {result.stdout}{result.stderr}"
+    )
     done = lab.exec(A, ["keel", "mesh", "etcd", "reset", "--dead", B, "--dead", C])
     report.note(done.stdout.strip())
     judge(lab, report, A, acked)
@@ -56,7 +57,7 @@ def run(lab: Lab, report: Report) -> None:
         mesh.join(lab, name, mesh.invite(lab, A))
     lab.start(B, C)
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    new = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "whole")
+    new = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "whole")
     report.expect(new.identity != old.identity, "two new machines and the old ones are in it")
     for name in (B, C):
         started = lab.journal(name, "-u", "etcd", "-b", "-o", "cat")
@@ -66,8 +67,8 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def destroyed_under_a_writer(lab: Lab, report: Report) -> set[str]:
-    """What was acknowledged, by a leader that is destroyed."""
-    etcdcluster.asked(lab, A, "endpoint", "status")  # which leaves etcdctl's settings there
+    """Destroy the leader and a follower under load; returns the acknowledged batches."""
+    etcdcluster.query(lab, A, "endpoint", "status")  # which leaves etcdctl's settings there
     moved = lab.exec(A, ["keel", "mesh", "etcd", "leader", B])
     report.note(moved.stdout.strip())
     for name in (A, B, C):
@@ -100,8 +101,8 @@ def has_acked(lab: Lab, batches: int) -> bool:
 
 def judge(lab: Lab, report: Report, name: Name, acked: set[str]) -> None:
     """Every key of every acknowledged transaction is read there."""
-    said = etcdcluster.etcdctl(lab, name, "get", "load-", "--prefix", "--keys-only").stdout
-    found = set(said.split())
+    output = etcdcluster.etcdctl(lab, name, "get", "load-", "--prefix", "--keys-only").stdout
+    found = set(output.split())
     lost = [
         f"load-{batch}-{key}"
         for batch in acked

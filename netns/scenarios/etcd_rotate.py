@@ -47,7 +47,7 @@ def run(lab: Lab, report: Report) -> None:
         report.expect(roots == [f"{mesh_id(lab)} etcd root g2"], f"{name}'s etcd accepts {roots}")
     refused = lab.exec(B, ["sh", "-c", f"{ETCDCTL} --cert {OLD} --key {OLD} get x"], check=False)
     report.expect(refused.returncode != 0, "a certificate of the old root opens nothing")
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "rotated")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "rotated")
     taken_back(lab, report)
     at_once(lab, report)
 
@@ -61,7 +61,7 @@ def at_once(lab: Lab, report: Report) -> None:
         f"longest pause in writing, the root replaced at once: {writer.longest_pause():.1f} s"
     )
     writer.judge(report, EVERYONE)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "replaced at once")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "replaced at once")
 
 
 def taken_back(lab: Lab, report: Report) -> None:
@@ -76,7 +76,7 @@ def taken_back(lab: Lab, report: Report) -> None:
     report.expect(found["phase"] == "idle", f"the second signs alone: {found}")
     report.note(f"longest pause in writing, there and back: {writer.longest_pause():.1f} s")
     writer.judge(report, EVERYONE)
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "taken back")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "taken back")
 
 
 ETCDCTL = (
@@ -95,11 +95,11 @@ def restarted(lab: Lab, name: Name) -> bool:
 
 
 def accepted(lab: Lab, name: Name) -> list[str]:
-    """The roots that the running etcd names in a handshake, by openssl's word."""
+    """The roots that the running etcd names in a TLS handshake."""
     where = etcdcluster.address(lab, name)
     script = f"openssl s_client -connect '[{where}]:2379' </dev/null 2>/dev/null"
-    said = lab.exec(name, ["sh", "-c", script], check=False).stdout
-    _, _, listed = said.partition("Acceptable client certificate CA names\n")
+    output = lab.exec(name, ["sh", "-c", script], check=False).stdout
+    _, _, listed = output.partition("Acceptable client certificate CA names\n")
     lines = [line for line in listed.splitlines() if " etcd root g" in line]
     return [line.rpartition("CN = ")[2].rpartition("CN=")[2] for line in lines]
 

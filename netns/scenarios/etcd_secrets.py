@@ -55,24 +55,24 @@ redeem(bytes.fromhex(sys.stdin.read()))
 
 
 def run(lab: Lab, report: Report) -> None:
-    said = {}
+    outputs = {}
     with watching(lab) as seen:
-        said["create"] = output(lab, A, "keel mesh create")
+        outputs["create"] = output(lab, A, "keel mesh create")
         for name in (B, C):
             token = mesh.invite(lab, A)
-            said[f"join on {name}"] = output(
+            outputs[f"join on {name}"] = output(
                 lab, name, "keel mesh join --token-file -", f"{token}\n"
             )
         etcdcluster.wait_for_voters(lab, EVERYONE)
         for name in EVERYONE:
             for command in OUTPUTS:
-                said[f"`{command}` on {name}"] = output(lab, name, command)
+                outputs[f"`{command}` on {name}"] = output(lab, name, command)
     secrets = {name: held_by(lab, name) for name in EVERYONE}
     everything = {
         f"{name}'s {what}": raw for name in EVERYONE for what, raw in secrets[name].items()
     }
     report.expect(len(everything) >= 3 * 5 + 1 + 6, f"{len(everything)} secrets are sought")
-    places = [(f"the output of {what}", text.encode()) for what, text in said.items()]
+    places = [(f"the output of {what}", text.encode()) for what, text in outputs.items()]
     places += [(f"processes of {name}", text) for name, text in seen.items()]
     places += list(written(lab))
     found = [one for one in search(everything, places) if not may_stand(one)]
@@ -88,7 +88,7 @@ def output(lab: Lab, name: Name, command: str, stdin: str = "") -> str:
 
 @contextlib.contextmanager
 def watching(lab: Lab) -> Iterator[dict[Name, bytes]]:
-    """What was seen of the processes of each appliance, once this is over."""
+    """Collect the arguments and environments of each appliance's processes during the block."""
     program = (INSIDE / "watch_processes.py").read_text()
     seen: dict[Name, bytes] = {}
     running = {name: lab.popen(name, ["python3", "-c", program]) for name in EVERYONE}

@@ -36,8 +36,8 @@ def run(lab: Lab, report: Report) -> None:
     pids = {name: main_pid(lab, name) for name in (B, C)}
     lab.kill(A)
     lab.exec(B, ["sh", "-euc", f"base64 -d >{KEYS}"], input=keys)
-    said = lab.exec(B, [*SIGNER, "replace", "--from", KEYS, *BY_STDIN], input=WORDS).stdout
-    report.expect(said == "this node signs now\n", f"a is off: {said.strip()}")
+    output = lab.exec(B, [*SIGNER, "replace", "--from", KEYS, *BY_STDIN], input=WORDS).stdout
+    report.expect(output == "this node signs now\n", f"a is off: {output.strip()}")
     lab.wait(partial(signs, lab, C, B), PATIENCE_SECONDS, "c to obey b")
     lab.wait(partial(provided, lab, C), PATIENCE_SECONDS, "b to sign for c")
     report.expect(True, "b signs a certificate for a program on c")
@@ -49,32 +49,32 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(C, ["keel", "mesh", "etcd", "recover", "--replace"])
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.expect(True, "c has a new place in the cluster, by b's word")
-    said = lab.exec(B, [*SIGNER, "move", A]).stdout
-    report.expect(said == "a signs now\n", "b gives the keys back to a")
+    output = lab.exec(B, [*SIGNER, "move", A]).stdout
+    report.expect(output == "a signs now\n", "b gives the keys back to a")
     for name in EVERYONE:
         lab.wait(partial(signs, lab, name, A), PATIENCE_SECONDS, f"{name} to obey a")
     lab.exec(C, [*PROVIDE[:-2], "--revoke"])
-    etcdcluster.judge_one_cluster(lab, report, EVERYONE, "moved")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "moved")
     gone_with_its_keys(lab, report)
 
 
 def gone_with_its_keys(lab: Lab, report: Report) -> None:
     lab.kill(A)
-    said = lab.exec(B, [*SIGNER, "replace"], check=False).stderr
-    report.note(f"a is off, and nobody has its keys: {said.strip()}")
-    _, here, _, there, *_ = said.split("`")
+    output = lab.exec(B, [*SIGNER, "replace"], check=False).stderr
+    report.note(f"a is off, and nobody has its keys: {output.strip()}")
+    _, here, _, there, *_ = output.split("`")
     lab.exec(B, ["sh", "-euc", here])
     lab.exec(C, ["sh", "-euc", there])
-    lab.wait(partial(anew, lab), PATIENCE_SECONDS, "b to make a root")
+    lab.wait(partial(makes_root, lab), PATIENCE_SECONDS, "b to make a root")
     for step, phase in ((), "switched"), (("drop-old",), "idle"):
         argv = ["keel", "mesh", "etcd", "rotate-ca", *step, "--follow", "--json"]
         found = json.loads(lab.exec(B, argv, timeout=PHASE_SECONDS).stdout)
         report.expect(found["phase"] == phase, f"b has a new root: {found}")
     lab.wait(partial(provided, lab, C), PATIENCE_SECONDS, "b to sign for c")
-    etcdcluster.judge_one_cluster(lab, report, (B, C), "anew")
+    etcdcluster.expect_one_cluster(lab, report, (B, C), "new root")
 
 
-def anew(lab: Lab) -> bool:
+def makes_root(lab: Lab) -> bool:
     return lab.exec(B, [*SIGNER, "replace"], check=False).returncode == 0
 
 
@@ -94,8 +94,8 @@ def signs(lab: Lab, name: Name, whom: Name) -> bool:
 
 
 def provided(lab: Lab, name: Name) -> bool:
-    said = lab.exec(name, [*PROVIDE, "--json"]).stdout
-    return "certificate" in json.loads(said)
+    output = lab.exec(name, [*PROVIDE, "--json"]).stdout
+    return "certificate" in json.loads(output)
 
 
 def warned(lab: Lab) -> bool:

@@ -1,4 +1,4 @@
-"""The lab keeps its word: delays, loss, cuts, power cuts, and two labs side by side."""
+"""The lab itself works: delays, loss, cuts, power cuts, and two labs side by side."""
 
 import statistics
 

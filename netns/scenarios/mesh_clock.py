@@ -1,6 +1,6 @@
-"""A clock of 2002 makes no mesh, and the time of a suspend is no fault of a clock. A joiner whose
-clock is wrong is told so, with both clocks, and joins once it is right; a member's shows.
-"""
+"""Wrong clocks. No mesh is created in 2002, and a suspend is not taken for a clock fault. A joiner
+with a wrong clock is shown both times and joins once it is right. A member's offset shows in
+status."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def of_2002(lab: Lab, report: Report) -> None:
-    """As of a machine whose battery is flat."""
+    """A clock in 2002, as after a flat battery, cannot create a mesh."""
     create = clock.shifted(["keel", "mesh", "create", "--json"], "@2002-01-01 00:00:00")
     done = lab.exec(A, create, check=False)
     report.expect(done.returncode == REFUSED, f"no mesh is made in 2002: {done.stdout}")
@@ -60,20 +60,23 @@ def of_2002(lab: Lab, report: Report) -> None:
 
 
 def suspended(lab: Lab, report: Report) -> None:
-    """Ten minutes in which the wall clock and the kernel's boot time went on, nothing else; what
-    was heard of the others' clocks is from before."""
+    """Simulate a suspend of ten minutes: only the wall clock and the boot time advance."""
     slept = ["unshare", "--map-root-user", "--time", f"--boottime={SLEPT_SECONDS}", "--fork"]
     look = [*slept, *clock.shifted(["keel", "mesh", "doctor", "--json"], f"+{SLEPT_SECONDS}s")]
-    lab.wait(lambda: heard(lab.exec(A, look).stdout), PATIENCE_SECONDS, "a to hear of b's clock")
+    lab.wait(
+        lambda: knows_other_clocks(lab.exec(A, look).stdout),
+        PATIENCE_SECONDS,
+        "a to hear of b's clock",
+    )
     found = json.loads(lab.exec(A, look).stdout)["clock"]
     report.expect(found["right"], f"after a suspend a's clock is right: {found}")
 
 
-def heard(document: str) -> bool:
+def knows_other_clocks(document: str) -> bool:
     return bool(json.loads(document)["clock"]["heard"])
 
 
-def names_both(tried: mesh.Tried, apart: timedelta) -> bool:
+def names_both(tried: mesh.Attempt, apart: timedelta) -> bool:
     """Whether the first clock is the inviter's and the second one differs by as much."""
     clocks = [datetime.fromisoformat(text) for text in TIMES.findall(str(tried))]
     if len(clocks) != 2:

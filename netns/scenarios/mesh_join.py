@@ -52,7 +52,7 @@ def watched_join(lab: Lab, report: Report) -> None:
 
 
 def listeners(lab: Lab, report: Report, name: Name) -> None:
-    """All that listens but sshd: WireGuard's port, and what is on the overlay or this host."""
+    """Apart from sshd and WireGuard, everything listens on the overlay or on loopback."""
     prefix = ipaddress.ip_network(mesh.status(lab, name)["mesh"]["prefix"])
     wireguard, inside, wrong = 0, 0, []
     for line in lab.exec(name, ["ss", "-H", "-l", "-n", "-t", "-u", "-p"]).stdout.splitlines():
@@ -74,7 +74,7 @@ def listeners(lab: Lab, report: Report, name: Name) -> None:
 
 
 def state_on_disk(lab: Lab, report: Report, name: Name) -> None:
-    """Modes and owners: keel's state is root's alone, what is laid for etcd is its user's alone."""
+    """keel's state is private to root, and etcd's files are private to its user."""
     argv = ["find", "/var/lib/keel", "/run/keel", "/etc/etcd/keel", "/var/lib/keel-etcd"]
     find = etcdcluster.without_passes(*argv, "-printf", "%y %m %u %g %p\n")
     text = lab.exec(name, find, check=False).stdout
@@ -113,7 +113,8 @@ def one_roster(lab: Lab, report: Report) -> None:
 
 
 def reaches_all(lab: Lab, name: Name) -> bool:
-    """Whether one pass does; the link loses packets, and a timer's pass may be at work."""
+    """Whether one sync reaches all others; the link loses packets, and a timer's pass may be at
+    work."""
     done = lab.exec(name, ["keel", "mesh", "sync", "--json"], check=False)
     reached = json.loads(done.stdout).get("reached", [])
     return {*reached} == {*EVERYONE} - {name}
@@ -167,7 +168,7 @@ def waits_for_quorum(lab: Lab) -> bool:
 def power_cut(lab: Lab, report: Report) -> None:
     """All of them off at once, and on again: mesh and etcd cluster are back without a hand."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    before = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "before")
+    before = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "before")
     addresses = {name: mesh.status(lab, name)["self"]["address"] for name in EVERYONE}
     lab.kill(*EVERYONE)
     report.note("all without power")
@@ -182,6 +183,6 @@ def power_cut(lab: Lab, report: Report) -> None:
         both = {"table inet keel", "table inet underlay"} <= set(tables)
         report.expect(both, f"{name}: fence and keel's own rules stand")
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    after = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "after")
+    after = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after")
     kept = after == before and etcdcluster.get(lab, C, "before") == f"by {A}"
     report.expect(kept, "the same cluster, with what was written before")

@@ -45,7 +45,7 @@ class Join:
         self.lab, self.pool, self.name = lab, pool, name
         self.token = mesh.invite(lab, A)
 
-    def start(self) -> Future[mesh.Tried]:
+    def start(self) -> Future[mesh.Attempt]:
         return self.pool.submit(mesh.try_join, self.lab, self.name, self.token)
 
     def invite(self) -> dict[str, Any]:

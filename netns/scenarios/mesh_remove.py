@@ -28,9 +28,8 @@ A, B, C, D = EVERYONE = names(4)
 REFUSED, INCOMPLETE = 3, 4
 GONE_SECONDS = 15.0  # within which a peer is gone; no guard against waiting
 SHORT_SECONDS, LONGER_SECONDS = 40, 90
-"""What two appliances' windows last here, by a drop-in for the timer; on the third the timer that
-keel arms is looked at. The longer: what has to be seen while it waits took 22 s on a busy machine.
-"""
+"""The confirmation timeouts on two appliances, set by a drop-in; the third keeps keel's own. The
+checks during the longer one took 22 s on a busy machine."""
 SHORT = "/etc/systemd/system/keel-window.timer.d/short.conf"
 POLL_SECONDS = 0.005
 LATE_SECONDS = 15.0  # between the timer's arming and the record's, on a busy machine
@@ -61,7 +60,7 @@ def run(lab: Lab, report: Report) -> None:
             f"{name} to have its peer again",
         )
         lab.wait(
-            partial(timer_said, lab, name, subject),
+            partial(timer_undid, lab, name, subject),
             PATIENCE_SECONDS,
             f"{name}'s timer to have done it",
         )
@@ -82,7 +81,8 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def end_sessions(lab: Lab, name: Name) -> None:
-    """Those whose path was cut linger until TCP gives up; keel would wait for a word over them."""
+    """End SSH sessions whose path was cut: they linger, and keel would wait for their
+    confirmation."""
     lab.exec(name, ["pkill", "-x", "sshd-session"], check=False)
     lab.wait(
         lambda: not lab.exec(name, ["pgrep", "-x", "sshd-session"], check=False).stdout,
@@ -101,12 +101,12 @@ def port_that_is_shut(lab: Lab, name: Name) -> tuple[float, subprocess.Popen[str
 
 
 def confirmed_by_members(lab: Lab, report: Report) -> None:
-    """b's port, and with it its endpoint: most of the members answer there, and it holds."""
+    """b changes its port and endpoint, and the members' answers confirm the change."""
     edit(lab, B, "port", WIREGUARD_PORT, MOVED)
     edit(lab, B, "endpoints", WIREGUARD_PORT, MOVED)
     done = lab.exec(B, ["keel", "spec", "apply"])
-    said = done.stdout.splitlines()
-    report.expect(len(said) == 2 and not window(lab, B), f"b: confirmed by a: {said}")
+    output = done.stdout.splitlines()
+    report.expect(len(output) == 2 and not window(lab, B), f"b: confirmed by a: {output}")
     new = f"{node(B).hosts[0]}:{MOVED}"
     took = lab.wait(
         lambda: endpoint_of(lab, A, B) == (new, "static"),
@@ -121,7 +121,7 @@ def confirmed_by_members(lab: Lab, report: Report) -> None:
 
 
 def confirmed_by_the_operator(lab: Lab, report: Report) -> None:
-    """Over SSH, from a: the command waits for no member; a new session is the word that counts."""
+    """A change made over SSH is confirmed by a new session, not by the members."""
     there = [*SSH, f"root@{mesh.status(lab, B)['self']['address']}"]
     edit(lab, B, "mtu", 1280, LARGER_MTU)
     done = lab.exec(A, [*there, "keel", "spec", "apply"], check=False)
@@ -140,13 +140,13 @@ def confirmed_by_the_operator(lab: Lab, report: Report) -> None:
 
 
 def undone(lab: Lab, report: Report, begun: float, command: subprocess.Popen[str]) -> None:
-    """By its timer; what the spec wants and is not so shows."""
+    """The timer undoes c's change, and `keel diff` shows the difference from the spec."""
     out, _ = command.communicate(timeout=PATIENCE_SECONDS)
-    said = json.loads(out)
-    rule = said.get("rule")
+    document = json.loads(out)
+    rule = document.get("rule")
     report.expect(
         command.returncode == REFUSED and rule in ("window-unconfirmed", "window-none"),
-        f"c: {said.get('summary')}, {time.monotonic() - begun:.0f} s after it was armed",
+        f"c: {document.get('summary')}, {time.monotonic() - begun:.0f} s after it was armed",
     )
     port = lab.exec(C, ["wg", "show", "keel0", "listen-port"]).stdout.strip()
     report.expect(port == str(WIREGUARD_PORT), f"c listens on {port} as before")
@@ -156,7 +156,7 @@ def undone(lab: Lab, report: Report, begun: float, command: subprocess.Popen[str
 
 
 def edit(lab: Lab, name: Name, key: str, old: int, new: int) -> None:
-    """A number in one line of the node's spec."""
+    """Replace a number in one line of the node's spec."""
     lab.exec(name, ["sed", "-i", f"/ {key}:/s/{old}/{new}/", "/etc/keel/spec.yaml"])
 
 
@@ -170,7 +170,7 @@ def mtu_of(lab: Lab, name: Name) -> int:
 
 
 def removed(lab: Lab, report: Report, key: str) -> None:
-    """a removes d while c is off: gone from b at once, from c before it has a word with d."""
+    """a removes d while c is off: b drops d at once, and c after its boot."""
     lab.kill(C)
     lab.wait(lambda: D in seen(lab, A), PATIENCE_SECONDS, "a to see d")
     command = lab.popen(A, ["keel", "mesh", "remove", D, "--json"])
@@ -191,8 +191,10 @@ def removed(lab: Lab, report: Report, key: str) -> None:
         D not in seen(lab, C), f"c, which was off, learned it {took:.0f} s after its boot"
     )
     log = json.loads(lab.exec(A, ["keel", "mesh", "log", "--json"]).stdout)["events"]
-    said = [one["text"] for one in log if one["command"] == f"keel mesh remove {D}"]
-    report.expect(said == [f"{D} was removed", "done"], f"a's log has record and command: {said}")
+    output = [one["text"] for one in log if one["command"] == f"keel mesh remove {D}"]
+    report.expect(
+        output == [f"{D} was removed", "done"], f"a's log has record and command: {output}"
+    )
 
 
 def cut_ssh(lab: Lab, report: Report, keys: dict[Name, str]) -> tuple[Name, Name, float]:
@@ -234,7 +236,7 @@ def killed(lab: Lab, report: Report, keys: dict[Name, str]) -> tuple[Name, Name,
 
 
 def due(lab: Lab) -> float:
-    """When the timer of a's window runs, as a Unix time."""
+    """When a's undo timer fires, as a Unix time."""
     argv = ["systemctl", "list-timers", "--output=json", "keel-window.timer"]
     (timer,) = json.loads(lab.exec(A, argv).stdout)
     return float(timer["next"]) / 1e6
@@ -266,7 +268,8 @@ def rebooted(lab: Lab, report: Report, keys: dict[Name, str]) -> None:
 
 
 def armed_and_cut(lab: Lab, name: Name, subject: Name) -> float:
-    """`keel mesh remove`, with the node cut off as soon as its window is armed; when that was."""
+    """Start `keel mesh remove` and cut the node off once the change is pending; returns that
+    time."""
     lab.popen(name, ["keel", "mesh", "remove", subject])
     reach(lab, name)
     lab.cut(name)
@@ -274,7 +277,7 @@ def armed_and_cut(lab: Lab, name: Name, subject: Name) -> float:
 
 
 def reach(lab: Lab, name: Name) -> None:
-    """Wait for an armed window, close enough to act on it."""
+    """Wait for a pending change, polling fast enough to act on it."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not window(lab, name):
         if time.monotonic() > deadline:
@@ -289,7 +292,7 @@ def shorten(lab: Lab, name: Name, seconds: int) -> None:
 
 
 def lengthen(lab: Lab, name: Name) -> None:
-    """As keel has it again: what comes is confirmed in time, however busy the machine is."""
+    """Restore keel's own timeout, so that even a busy machine confirms in time."""
     lab.exec(name, ["rm", SHORT])
     lab.exec(name, ["systemctl", "daemon-reload"])
 
@@ -298,12 +301,12 @@ def window(lab: Lab, name: Name) -> dict[str, Any]:
     return mesh.record(lab, name, "window.json")
 
 
-def timer_said(lab: Lab, name: Name, subject: Name) -> bool:
+def timer_undid(lab: Lab, name: Name, subject: Name) -> bool:
     return f"the removal of {subject} undone" in lab.journal(name, "--unit", "keel-window.service")
 
 
 def records(lab: Lab, name: Name) -> set[str]:
-    """The names of the roster's records, but self records, which are made anew now and then."""
+    """The names of the roster's records, but self records, which are made again now and then."""
     place = lab.machine(name).disk / "root" / mesh.STATE / "roster"
     return {path.name for path in place.iterdir() if b"keel.self" not in path.read_bytes()}
 

@@ -1,6 +1,5 @@
-"""Status says what packets say: a cut, a heal, a roamed member, an interface that somebody meddled
-with, one that left.
-"""
+"""Status follows the network: a cut, a heal, a member that roams, an interface changed by hand, a
+member that leaves."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ A, B, C = EVERYONE = names(3)
 ROAMED = 33
 SUSPECT_BY = 25.0
 DOWN_AFTER, DOWN_BY = 35.0, 75.0  # 45 s after the last packet, which came some seconds sooner
-"""Of looks that begin later, or that end sooner: on a busy machine one takes twenty seconds."""
+"""Bounds for when a status call ends and begins: on a busy machine one takes twenty seconds."""
 SQUATTER = """
 import socket, time
 taken = socket.create_server(("::", 4780), family=socket.AF_INET6)
@@ -97,7 +96,7 @@ def roamed(lab: Lab, report: Report) -> None:
 
 
 def is_up_at(lab: Lab, endpoint: str) -> bool:
-    """Whether c is; the packet that a look asks with may be lost."""
+    """Whether a sees c up at the learned endpoint; a single probe may be lost."""
     found = seen(lab, A, C)
     told = (found["endpoint"], found["endpoint_source"], found["state"])
     return told == (endpoint, "learned", "up")
@@ -130,7 +129,7 @@ def by_hand(lab: Lab, report: Report) -> None:
 
 
 def flushed(lab: Lab, report: Report) -> None:
-    """a's operator loads a firewall anew, and with it goes every table: a reload brings keel's back
+    """a's operator reloads a firewall that deletes every table: a reload brings keel's back
     without a pass of the timer's, a restart with one."""
     lab.exec(A, ["systemctl", "stop", "keel-mesh-sync.timer"])
     lab.put(A, "/etc/nftables.conf", "table inet keel\ndelete table inet keel\n")

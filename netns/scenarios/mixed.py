@@ -62,7 +62,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def put_back(lab: Lab, report: Report) -> None:
-    """As docs/install.md puts a backup back; here of all of them, kept at one moment."""
+    """Restore all three members from one backup, as docs/install.md describes."""
     state = KEPT.read_bytes()
 
     def unpack(name: Name) -> None:

@@ -51,8 +51,8 @@ def run(lab: Lab, report: Report) -> None:
 def empty_stray(lab: Lab, report: Report) -> None:
     install(lab, A, "etcd-server", "etcd-client")
     report.expect(active(lab, A, "etcd"), "etcd-server started a member by itself")
-    said = apt(lab, A, "install", "keel-overlay-etcd")
-    report.expect("stopped the empty member" in said, "the package says that it stopped it")
+    output = apt(lab, A, "install", "keel-overlay-etcd")
+    report.expect("stopped the empty member" in output, "the package says that it stopped it")
     report.expect(not active(lab, A, "etcd"), "it is stopped")
     marker = json.loads(lab.exec(A, ["cat", STRAY]).stdout)
     report.expect(
@@ -63,17 +63,17 @@ def empty_stray(lab: Lab, report: Report) -> None:
     asked = ["systemctl", "is-system-running", "--wait"]
     verdict = lab.exec(A, asked, check=False).stdout.strip()
     report.expect(verdict == "running", "and no unit failed")
-    said = apt(lab, A, "install", "--reinstall", "keel-overlay-etcd")
-    report.expect("member" not in said, "a second installation has nothing to say")
+    output = apt(lab, A, "install", "--reinstall", "keel-overlay-etcd")
+    report.expect("member" not in output, "a second installation has nothing to say")
 
 
 def written_stray(lab: Lab, report: Report) -> None:
     install(lab, B, "etcd-server", "etcd-client")
     lab.exec(B, ["etcdctl", "put", "theirs", "kept"])
     lab.exec(B, ["etcdctl", "del", "theirs"])
-    said = apt(lab, B, "install", "keel-overlay-etcd")
+    output = apt(lab, B, "install", "keel-overlay-etcd")
     report.expect(
-        "/var/lib/etcd/default: keys were written" in said, "a member that was used is named"
+        "/var/lib/etcd/default: keys were written" in output, "a member that was used is named"
     )
     report.expect(active(lab, B, "etcd"), "and goes on running, though its keys are gone again")
     report.expect(not there(lab, B, STRAY), "unmarked")
@@ -129,9 +129,9 @@ def upgrade(lab: Lab, report: Report) -> None:
 
 def remove_a_member(lab: Lab, report: Report) -> None:
     report.expect(held_from_unattended(lab, A), "unattended upgrades leave etcd alone")
-    said = apt(lab, A, "remove", "keel-overlay-etcd")
+    output = apt(lab, A, "remove", "keel-overlay-etcd")
     report.expect(not held_from_unattended(lab, A), "removed: they don't any more")
-    report.expect("stopped and masked" in said, "removal says that this was a member")
+    report.expect("stopped and masked" in output, "removal says that this was a member")
     report.expect(not active(lab, A, "etcd"), "its etcd is stopped")
     report.expect(lab.exec(A, ["readlink", MASK]).stdout.strip() == "/dev/null", "and masked")
     apt(lab, A, "install", "--reinstall", "etcd-server")
@@ -139,8 +139,8 @@ def remove_a_member(lab: Lab, report: Report) -> None:
     apt(lab, A, "install", "/srv/keel-overlay-etcd.deb")
     report.expect(not there(lab, A, MASK), "installed again: no mask")
     report.expect(there(lab, A, "/var/lib/keel-etcd/data/member"), "and the data is where it was")
-    said = apt(lab, A, "purge", "keel-overlay-etcd", "keel")
-    report.expect("still list this node as a voter" in said, "purge says that others count on it")
+    output = apt(lab, A, "purge", "keel-overlay-etcd", "keel")
+    report.expect("still list this node as a voter" in output, "purge says that others count on it")
     for kept in ("/var/lib/keel-etcd/data/member", "/var/lib/keel/etcd/cluster.json"):
         report.expect(there(lab, A, kept), f"kept: {kept}")
     for gone in (MASK, f"{MASK}.d", "/etc/etcd/keel", STRAY):
@@ -159,7 +159,7 @@ def purge_an_outsider(lab: Lab, report: Report) -> None:
 
 
 def pretend_membership(lab: Lab, name: Name) -> None:
-    """As the packages see a member: a certificate laid, a cluster on record, data, a drop-in."""
+    """Make the packages see a member: a certificate, a cluster record, data, a drop-in."""
     lab.exec(
         name,
         [
@@ -197,7 +197,7 @@ def raised(scratch: Path) -> list[Path]:
 
 
 def apt(lab: Lab, name: Name, verb: str, *packages: str) -> str:
-    """What apt and the maintainer scripts said."""
+    """Run apt-get; returns its output and that of the maintainer scripts."""
     argv = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", verb, "-q", "-y"]
     done = lab.exec(name, [*argv, "--no-install-recommends", *packages], timeout=APT_SECONDS)
     return done.stdout + done.stderr

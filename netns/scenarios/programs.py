@@ -22,7 +22,7 @@ IMAGE = "patroni"
 
 A, B, C = EVERYONE = names(3)
 MANUAL = Path(__file__).parents[2] / "docs/applications.md"
-MADE, BORN = "-31d", "-20d"
+MADE, FORMED = "-31d", "-20d"
 """A program's certificate is renewed after 30 days; etcd, which has the machine's clock, takes no
 leaf that is older."""
 COMMAND = ["keel", "mesh", "etcd", "credentials"]
@@ -49,7 +49,7 @@ postgresql:
 
 
 def run(lab: Lab, report: Report) -> None:
-    born_a_month_ago(lab, report)
+    created_a_month_ago(lab, report)
     for name in (A, B):
         patroni(lab, name)
     lab.wait(partial(streams, lab), PATIENCE_SECONDS, "b to follow a's PostgreSQL")
@@ -60,8 +60,8 @@ def run(lab: Lab, report: Report) -> None:
         clock.restore(lab, name)
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
     lab.wait(lambda: after_a_pass(lab) != before, PATIENCE_SECONDS, "its certificate's renewal")
-    said = lab.exec(A, ["journalctl", "-u", "patroni", "-o", "cat"]).stdout
-    reloaded = "Reloading PostgreSQL configuration" in said or "reload" in said.lower()
+    output = lab.exec(A, ["journalctl", "-u", "patroni", "-o", "cat"]).stdout
+    reloaded = "Reloading PostgreSQL configuration" in output or "reload" in output.lower()
     report.expect(reloaded, f"renewed after a month, and Patroni was told: {serial(lab)}")
     for step in ("start", "drop-old"):  # each etcd restarts, so every connection is a new one
         found = etcdcluster.rotate(lab, A, step, "--follow")
@@ -79,8 +79,8 @@ def manual(begins: str) -> str:
     return str(found)
 
 
-def born_a_month_ago(lab: Lab, report: Report) -> None:
-    """a and its program's certificate; the others came eleven days later."""
+def created_a_month_ago(lab: Lab, report: Report) -> None:
+    """Create a and its program's certificate a month ago; the others join eleven days later."""
     for name in EVERYONE:
         clock.older_keel(lab, name)
     clock.shift(lab, A, MADE)
@@ -89,20 +89,20 @@ def born_a_month_ago(lab: Lab, report: Report) -> None:
     paths = lab.exec(A, clock.shifted(PROVIDE, MADE)).stdout.split()
     report.expect(paths[0] == f"{PLACE}/cert.pem", f"a's Patroni has its files: {paths}")
     for name in EVERYONE:
-        clock.shift(lab, name, BORN)
+        clock.shift(lab, name, FORMED)
     lab.exec(A, ["systemctl", "restart", "keel-channel.service", "keel-passes.service"])
     lab.exec(A, ["rm", "-r", "/var/lib/keel/etcd/leaf"])  # etcd's clock says that it has ended
-    lab.exec(A, clock.shifted(["keel", "mesh", "etcd", "tend"], BORN))
+    lab.exec(A, clock.shifted(["keel", "mesh", "etcd", "tend"], FORMED))
     for name in (B, C):
-        token = lab.exec(A, clock.shifted(["keel", "mesh", "invite"], BORN)).stdout.strip()
-        done = mesh.try_join(lab, name, token, clock=BORN)
+        token = lab.exec(A, clock.shifted(["keel", "mesh", "invite"], FORMED)).stdout.strip()
+        done = mesh.try_join(lab, name, token, clock=FORMED)
         report.expect(done.exit == 0, f"{name}: {done}")
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    lab.exec(B, clock.shifted(PROVIDE, BORN))
+    lab.exec(B, clock.shifted(PROVIDE, FORMED))
 
 
 def patroni(lab: Lab, name: Name) -> None:
-    """As the manual says, and what Patroni itself wants."""
+    """Configure Patroni with the manual's etcd section and start it."""
     config = CONFIG.format(
         name=name, address=etcdcluster.address(lab, name), etcd3=manual("etcd3:")
     )
@@ -113,10 +113,10 @@ def patroni(lab: Lab, name: Name) -> None:
 
 
 def cluster(lab: Lab) -> dict[Name, str]:
-    """Who is what, by Patroni's own word in etcd."""
+    """Each member's role according to patronictl."""
     argv = ["patronictl", "-c", "/etc/patroni/config.yml", "list", "-f", "json"]
-    said = lab.exec(A, argv, check=False).stdout
-    return {one["Member"]: one["Role"].lower() for one in json.loads(said or "[]")}
+    output = lab.exec(A, argv, check=False).stdout
+    return {one["Member"]: one["Role"].lower() for one in json.loads(output or "[]")}
 
 
 def streams(lab: Lab) -> bool:
@@ -126,7 +126,7 @@ def streams(lab: Lab) -> bool:
 
 
 def timeline(lab: Lab) -> str:
-    """It grows with each new leader."""
+    """PostgreSQL's timeline, which grows with each new leader."""
     query = "select timeline_id from pg_control_checkpoint()"
     argv = ["runuser", "-u", "postgres", "--", "psql", "-Atc", query]
     return lab.exec(A, argv).stdout.strip()

@@ -1,5 +1,5 @@
-"""A living member's packages go and come back: nothing of keel's runs on, whatever a pass at work
-asks for, and installed again the member is what it was."""
+"""A running member's packages are removed and reinstalled. Nothing of keel keeps running in
+between, and afterwards it is the same member."""
 
 from netns import build, etcdcluster, mesh
 from netns.lab import Lab
@@ -51,13 +51,13 @@ def remove_the_overlay(lab: Lab, report: Report) -> None:
 
 
 def remove_all(lab: Lab, report: Report) -> None:
-    """While passes are asked for all the time, as messages and timers do."""
+    """Purge keel while passes are being started continuously."""
     lab.exec(B, ["install", "-D", "/dev/null", TEXTFILE])
     ask = f"while :; do systemctl start --no-block {PASSES}; sleep 0.1; done"
     lab.exec(B, ["systemd-run", "--unit=asks", "sh", "-c", ask])
-    said = apt(lab, B, "purge", "keel", "keel-overlay-etcd")
+    output = apt(lab, B, "purge", "keel", "keel-overlay-etcd")
     lab.exec(B, ["systemctl", "stop", "asks"])
-    report.expect("`keel mesh leave`" in said, "removing keel names `keel mesh leave`")
+    report.expect("`keel mesh leave`" in output, "removing keel names `keel mesh leave`")
     links = lab.exec(B, ["ls", "/sys/class/net"]).stdout.split()
     running = lab.exec(B, ["ps", "-e", "-o", "args="]).stdout
     left = "keel0" in links or "keel" in running

@@ -46,31 +46,31 @@ def upgrade(lab: Lab, report: Report) -> None:
     apt(lab, A, "install", *DEBS)
     after = {unit: pid(lab, A, unit) for unit in units}
     report.expect("etcd" in units and after == before, f"nothing was restarted: {after}")
-    said = lab.journal(A, "-u", "keel-*", "-o", "cat")
-    held = "Stopped keel-mesh-etcd.timer" in said and "a bug in keel" not in said
+    output = lab.journal(A, "-u", "keel-*", "-o", "cat")
+    held = "Stopped keel-mesh-etcd.timer" in output and "a bug in keel" not in output
     going = [unit for unit in GOING if active(lab, A, unit)]
     report.expect(held and going == list(GOING), "no pass meanwhile; afterwards they go on")
     report.expect(etcdcluster.get(lab, A, "before") == "kept", "the upgraded member serves")
     lab.wait(partial(restarts, lab, A), PATIENCE_SECONDS, "the other voters to agree")
     report.expect(pid(lab, A, "etcd") != before["etcd"], "apply restarted etcd")
     waits(lab, report, A, "a voter again")
-    status, said = keel(lab, A, "spec", "apply")
-    report.expect("restart" not in said and status == 0, "apply: nothing is due any more")
+    status, output = keel(lab, A, "spec", "apply")
+    report.expect("restart" not in output and status == 0, "apply: nothing is due any more")
 
 
 def newer_etcd(lab: Lab, report: Report) -> None:
-    """On B; where that leads, on C."""
+    """Upgrade etcd on b, or on c if b is the leader."""
     packages = image.layer("newer") / "repo"
     files = [f"/srv/newer/{one.name}" for one in packages.glob("*.deb")]
     for name in (B, C):
         lab.put_tree(name, packages, "/srv/newer")
         before = starts(lab, name)
-        status, said = keel(lab, name, "mesh", "etcd", "upgrade", *files)
-        if "is the last" not in said:
+        status, output = keel(lab, name, "mesh", "etcd", "upgrade", *files)
+        if "is the last" not in output:
             break
-    report.expect(status == 0, said)
+    report.expect(status == 0, output)
     program = lab.exec(name, ["etcd", "--version"]).stdout.split()[2]
-    report.expect(f"etcd here is {program}; next:" in said, f"{program} runs")
+    report.expect(f"etcd here is {program}; next:" in output, f"{program} runs")
     report.expect(starts(lab, name) == before + 1, "apt did not restart it, and keel did once")
     report.expect(etcdcluster.get(lab, name, "before") == "kept", "and it serves")
 
@@ -105,6 +105,6 @@ def put(lab: Lab, name: Name, key: str, value: str) -> None:
 
 
 def keel(lab: Lab, name: Name, *argv: str) -> tuple[int, str]:
-    """Exit status, and all that it said."""
+    """Run keel; returns its exit status and output."""
     done = lab.exec(name, ["keel", *argv], check=False)
     return done.returncode, done.stdout + done.stderr

@@ -1,5 +1,5 @@
-"""keel from a virtual environment, on servers that never saw its packages: three make a mesh and an
-etcd cluster, which outlives a reboot; a leave takes away all that was laid."""
+"""keel from a virtual environment, on servers without its packages: three make a mesh and an etcd
+cluster, which survives a reboot. A leave removes all that keel installed."""
 
 import itertools
 
@@ -21,7 +21,7 @@ for state in keel keel-etcd; do
     ln -s /srv/disk/$state /var/lib/$state
 done
 """
-LAID = ["find", "/usr/local/lib", "/usr/local/libexec", "/etc/systemd", "-name", "*keel*"]
+INSTALLED = ["find", "/usr/local/lib", "/usr/local/libexec", "/etc/systemd", "-name", "*keel*"]
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -30,7 +30,7 @@ def run(lab: Lab, report: Report) -> None:
         lab.exec(name, ["ln", "-s", f"{place}/bin/keel", "/usr/local/bin/keel"])
     lab.exec(A, ["sysctl", "-q", "net.ipv6.conf.default.disable_ipv6=1"])
     mesh.join_all(lab, everyone)
-    etcdcluster.judge_one_cluster(lab, report, everyone, "from")
+    etcdcluster.expect_one_cluster(lab, report, everyone, "from")
     for name in everyone:
         failed = lab.exec(name, ["systemctl", "--failed", "--plain", "--no-legend"]).stdout
         report.expect(failed == "", f"{name}: no unit failed {failed}")
@@ -44,8 +44,8 @@ def run(lab: Lab, report: Report) -> None:
 
 def leave(lab: Lab, report: Report) -> None:
     lab.exec(C, ["keel", "mesh", "leave", "--yes"])
-    left = lab.exec(C, LAID).stdout
-    report.expect(left == "", f"c left: nothing that keel laid is there {left}")
+    left = lab.exec(C, INSTALLED).stdout
+    report.expect(left == "", f"c left: nothing that keel installed is there {left}")
     mesh.wait_until_whole(lab, (A, B))
     mesh.join(lab, C, mesh.invite(lab, A))
     mesh.wait_until_whole(lab, (A, B, C))

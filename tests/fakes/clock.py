@@ -1,4 +1,4 @@
-"""Time and chance under control: one world clock, a clock for each node that may be wrong."""
+"""Deterministic time and randomness: one world clock, and a possibly wrong clock for each node."""
 
 import heapq
 import itertools
@@ -26,7 +26,7 @@ class VirtualClock:
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self._target = 0.0
-        """Until when the sleep lasts that is being slept."""
+        """When the current sleep ends."""
 
     def now(self) -> datetime:
         return self._start + timedelta(seconds=self._elapsed)
@@ -43,8 +43,7 @@ class VirtualClock:
         self._elapsed = max(self._elapsed, target)
 
     def leap(self, seconds: float) -> None:
-        """Time passes, and nothing that comes back every few seconds is played out: it goes on
-        afterwards from where it was."""
+        """Jump ahead without running any event; pending events are postponed by as much."""
         self._elapsed += seconds
         self._events = [(due + seconds, number, event) for due, number, event in self._events]
 
@@ -53,8 +52,8 @@ class VirtualClock:
         heapq.heappush(self._events, (self._elapsed + seconds, next(self._order), event))
 
     def every(self, seconds: float, event: Callable[[], None]) -> None:
-        """Run `event` again and again, as a timer unit does. In a sleep of hours only the runs of
-        its last quarter are played out."""
+        """Run `event` periodically, as a timer unit does. A long sleep runs it only during its last
+        PLAYED_OUT_SECONDS."""
 
         self.after(seconds, partial(self._run_again, seconds, event))
 
@@ -84,7 +83,7 @@ class NodeClock:
 
 
 class SeededChance:
-    """SystemRandom that gives the same each time."""
+    """A seeded stand-in for SystemRandom."""
 
     def __init__(self, seed: int | str = 0) -> None:
         self._random = random.Random(seed)
@@ -94,7 +93,7 @@ class SeededChance:
 
     @staticmethod
     def rsa_key(bits: int) -> Secret:
-        """Another one each time, of primes that were found before: that takes seconds."""
+        """A different key each time, from precomputed primes: finding them takes seconds."""
         p, q = next(_PAIRS)
         assert (p * q).bit_length() == bits
         d = pow(EXPONENT, -1, (p - 1) * (q - 1))

@@ -264,5 +264,5 @@ def _save(directory: _Directory, target: Path, unsynced: Unsynced) -> None:
 
 
 def _nothing(primitive: Primitive) -> int | None:
-    """What a disk refuses that refuses nothing."""
+    """The default of `refuse`; a named function, so that it can be pickled."""
     return None

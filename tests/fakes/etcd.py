@@ -1,10 +1,10 @@
-"""etcd 3.5.16 as far as keel can see it: births, learners, quorum, and what it does wrong.
+"""etcd 3.5.16 as far as keel can see it: bootstraps, learners, quorum, and what it does wrong.
 
 A `FakeEtcd` is one world: the etcd of every node that was installed in it, joined by the FakeNet's
-overlay. A node's etcd is its unit: started with what is laid for it (member.pem, etcd.env), with
+overlay. A node's etcd is its unit: started with its installed files (member.pem, etcd.env), with
 its data in a real file below the node's root, so that moving, wiping and restoring that directory
 mean what they mean. As the real one does: IDs from token and URLs; the state flag is ignored
-over old data; wiped members that start `new` give birth to a second, empty cluster with the same
+over old data; wiped members that start `new` bootstrap a second, empty cluster with the same
 ID; one learner at a time; no add while a voter is unconnected; a dead learner that had caught up
 is promoted all the same; a removed member ends with status 0; a change whose answer is lost.
 """
@@ -79,7 +79,7 @@ class Member:
 
 @dataclass(eq=False)
 class Cluster:
-    """One birth. Two with the same `id` are what must never happen."""
+    """One bootstrapped cluster. Two with the same `id` must never exist."""
 
     id: int
     serial: int
@@ -130,20 +130,20 @@ class Process:
     had_leader: bool = False
     """Kept in its data: the first leader writes the cluster's version into the log."""
     accepts: frozenset[bytes] | None = None
-    """The names of the roots that it loaded when it started; None where none were laid."""
+    """The names of the roots loaded at its start; None if none were installed."""
     version: str = ""
-    """Of the program that was there when it started."""
+    """The version of the binary at its start."""
     seen: tuple[tuple[int, int], bytes] | None = None
 
     def __post_init__(self) -> None:
         self.shows = self.node.paths.laid / "member.pem"
 
     def knows(self, other: Process) -> bool:
-        """Whether it accepts what the other shows."""
+        """Whether it accepts the other's certificate."""
         return self.accepts is None or other.issuer() in self.accepts
 
     def issuer(self) -> bytes:
-        """The name of the root above what it presents, which it reads at each handshake."""
+        """The name of its certificate's root; like etcd, it rereads the file at each handshake."""
         now = os.stat(self.shows)
         file = (now.st_ino, now.st_mtime_ns)
         if self.seen is None or self.seen[0] != file:  # it is replaced whole
@@ -185,21 +185,21 @@ class FakeEtcd:
         self.corrupt: set[str] = set()
         """Nodes whose etcd found its data corrupt; the status of each etcd says so."""
         self.wrong: dict[str, dict[bytes, bytes]] = {}
-        """What a corrupt one of these has in place of its cluster's data."""
+        """The data that a corrupt node has instead of its cluster's."""
         self.nameless = False
         """The alarm names nobody, as with 3.5."""
         self.full: set[str] = set()
-        """Nodes whose etcd reached its quota, said alike."""
+        """Nodes whose etcd reached its quota; the status of each etcd says so."""
         self.full_once = 0
-        """Whose alarm came along with restored data: the ID that it had then."""
+        """The former member ID in a quota alarm that came with restored data."""
         self.free: dict[str, int] = {}
         """How many bytes of a node's database are free."""
         self.used = 20480
-        """How many of each are not."""
+        """How many bytes of each database are in use."""
         self.shut: set[str] = set()
         """Nodes on which a firewall shuts 2380: raft gets neither in nor out."""
         self.undecided: set[str] = set()
-        """Nodes to whose etcd the first leader's word has not come yet: the cluster's version."""
+        """Nodes whose etcd has not yet received the cluster version from the first leader."""
         self.election_seconds = 0.0
         """How long nobody leads after a leader went."""
         self.stubborn = False
@@ -210,7 +210,7 @@ class FakeEtcd:
         """What becomes of a snapshot's bytes on their way to the disk."""
         self.log: list[str] = []
         self.stuck: dict[str, bytes] = {}
-        """What the etcd of a node shows in a handshake (DER), whatever is laid for it."""
+        """The certificate (DER) that a node's etcd presents, whatever is installed."""
 
     def install(self, node: FakeNode) -> None:
         node.overlay_etcd_installed = True
@@ -227,7 +227,7 @@ class FakeEtcd:
         node.proc.answers["stat",] = _written
 
     def lead(self, name: str) -> None:
-        """That node's etcd leads its cluster: who does by itself hangs on chance."""
+        """Make that node's etcd the leader; otherwise the member IDs decide."""
         process = self.processes[name]
         process.cluster.leader = process.member
 
@@ -257,14 +257,13 @@ class FakeEtcd:
 
     @contextmanager
     def _open(self, node: FakeNode, file: Path) -> Iterator[FakeKeys]:
-        """What keel.system.snapshotetcd serves."""
+        """The fake of keel.system.snapshotetcd."""
         node.effects.happen(f"open {file.name}")
         yield FakeKeys(_restored(file, Cluster(0, 0, {})))
 
     def write_logs(self, **behind: int) -> None:
-        """What the real ones have on disk all the time: their logs, and their databases. Each log
-        ends so many entries before its cluster's newest, and none is told that its last entry is
-        committed."""
+        """Write each member's log and database to disk. A log ends the given number of entries
+        before its cluster's newest, and its last entry is not marked committed."""
         for process in self.processes.values():
             cluster, lacks = process.cluster, behind.get(process.node.name, 0)
             log = raftlog.written(
@@ -364,10 +363,10 @@ class FakeEtcd:
         urls = [entry.split("=", 1)[1] for entry in env["ETCD_INITIAL_CLUSTER"].split(",")]
         own = env["ETCD_INITIAL_ADVERTISE_PEER_URLS"]
         if env["ETCD_INITIAL_CLUSTER_STATE"] == "new":
-            return self._birth(node, env, urls, own)
+            return self._bootstrap(node, env, urls, own)
         return self._join(node, env, urls, own)
 
-    def _birth(
+    def _bootstrap(
         self, node: FakeNode, env: dict[str, str], urls: list[str], own: str
     ) -> Process | None:
         token = env["ETCD_INITIAL_CLUSTER_TOKEN"]
@@ -382,7 +381,7 @@ class FakeEtcd:
             names = dict(
                 each.split("=", 1)[::-1] for each in env["ETCD_INITIAL_CLUSTER"].split(",")
             )
-            members = {  # a birth's parties are listed with their names before they ever started
+            members = {  # the initial members are listed with their names before they ever started
                 ids[url]: Member(ids[url], url, name=names[url], caught_up=True) for url in urls
             }
             cluster = Cluster(number, len(self.clusters) + 1, members)
@@ -519,7 +518,7 @@ class FakeEtcd:
 
 
 class FakeKeys:
-    """Of keel.mesh.etcdclient.GatewayClient what reads keys, over one cluster's data."""
+    """The key-reading part of keel.mesh.etcdclient.GatewayClient, over one cluster's data."""
 
     answer_bytes = 4 << 20
 
@@ -745,8 +744,8 @@ class FakeGateway:
         env, shown = _environment(node), []
         for side in ("ETCD", "ETCD_PEER"):
             place = node.paths.laid / Path(env[f"{side}_CERT_FILE"]).name
-            laid = parse_credential(Secret(place.read_bytes()))
-            shown.append(self._world.stuck.get(node.name, der(laid.leaf)))
+            installed = parse_credential(Secret(place.read_bytes()))
+            shown.append(self._world.stuck.get(node.name, der(installed.leaf)))
         return shown[0], shown[1]
 
     def accepts(self, *, timeout_seconds: float = 20.0) -> frozenset[bytes]:

@@ -1,8 +1,7 @@
-"""A node as its channel's process has it: the sandbox of keel-channel.service, for the flows.
+"""The sandbox of keel-channel.service for fake nodes.
 
-The real one is shown in the lab (netns/scenarios/etcd_birth.py); here every message of every test
-passes by the same bounds, so that no handler comes to need more.
-"""
+The lab tests the real one (netns/scenarios/etcd_bootstrap.py). Here every message of every test is
+handled within the same bounds, so that no handler comes to need more."""
 
 import errno
 from collections.abc import Iterable
@@ -88,19 +87,20 @@ class FencedOverlay(NodeOverlay):
 
 
 def _below(node: FakeNode, places: Iterable[str]) -> tuple[str, ...]:
-    """What the paths in these places begin with: every read of every message is compared."""
+    """The places as string prefixes, which are quick to compare on every read."""
     return tuple(f"{node.root}/{place}/" for place in places)
 
 
 def narrowed(node: FakeNode) -> Host:
-    """The host of its channel's process; what that asks for is done at once, with all rights."""
+    """The Host of the node's channel process; its requests to the worker run at once,
+    unsandboxed."""
     files = FencedFiles(node)
     fenced = replace(node.host, files=files, overlay=FencedOverlay(node, files))
     return channel.narrowed(fenced, partial(_say, node))
 
 
 def _say(node: FakeNode, word: str) -> bytes:
-    """What keel.system.workerserver makes of a word."""
+    """Answer a worker request as keel.system.workerserver does."""
     node.overheard.append(word)
     try:
         return workerapi.done(worker.answer(node.host, word))

@@ -40,7 +40,7 @@ PACKAGED = ("etc/keel", "run/keel", "var/lib/keel")
 
 
 class FakeNode:
-    """What a test holds of one node; `host` is what the flows get."""
+    """One simulated machine; flows get its `host`."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class FakeNode:
         self.inside = inside
         self.alive = True
         self.handler: Handler = _deaf
-        """What the channel's service does with (path, source, body)."""
+        """The channel's handler of (path, source, body)."""
         self.effects = Effects()
         self.clock = NodeClock(clock)
         self.random = SeededChance(seed)
@@ -89,7 +89,7 @@ class FakeNode:
         self.overlay_etcd_installed = False
         self._channel: HttpChannel | None = None
         self.overheard: list[str] = []
-        """The words that its channel's process said to the one that runs the passes."""
+        """The requests that its channel sent to the worker."""
 
     @property
     def host(self) -> Host:
@@ -178,7 +178,7 @@ class FakeNode:
 
 
 class NodeOverlay(EtcdUnit):
-    """The real one on a node's fakes; only the address is looked for on its fake interfaces."""
+    """The real EtcdUnit over a node's fakes, with the address looked up on the fake interfaces."""
 
     def __init__(self, node: FakeNode) -> None:
         super().__init__(node.paths, files=node.files, units=node.units, proc=node.proc)

@@ -68,11 +68,11 @@ class FakeUnit:
     enabled: bool = False
     masked: bool = False
     until_boot: bool = False
-    """The mask is of --runtime."""
+    """Masked with --runtime."""
     stale: bool = False
     starts: int = 0
     starting: bool = False
-    """What comes before its program runs (ExecStartPre)."""
+    """ExecStartPre is running."""
     comes_up: bool = False
     """Its program runs and has not said that it is ready."""
     runs: UnitRuns = field(default_factory=UnitRuns)
@@ -93,10 +93,10 @@ class FakeUnits:
         self.on_start: dict[str, Callable[[], bool | None]] = {}
         self.on_stop: dict[str, Callable[[], None]] = {}
         self.is_waited_for = False
-        """Whether whoever starts a unit waits for its end."""
+        """Whether the current start is blocking."""
         self.reloads = 0
         self.after: Callable[[float, Callable[[], None]], None] = _never
-        """How time passes; a fake node sets its clock's."""
+        """Schedules an event; a fake node sets this to its clock's."""
         self.timers: dict[str, object] = {}
 
     def unit(self, name: str) -> FakeUnit:
@@ -122,7 +122,7 @@ class FakeUnits:
         return tuple(map(self.state, units))
 
     def woken_by(self) -> str:
-        """While the fast timer runs, each pass is one of its own."""
+        """While the fast timer is active, every pass counts as started by it."""
         return FAST_TIMER if self.unit(FAST_TIMER).active else ""
 
     def start(self, *units: str, block: bool = True) -> None:
@@ -294,7 +294,7 @@ class FakeMachine:
 
 @dataclass
 class RecordingConsole:
-    """StderrConsole; saying something is not an effect that a crash can fall before."""
+    """Records what StderrConsole would print; output is no crash point."""
 
     said: list[str] = field(default_factory=list)
     waited: list[str] = field(default_factory=list)
@@ -306,7 +306,7 @@ class RecordingConsole:
         self.waited.append(text)
 
     def end(self) -> None:
-        """Every line of these is whole."""
+        """There is no progress line to end."""
 
 
 class CountedLocks:
@@ -329,7 +329,7 @@ class CountedLocks:
 
 
 class FakeAlerts:
-    """Messengers: what each channel took; those in `deaf` take nothing."""
+    """Messengers that record each delivery; channels in `deaf` fail."""
 
     def __init__(self, effects: Effects) -> None:
         self.effects = effects

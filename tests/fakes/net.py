@@ -27,11 +27,10 @@ KEEPALIVE_SECONDS = 10.0
 KEEPALIVE_BYTES = 32
 HANDSHAKE_BYTES = 148
 SMALL_BYTES = 1100
-"""What a message may have on a path that carries small packets only."""
+"""The largest message on a path that carries small packets only."""
 
 CARRIED: Counter[str] = Counter()
-"""How many requests all nets of this process carried, by what became of them: what a test costs, in
-a measure that no load of the machine changes."""
+"""The requests carried in this process, by outcome: a measure of cost that load does not affect."""
 
 
 @dataclass
@@ -96,7 +95,7 @@ class FakeNet:
         self.one_way_seconds: dict[tuple[str, str], float] = {}
         self.default_one_way_seconds = 0.0
         self.shut: set[str] = set()
-        """Whose own firewall drops what comes in through WireGuard."""
+        """Nodes whose own firewall drops what comes in through WireGuard."""
         self.exchanges: list[Exchange] = []
         self.healed_at = 0.0
         self._cuts: set[frozenset[str]] = set()
@@ -133,7 +132,7 @@ class FakeNet:
         self._one_ways.add((source, target))
 
     def narrow(self, one: str, other: str) -> None:
-        """Only small packets between two nodes until healed, and no word of it to the sender."""
+        """Silently drop large packets between two nodes until healed."""
         self._narrow.add(frozenset((one, other)))
 
     def partition(self, *groups: Collection[str]) -> None:
@@ -292,7 +291,7 @@ class FakeNet:
                         peer.endpoint = session.far.endpoint(session.far_device.port)
 
     def _arrives(self, node: FakeNode, device: Device, peer: Peer) -> None:
-        """The handshakes of one whose packets pass and who hears no answer."""
+        """Deliver handshakes over one-way paths."""
         for source, target in self._one_ways:
             far = self.nodes[target]
             for far_device in far.wireguard.devices.values() if source == node.name else ():

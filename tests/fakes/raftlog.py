@@ -12,7 +12,7 @@ FILE_BYTES = 4096
 
 
 def message(fields: Fields) -> bytes:
-    """Of protobuf's."""
+    """Encode a protobuf message."""
     raw = b""
     for number, value in fields:
         if isinstance(value, int):
@@ -23,7 +23,7 @@ def message(fields: Fields) -> bytes:
 
 
 def file_of(records: Iterable[tuple[int, bytes]], seed: int = 0) -> tuple[bytes, int]:
-    """A file that begins with the checksum of the one before; and its own last one."""
+    """A log file that starts from the previous file's checksum, and its own final checksum."""
     raw = frame(SEED, seed, b"")
     for kind, data in records:
         seed = checksum(seed, data)

@@ -1,10 +1,9 @@
-"""Arrangements that run once per process, whoever asks for them.
+"""Test setups that run once per process and are copied afterwards.
 
-Bringing up a cluster takes a hundred times as long as copying one. So the first call keeps what it
-got: the disks as they are, and all objects pickled. Every caller, the first one too, gets a copy of
-its own, below its own scratch directory. `arranged` is for functions that make a world, `begun` for
-a method with which a world begins. `given` makes a fixture of such a function.
-"""
+Bringing up a cluster takes a hundred times as long as copying one. The first call saves the disks
+and pickles the objects; every caller gets a private copy below its scratch directory. `arranged`
+caches a function that makes a world, `begun` a method that sets up an empty one, and `given` turns
+such a function into a fixture."""
 
 from __future__ import annotations
 
@@ -30,11 +29,9 @@ T = TypeVar("T")
 
 
 def arranged(arrange: Callable[Concatenate[Path, P], T]) -> Callable[Concatenate[Path, P], T]:
-    """Give `arrange(scratch, ...)` a memory: equal further arguments get equal worlds.
+    """Cache `arrange(scratch, ...)` by its further arguments.
 
-    What it gives has to follow from its arguments alone, as nobody runs it again; and no lambda may
-    be left in it, as none can be pickled.
-    """
+    The result must depend on them alone and be picklable, so it may hold no lambda."""
     kept: dict[tuple[object, ...], _Kept[T]] = {}
 
     @wraps(arrange)
@@ -61,20 +58,19 @@ class Beginning(Protocol):
     """What `begun` needs to know of a world."""
 
     def scratch(self) -> Path:
-        """Below it lies all that the world has on disk."""
+        """The directory that holds all the world's disks."""
 
     def begins(self) -> tuple[object, ...]:
-        """While nothing has happened in it: all that may be held by whoever holds the world, which
-        comes first. Later nothing."""
+        """The objects whose identity must survive, the world first; empty once the world has
+        nodes."""
 
 
 W = TypeVar("W", bound=Beginning)
 
 
 def begun(arrange: Callable[Concatenate[W, P], None]) -> Callable[Concatenate[W, P], None]:
-    """Give a method of a world a memory: a world that begins with it takes a copy of what one that
-    began alike came to, with equal arguments. Later it is a method like any other; so it is where
-    somebody has hung into the world what cannot be pickled."""
+    """Cache a method that sets up an empty world, by the world's state and the arguments. It runs
+    uncached on a world that has nodes or cannot be pickled."""
     kept: dict[tuple[object, ...], _Kept[list[dict[str, object]]]] = {}
     form = inspect.signature(arrange)
 
@@ -103,7 +99,7 @@ def begun(arrange: Callable[Concatenate[W, P], None]) -> Callable[Concatenate[W,
 
 
 def _start(held: tuple[object, ...], home: Path) -> bytes | None:
-    """How a world begins; None when it cannot be pickled."""
+    """The pickled initial state; None when it cannot be pickled."""
     objects = io.BytesIO()
     try:
         _Moving(objects, home, held).dump(_states(held))
@@ -149,13 +145,13 @@ def _keep(arrange: Callable[[Path], T], held: tuple[object, ...] = ()) -> _Kept[
 
 @dataclass(frozen=True)
 class _Entry:
-    """A directory, a file or a symbolic link on a disk, whole. shutil.copytree asks the kernel four
-    times as often."""
+    """A saved directory, file or symbolic link; shutil.copytree needs four times the system
+    calls."""
 
     path: str
     mode: int
     content: bytes | str | None
-    """Of a file; a link's target; None for a directory."""
+    """A file's bytes, a link's target, or None for a directory."""
 
     def write(self, place: str) -> None:
         match self.content:
@@ -183,7 +179,7 @@ def _entry(home: Path, path: Path) -> _Entry:
 
 
 class _Moving(pickle.Pickler):
-    """Paths below `home` are written as what they are below it, what is held by its place."""
+    """Pickles paths relative to `home`, and the `held` objects by their index."""
 
     def __init__(self, file: io.BytesIO, home: Path, held: tuple[object, ...]) -> None:
         super().__init__(file, protocol=pickle.HIGHEST_PROTOCOL)

@@ -1,9 +1,7 @@
-"""What a flow's test may cost and still be one of the fast ones.
+"""Keeps the fast flow tests fast.
 
-A test in which the nodes send more than `MOST` requests to one another plays a good part of their
-lives; it, or its module, bears a marker, and `make test` leaves it to `make lives`. Requests are
-counted and not seconds: a machine that is busy changes nothing.
-"""
+A test whose nodes exchange more than `MOST` requests needs a marker, which moves it from `make
+test` to `make lives`. Requests are counted instead of seconds, so that load changes nothing."""
 
 from collections.abc import Iterable
 
@@ -14,15 +12,15 @@ from tests.flow.arranged import given
 from tests.flow.world import World
 
 world = fresh = given(World)
-"""Without a node. A module whose tests begin further on has its own `world`."""
+"""An empty world. Modules that start further on define their own `world`."""
 
 MOST = 70
-"""They take about half a second."""
+"""About half a second's worth of requests."""
 MARKED = frozenset({"lives", "slow", "long", "exhaustive"})
 
 
 def fault(sent: int, markers: Iterable[str]) -> str:
-    """What is wrong with a test that bears these; empty when nothing is."""
+    """The complaint about an expensive test without a marker; empty if there is none."""
     if sent <= MOST or MARKED.intersection(markers):
         return ""
     return f"its nodes sent {sent} requests, {MOST} are fast: mark it `lives`"

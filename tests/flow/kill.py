@@ -34,13 +34,13 @@ class Revival(Enum):
     """kill -9 of keel alone: interface, units and /run are as they were."""
     POWER = "a power cycle"
     CUT = "a power cut"
-    """As a power cycle, and no name and no byte is there that had not been synced."""
+    """A power cycle that also loses every unsynced name and byte."""
 
 
 @dataclass(frozen=True)
 class Story:
-    """`act` is what the victim dies in; `finish` is the same command again and what timers do;
-    `holds` demands the end, which is the same as without a death."""
+    """The victim dies during `act`. `finish` repeats the command and runs the timers. `holds`
+    asserts the same end state as without the crash."""
 
     arrange: Callable[[Path], World]
     act: Callable[[World], object]
@@ -48,7 +48,7 @@ class Story:
     holds: Callable[[World], object]
     victim: str
     at_least: int
-    """How many points there are at the least: the test cannot shrink unnoticed."""
+    """The minimum number of crash points, so that the test cannot shrink unnoticed."""
 
 
 class Tally(NamedTuple):
@@ -62,8 +62,8 @@ class Tally(NamedTuple):
 def kill_everywhere(
     story: Story, scratch: Path, revivals: Sequence[Revival], *, sample: int | None
 ) -> list[Tally]:
-    """Let the victim die at every point, or at about so many, evenly spread and others for each of
-    these ways to come back. AssertionError with every point that did not come to the same end."""
+    """Crash the victim at every point, or at about `sample` evenly spread ones that differ for each
+    revival. The AssertionError lists every point that ended differently."""
     world = story.arrange(scratch / "disks")
     shutil.copytree(scratch / "disks", scratch / "pristine", symlinks=True)
     points = forked(lambda: list(crash_points(_clean(story, world))))
@@ -86,8 +86,8 @@ def kill_everywhere(
 
 
 def distinct(points: list[CrashPoint]) -> list[CrashPoint]:
-    """Without those at which the world is as it was one point before: what came in between was a
-    lock, which dies with its process, or an fsync, which only a power cut shows."""
+    """Drop the points that follow a lock or an fsync: a lock dies with its process, and only a
+    power cut shows an fsync."""
     before = [None, *points]
     return [
         point
@@ -97,7 +97,7 @@ def distinct(points: list[CrashPoint]) -> list[CrashPoint]:
 
 
 def near_disk(points: list[CrashPoint]) -> list[CrashPoint]:
-    """Those just before or just after the disk was written to."""
+    """The points just before or just after a disk write."""
     before = [CrashPoint(-1, ""), *points]
     return [
         point
@@ -138,8 +138,7 @@ def _die_and_go_on(story: Story, world: World, point: CrashPoint, revival: Reviv
 
 
 def _shape(text: str) -> str:
-    """The point without hashes: a record of the etcd root is named by one that ECDSA makes
-    another each time."""
+    """The point's text without hashes, which ECDSA's randomness changes from run to run."""
     return re.sub(r"[0-9a-f]{64}", "#", text)
 
 
@@ -152,7 +151,7 @@ def _revive(world: World, victim: FakeNode, revival: Revival) -> None:
 
 
 def _put_back(victim: FakeNode, durable: DiskModel) -> None:
-    """The victim's disk without what was not synced. Etcd's data is etcd's own matter."""
+    """Drop all that was not synced from the victim's disk, except in etcd's own data."""
     image = durable.write_image(victim.root.with_name("image"), Unsynced.DROPPED)
     for data in (victim.paths.etcd_data, victim.paths.etcd_next_data):
         if data.exists():
@@ -168,7 +167,7 @@ def _put_back(victim: FakeNode, durable: DiskModel) -> None:
 
 
 def tolerate(run: Callable[[], object]) -> KeelError | None:
-    """Run a command that may meet a dead node, or be the one who dies."""
+    """Run a command that may crash or meet a dead node; returns its KeelError, if any."""
     try:
         run()
     except KeelError as error:
@@ -179,7 +178,7 @@ def tolerate(run: Callable[[], object]) -> KeelError | None:
 
 
 def forked(run: Callable[[], T]) -> T:
-    """What `run` returns, in a process of its own: no object of this one changes."""
+    """Call `run` in a forked child and return its result; this process is unchanged."""
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:

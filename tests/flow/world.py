@@ -97,13 +97,13 @@ class World:
         self.net = FakeNet(scratch)
         self.etcd = FakeEtcd(self.net)
         self.kicks: list[partial[None]] = []
-        """What non-blocking starts of sync and tend will do, once `settle` lets them."""
+        """Units started without blocking, which `settle` runs."""
         self._doors: dict[str, dispatch.Doors] = {}
-        """Each node's channel, as one process."""
+        """The handlers of each node's channel process."""
         self.tokens: dict[str, Token] = {}
-        """What operators carry to the nodes named here."""
+        """Tokens, by the name of the node that will join with them."""
         self.refused: list[tuple[str, KeelError]] = []
-        """What guards and boots said no to, by node."""
+        """The errors of units, guards and boots, with the node's name."""
 
     def node(
         self, name: str, *, mode: str = "cloud_advanced", behind_nat: bool = False
@@ -145,7 +145,7 @@ class World:
         return self.joined(name, token, discard=discard).value
 
     def joined(self, name: str, token: Token, *, discard: bool = False) -> Done[Joined]:
-        """The same, with what it changed."""
+        """Like `join`, but returns the changes as well."""
         host = self.host(name)
         done = join.join(
             host,
@@ -161,15 +161,15 @@ class World:
         return done
 
     def admit(self, name: str, by: str = "a", *, mode: str = "cloud_advanced") -> None:
-        """A node, a new one if there is none, joins by an invite of `by`, and all that follows."""
+        """Join a node, made if need be, by an invite of `by`, and let the mesh settle."""
         self.node(name, mode=mode)
         self.join(name, self.invite(by))
         self.settle()
 
     @begun
     def mesh(self, names: str, *, spare: str = "", mode: str = "cloud_advanced") -> None:
-        """These nodes as one mesh; the first founds it and invites the others. The spare ones have
-        no token yet."""
+        """Make a mesh: the first node creates it and invites the others. Spare nodes stay
+        outside."""
         for name in names + spare:
             self.node(name, mode=mode)
         self.create(names[0])
@@ -178,12 +178,12 @@ class World:
 
     @begun
     def cluster(self, names: str, *, spare: str = "") -> None:
-        """These nodes as one mesh with the first as its signer, until they serve one cluster."""
+        """Make a mesh with the first node as signer, and run it until it has an etcd cluster."""
         self.mesh(names, spare=spare)
         self.rest(*names)
 
     def tends(self, names: str, *, rounds: int = 6) -> None:
-        """So many passes of the tend on each, as the fast timer makes them."""
+        """Run tend passes on each node at the fast timer's pace."""
         for _ in range(rounds):
             for name in names:
                 self.tend(name)
@@ -219,7 +219,7 @@ class World:
         )
 
     def open_window(self, name: str, whom: str) -> None:
-        """A change to the network waits for its word on the node: it removes `whom`."""
+        """Leave the removal of `whom` on the node as a change to be confirmed."""
         host, subject = self.host(name), self.loaded(whom)
         armed = pendingchange.begin(
             PeerRemoval(
@@ -246,7 +246,7 @@ class World:
         return duties
 
     def duty(self, name: str, which: str) -> StepResult:
-        """What one duty of a pass of the tend came to."""
+        """Run a tend pass and return the result of one step."""
         return next(one for one in self.tend(name) if one.name == which)
 
     def form(self, name: str, *without: str) -> Done[Plan] | Incomplete[Plan]:
@@ -272,7 +272,7 @@ class World:
         return self.net.scratch
 
     def begins(self) -> tuple[object, ...]:
-        """As tests.flow.arranged.begun wants it."""
+        """See tests.flow.arranged.Beginning."""
         return () if self.net.nodes else (self, self.net, self.net.clock, self.etcd)
 
     def off(self, name: str, *, seconds: float = 60.0) -> None:
@@ -304,8 +304,7 @@ class World:
         mended(host, lambda: networkchange.raise_all(host, self.held(name)))
 
     def timers(self, *names: str, seconds: float = 60.0, rounds: int = 1) -> None:
-        """So many passes of both timers on these nodes (all when none is named), after each of
-        which time passes."""
+        """Run sync and tend on these nodes (default: all), letting time pass after each round."""
         for _ in range(rounds):
             for name in names or self.net.nodes:
                 node = self.net.nodes[name]
@@ -336,7 +335,7 @@ class World:
         return None not in found and len({roster.digest(n.roster) for n in found if n}) == 1
 
     def peers(self, name: str) -> set[IPv6Address]:
-        """Whom the node's interface lets in."""
+        """The addresses of the node's WireGuard peers."""
         return {
             peer.wanted.allowed
             for device in self.net.nodes[name].wireguard.devices.values()
@@ -377,7 +376,7 @@ class World:
         return dispatch.receive(host, self.spec(node.name), doors, path, source, body)
 
     def __getstate__(self) -> dict[str, object]:
-        """What a channel's process only remembers is not kept."""
+        """Pickle without the channels' in-memory state."""
         return {**self.__dict__, "_doors": {}}
 
     def _start_sync(self, node: FakeNode) -> None:
@@ -422,7 +421,7 @@ class World:
         notify.deliver(node.host, self.spec(node.name))
 
     def _start_backup(self, node: FakeNode) -> bool:
-        """It runs until it is done: another start meanwhile is none."""
+        """The unit stays active until the backup is done, so a second start does nothing."""
         self._kick(node, self._backup)
         return True
 

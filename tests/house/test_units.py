@@ -247,7 +247,7 @@ def test_what_runs_the_passes_may_do_what_their_own_units_may(unit):
 
 
 def test_the_channel_may_do_little():
-    """What each of these keeps it from is tried in the lab (netns/scenarios/etcd_birth.py)."""
+    """What each of these keeps it from is tried in the lab (netns/scenarios/etcd_bootstrap.py)."""
     channel = section(SYSTEMD / "keel-channel.service", "Service")
     assert channel["CapabilityBoundingSet"] == ["CAP_NET_ADMIN"]
     assert channel["ReadWritePaths"] == ["/run/keel /var/lib/keel"]

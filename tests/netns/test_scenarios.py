@@ -8,10 +8,10 @@ from netns.check import (
     REQUIRED,
     Result,
     complete,
-    heard_from,
     reason,
     required_names,
     run_all,
+    run_in_child,
     table,
 )
 from netns.scenario import Failed, Pings, Report, discover, is_void, parse_pings
@@ -116,7 +116,7 @@ def never_ends(*_):
     },
 )
 def test_what_became_of_a_scenarios_process_is_told(work, seconds, told):
-    assert heard_from(work, "one", 1, seconds) == told
+    assert run_in_child(work, "one", 1, seconds) == told
 
 
 def test_a_scenario_whose_process_dies_is_red_and_the_others_have_their_results():

@@ -1,6 +1,5 @@
-"""The third join gives birth to one cluster over the bad link; what then listens, who owns what;
-and every unit as systemd runs it: nothing in the journal, and what it calls works in its sandbox.
-"""
+"""The third join bootstraps one cluster over the bad link. Then checks listeners, file owners and
+journals, and that each unit's programs work in its sandbox."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +10,7 @@ from netns.lab import Lab
 from netns.scenario import Report
 from netns.topology import Name, names
 
-NAME = "etcd_birth"
+NAME = "etcd_bootstrap"
 LINK = "125ms,12.5ms,1%"
 
 EVERYONE = names(3)
@@ -31,8 +30,8 @@ KEEL_UNITS = (
     "keel-window.service",
     "keel-wireguard@keel0.service",
 )
-DOOR = "keel-channel.service"
-SANDBOXED = tuple(unit for unit in KEEL_UNITS if "wireguard" not in unit and unit != DOOR)
+CHANNEL = "keel-channel.service"
+SANDBOXED = tuple(unit for unit in KEEL_UNITS if "wireguard" not in unit and unit != CHANNEL)
 ONCE = (
     *("keel-mesh-alert", "keel-mesh-backup", "keel-window"),
     *("keel-mesh-etcd-fast", "keel-mesh-etcd", "keel-mesh-sync"),
@@ -57,7 +56,7 @@ etcd --version
 systemctl daemon-reload
 """
 # What the channel calls, and what whoever took its process over would try.
-DOORS_PROGRAMS = """\
+CHANNEL_PROGRAMS = """\
 wg show interfaces
 wg show keel0 dump
 ip -j -d address show up
@@ -85,7 +84,7 @@ systemd-run --quiet --collect --pipe --wait -- true
 timedatectl show --property=NTPSynchronized --value
 """
 LAX = "[Service]\nReadWritePaths=/etc/systemd/system\nTemporaryFileSystem=\n"
-LAX_PATH = f"/etc/systemd/system/{DOOR}.d/lax.conf"
+LAX_PATH = f"/etc/systemd/system/{CHANNEL}.d/lax.conf"
 PROBE = """\
 #!/bin/sh
 while read -r line; do
@@ -96,14 +95,14 @@ echo probed
 PROBE_PATH = "/usr/local/sbin/probe"
 CHANGED = ("ExecStart=", "Type=", "Restart", "Requires=", "SuccessExitStatus=", "RemainAfterExit=")
 BUSY = re.compile(" is held by process |another command is at work on it")
-"""Two timers met, here or at a member that was asked: exit 5, and the next pass comes."""
-LAID = {"crl.der", "etcd.env", "member.pem", "server.pem", "trust.pem"}
+"""Two passes collided, here or on a peer: exit 5, and the next pass retries."""
+INSTALLED = {"crl.der", "etcd.env", "member.pem", "server.pem", "trust.pem"}
 
 
 def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         lab.exec(name, ["sed", "-i", f"1i {COMMENT}", "/etc/keel/spec.yaml"])
-    birth(lab, report)
+    bootstrap(lab, report)
     quiet(lab, report)
     with ThreadPoolExecutor(3) as pool:
         for part in [pool.submit(each, lab, report) for each in (units, sandboxes, two_tends)]:
@@ -121,26 +120,26 @@ def as_it_stands(lab: Lab, report: Report, name: Name) -> None:
     report.expect(kept, f"{name}: overlays.etcd is enabled and the comment is kept")
 
 
-def birth(lab: Lab, report: Report) -> None:
+def bootstrap(lab: Lab, report: Report) -> None:
     mesh.create(lab, A)
     mesh.join(lab, B, mesh.invite(lab, A))
     before = mesh.status(lab, B)["etcd"]["phase"]
     report.expect(before != "voter", f"two members and no cluster: b is {before}")
     mesh.join(lab, C, mesh.invite(lab, A))
     report.note("the third has joined")
-    took = etcdcluster.wait_for_write(lab, C, "first", "by c", etcdcluster.BIRTH_SECONDS)
+    took = etcdcluster.wait_for_write(lab, C, "first", "by c", etcdcluster.BOOTSTRAP_SECONDS)
     report.note(f"first write committed {took:.1f} s after the join command ended")
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    found = etcdcluster.judge_one_cluster(lab, report, EVERYONE, "birth")
+    found = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "bootstrap")
     for name in EVERYONE:
         lab.wait(
             partial(computes, lab, name, found.identity),
-            etcdcluster.BIRTH_SECONDS,
+            etcdcluster.BOOTSTRAP_SECONDS,
             f"{name} to say so",
         )
     report.expect(True, f"the ID that keel computed is etcd's: {found.identity}")
     lab.wait(
-        partial(lists_voters, lab), etcdcluster.BIRTH_SECONDS, "a's status to list three voters"
+        partial(lists_voters, lab), etcdcluster.BOOTSTRAP_SECONDS, "a's status to list three voters"
     )
     report.expect(True, "status --json lists three voters")
 
@@ -154,7 +153,7 @@ def computes(lab: Lab, name: Name, identity: str) -> bool:
 
 
 def quiet(lab: Lab, report: Report) -> None:
-    """Nothing that an operator would have to look into."""
+    """No journal has a warning or an error, and no unit failed."""
     for name in EVERYONE:
         loud = lab.journal(name, "--priority", "warning", "--quiet", "-o", "cat").splitlines()
         keels = lab.journal(name, "-u", "keel-*", "-o", "cat").splitlines()
@@ -169,7 +168,7 @@ def quiet(lab: Lab, report: Report) -> None:
 
 
 def units(lab: Lab, report: Report) -> None:
-    """Each that a timer or another unit starts, once more on a."""
+    """Start each one-shot unit on a."""
     for unit in ONCE:
         done = lab.exec(A, ["systemctl", "start", unit], check=False)
         result = lab.exec(A, ["systemctl", "show", "-P", "Result", unit]).stdout.strip()
@@ -177,16 +176,16 @@ def units(lab: Lab, report: Report) -> None:
 
 
 def two_tends(lab: Lab, report: Report) -> None:
-    """A pass on c while another one is at work there: it says so, and ends."""
+    """A second tend pass on c exits with status 5 while one is running."""
     argv = ["flock", "/run/keel/tend.lock", "keel", "mesh", "etcd", "tend"]
     done = lab.exec(C, argv, check=False)
-    said = done.stderr.strip()
-    report.expect(done.returncode == 5, f"c: two tends at once: exit 5: {said}")
+    output = done.stderr.strip()
+    report.expect(done.returncode == 5, f"c: two tends at once: exit 5: {output}")
 
 
 def sandboxes(lab: Lab, report: Report) -> None:
-    """What the units call of other programs does work where they call it, on b; and what the
-    channel may not do is refused to whoever runs in its place."""
+    """On b, the programs that each unit calls work in its sandbox, and the channel's sandbox
+    refuses the forbidden ones."""
     lab.put(B, PROBE_PATH, PROBE, mode=0o755)
     for unit in SANDBOXED:
         programs = PROGRAMS + ("" if unit in OFF_THE_NETWORK else NETWORK_PROGRAMS)
@@ -195,15 +194,15 @@ def sandboxes(lab: Lab, report: Report) -> None:
         report.expect(not failed, f"b: {count} programs work inside {unit} {failed or ''}")
     tunnel = lab.exec(B, ["systemctl", "show", "-P", "MainPID", KEEL_UNITS[-1]]).stdout.strip()
     forbidden = FORBIDDEN + (f"ls /proc/{tunnel}/root/run/dbus\n" if tunnel != "0" else "")
-    failed = inside(lab, DOOR, DOORS_PROGRAMS)
-    count = len(DOORS_PROGRAMS.splitlines())
-    report.expect(not failed, f"b: {count} programs work inside {DOOR} {failed or ''}")
-    allowed = set(forbidden.splitlines()) - set(inside(lab, DOOR, forbidden))
+    failed = inside(lab, CHANNEL, CHANNEL_PROGRAMS)
+    count = len(CHANNEL_PROGRAMS.splitlines())
+    report.expect(not failed, f"b: {count} programs work inside {CHANNEL} {failed or ''}")
+    allowed = set(forbidden.splitlines()) - set(inside(lab, CHANNEL, forbidden))
     count = len(forbidden.splitlines())
-    report.expect(not allowed, f"b: {count} others are refused inside {DOOR} {allowed or ''}")
+    report.expect(not allowed, f"b: {count} others are refused inside {CHANNEL} {allowed or ''}")
     lab.exec(B, ["mkdir", "-p", LAX_PATH.removesuffix("/lax.conf")])
     lab.put(B, LAX_PATH, LAX)
-    allowed = set(FORBIDDEN.splitlines()) - set(inside(lab, DOOR, FORBIDDEN))
+    allowed = set(FORBIDDEN.splitlines()) - set(inside(lab, CHANNEL, FORBIDDEN))
     lab.exec(B, ["rm", "-f", LAX_PATH, "/etc/systemd/system/planted.service"])
     lab.exec(B, ["systemctl", "daemon-reload"])
     seen = "touch /etc/systemd/system/planted.service" in allowed
@@ -211,7 +210,7 @@ def sandboxes(lab: Lab, report: Report) -> None:
 
 
 def inside(lab: Lab, unit: str, programs: str) -> list[str]:
-    """Those of these that fail where that unit's process would run them, on b."""
+    """Run the programs in a unit's sandbox on b; returns those that fail."""
     lab.exec(B, ["systemctl", "daemon-reload"])
     lab.put(B, "/etc/probe", programs)
     text = lab.exec(B, ["systemctl", "cat", unit]).stdout
@@ -219,10 +218,10 @@ def inside(lab: Lab, unit: str, programs: str) -> list[str]:
     lab.exec(B, ["systemctl", "daemon-reload"])
     begun = lab.exec(B, ["date", "+%s.%N"]).stdout.strip()
     lab.exec(B, ["systemctl", "start", f"probe-{unit}"], check=False)
-    said = lab.journal(B, "-u", f"probe-{unit}", "-o", "cat", "--since", f"@{begun}").splitlines()
-    if "probed" not in said:
+    output = lab.journal(B, "-u", f"probe-{unit}", "-o", "cat", "--since", f"@{begun}").splitlines()
+    if "probed" not in output:
         return ["the probe itself"]
-    return [line.removeprefix("failed: ") for line in said if line.startswith("failed: ")]
+    return [line.removeprefix("failed: ") for line in output if line.startswith("failed: ")]
 
 
 def probing(unit: str) -> str:
@@ -254,7 +253,8 @@ def listeners(lab: Lab, report: Report, name: Name) -> None:
 
 
 def modes(lab: Lab, report: Report, name: Name) -> None:
-    """While no tend is at work, which gives a file its owner a moment after it made it."""
+    """Check modes and owners under the tend lock: a pass sets a file's owner just after creating
+    it."""
     places = ["/var/lib/keel", "/etc/etcd/keel", "/var/lib/keel-etcd"]
     find = etcdcluster.without_passes("find", *places, "-printf", "%y %m %u %p\n")
     wrong, seen = [], set()
@@ -270,8 +270,10 @@ def modes(lab: Lab, report: Report, name: Name) -> None:
     fine = not wrong and seen.issuperset(places)
     report.expect(fine, f"{name}: modes and owners{': ' if wrong else ''}{wrong or ''}")
     listing = etcdcluster.without_passes("ls", "-A", "/etc/etcd/keel")
-    laid = set(lab.exec(name, listing).stdout.split())
-    report.expect(laid == LAID, f"{name}: under /etc/etcd/keel stand {', '.join(sorted(laid))}")
+    installed = set(lab.exec(name, listing).stdout.split())
+    report.expect(
+        installed == INSTALLED, f"{name}: under /etc/etcd/keel stand {', '.join(sorted(installed))}"
+    )
 
 
 def exposure(lab: Lab, report: Report, name: Name) -> None:

@@ -1,6 +1,5 @@
-"""Whoever holds a token can reach one door, and whoever holds a wrong one meets silence. Behind ufw
-a join names the firewall, and the manual's lines open it.
-"""
+"""A token reaches only the channel's join endpoint, and a wrong token gets no answer. Behind ufw a
+join names the firewall, and the manual's commands open it."""
 
 from __future__ import annotations
 
@@ -15,12 +14,12 @@ from netns.process import PATIENCE_SECONDS
 from netns.scenario import Report
 from netns.topology import Mode, names, node
 
-NAME = "mesh_doors"
+NAME = "mesh_access"
 LINK = "125ms,12.5ms,1%"
 MODE = Mode.CLOUD
 
 A, B, C = names(3)
-DOOR, SSH, ETCD = 4780, 22, (2379, 2380, 2381)
+CHANNEL, SSH, ETCD = 4780, 22, (2379, 2380, 2381)
 DONE, REFUSED, INCOMPLETE = 0, 3, 4
 MANUAL = Path(__file__).parents[2] / "docs" / "install.md"
 
@@ -131,7 +130,7 @@ def run(lab: Lab, report: Report) -> None:
     with ThreadPoolExecutor(1) as pool:
         silent = wrong_secret(lab, pool)
         address = raise_tunnel(lab, report, token)
-        doors(lab, report, address)
+        other_ports(lab, report, address)
         paths(lab, report)
         forged(lab, report)
         tried = silent.result()
@@ -160,7 +159,7 @@ def firewall(lab: Lab, report: Report) -> None:
     report.expect(joined.exit == DONE, f"the same again once {others} was typed: {joined}")
 
 
-def wrong_secret(lab: Lab, pool: ThreadPoolExecutor) -> Future[mesh.Tried]:
+def wrong_secret(lab: Lab, pool: ThreadPoolExecutor) -> Future[mesh.Attempt]:
     """b joins with a token whose secret is wrong, while the rest goes on."""
     argv = ["python3", "-c", WRONG_SECRET]
     wrong = lab.exec(B, argv, input=f"{mesh.invite(lab, A)}\n").stdout.strip()
@@ -181,13 +180,15 @@ def raise_tunnel(lab: Lab, report: Report, token: str) -> str:
     )
     underlay = node(A).hosts[1]
     lab.exec(C, ["ip", "-6", "route", "replace", f"{underlay}/128", "dev", "keel0"])
-    lab.wait(partial(door_opens, lab, address), PATIENCE_SECONDS, "the door to be reached")
-    report.note("c reaches the door from the temporary address")
+    lab.wait(
+        partial(channel_is_reachable, lab, address), PATIENCE_SECONDS, "the channel to be reached"
+    )
+    report.note("c reaches the channel from the temporary address")
     return address
 
 
-def door_opens(lab: Lab, address: str) -> bool:
-    return connects(lab, address, [DOOR]) == [DOOR]
+def channel_is_reachable(lab: Lab, address: str) -> bool:
+    return connects(lab, address, [CHANNEL]) == [CHANNEL]
 
 
 def connects(lab: Lab, address: str, ports: list[int], *, source: str = "c") -> list[int]:
@@ -198,12 +199,12 @@ def connects(lab: Lab, address: str, ports: list[int], *, source: str = "c") -> 
     return [port for _, port in found]
 
 
-def doors(lab: Lab, report: Report, address: str) -> None:
+def other_ports(lab: Lab, report: Report, address: str) -> None:
     """Ports that are open, and a's other address, cannot be reached from the temporary one."""
     listening = lab.popen(A, ["python3", "-c", LISTENERS])
     assert listening.stdout
     listening.stdout.readline()
-    every = [SSH, *ETCD, DOOR]
+    every = [SSH, *ETCD, CHANNEL]
     open_here = connects(lab, address, every, source="a")
     report.expect(open_here == every, f"a itself reaches {open_here}")
     reached = [port for _ in range(3) for port in connects(lab, address, [SSH, *ETCD])]
@@ -213,13 +214,15 @@ def doors(lab: Lab, report: Report, address: str) -> None:
     report.expect(not reached, f"nor anything at a's other address: {reached}")
     ping = ["ping", "-c", "5", "-i", "0.2", "-W", "2", address]
     report.expect(lab.exec(C, ping, check=False).returncode == 1, "nor does a answer its pings")
-    lab.wait(partial(door_opens, lab, address), PATIENCE_SECONDS, "the door to be reached")
-    report.note("the door can still be reached")
+    lab.wait(
+        partial(channel_is_reachable, lab, address), PATIENCE_SECONDS, "the channel to be reached"
+    )
+    report.note("the channel can still be reached")
     listening.kill()
 
 
 def paths(lab: Lab, report: Report) -> None:
-    """Behind the door only `/v1/join` is answered."""
+    """The channel answers only `/v1/join` to the temporary address."""
     tried = ["/v1/hello", "/v1/roster", "/v1/etcd", "/", "/v1/join/../hello", "/metrics"]
     answers = ask(lab, [(path, "good") for path in tried])
     refused = [status for status, _ in answers]
@@ -229,12 +232,12 @@ def paths(lab: Lab, report: Report) -> None:
 
 
 def forged(lab: Lab, report: Report) -> None:
-    """A request under another key hears nothing of why."""
-    ((_, said),) = ask(lab, [("/v1/join", "wrong")])
-    report.expect("mac" not in said.lower(), f"a bad MAC: {said}")
+    """A request with a wrong MAC is not told why it was refused."""
+    ((_, output),) = ask(lab, [("/v1/join", "wrong")])
+    report.expect("mac" not in output.lower(), f"a bad MAC: {output}")
 
 
 def ask(lab: Lab, requests: list[tuple[str, str]]) -> list[tuple[int, str]]:
     """POST each body to its path from c; returns statuses and what was said."""
     argv = ["python3", "-c", ASK, json.dumps(requests)]
-    return [(status, said) for status, said in json.loads(lab.exec(C, argv).stdout)]
+    return [(status, output) for status, output in json.loads(lab.exec(C, argv).stdout)]

@@ -1,6 +1,6 @@
-"""The birth, a join and a learner's way, and the short commands, beside bare etcd.
+"""The bootstrap, a join and a learner's way, and the short commands, beside bare etcd.
 
-The birth: from the third joiner's confirmation at the inviter to the first committed write, against
+The bootstrap is timed from the inviter's confirmation of the third join to the first write, against
 a static bootstrap of three bare etcds, from the first of the three starts. Both run by turns (A B A
 B ...) over the same overlay, with the same binary, certificates, timers and settings; the write is
 tried by the same loop on the same member.
@@ -28,7 +28,7 @@ EVERYONE = names(3)
 A, B, C = EVERYONE
 D = names(4)[-1]
 MARKER = "var/lib/keel-etcd/marker.json"
-BOOK = "var/lib/keel/etcd/formation.json"
+BOOTSTRAP_LOG = "var/lib/keel/etcd/formation.json"
 FIRST_WRITE = """\
 until etcdctl --dial-timeout=1s --command-timeout=2s put first write >/dev/null 2>&1
 do sleep 0.05; done
@@ -46,7 +46,7 @@ WRITE_SECONDS = 120
 FIRST_PASSES = ("keel-mesh-etcd.service", "keel-mesh-sync.service")
 REST_SECONDS = 120
 COMMANDS = 7
-BIRTH_RATIO, JOIN_TRIPS, LEARNER_SECONDS = 1.3, 10.0, 15.0
+BOOTSTRAP_RATIO, JOIN_TRIPS, LEARNER_SECONDS = 1.3, 10.0, 15.0
 VERSION_RATIO = 4.0
 STOPWATCH = Path(inside.__file__).parent / "stopwatch.py"
 
@@ -55,7 +55,7 @@ Say = Callable[[str], None]
 
 
 def two_members(lab: Lab, snapshot: str) -> str:
-    """A mesh of two with an open invite, saved; the third's token."""
+    """Save a mesh of two with an open invite; returns the token."""
     mesh.create(lab, A)
     mesh.join(lab, B, mesh.invite(lab, A))
     lab.wait(partial(_phase_is, lab, B, "ready"), 60, "b to be ready")
@@ -64,19 +64,19 @@ def two_members(lab: Lab, snapshot: str) -> str:
     return token
 
 
-def births(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> list[Row]:
-    """Rounds of a birth and a bare one."""
+def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> list[Row]:
+    """Alternate between keel's bootstrap and a bare one."""
     keel: list[float] = []
     bare: list[float] = []
     for number in range(rounds):
         lab.load(snapshot, seed=number + 1)
         lab.wait(partial(rested, lab), REST_SECONDS, "the timers' first passes to be over")
-        begun, took = birth(lab, token)
+        begun, took = bootstrap(lab, token)
         keel.append(took)
         for name in EVERYONE:
             journal = lab.journal(name, "--output", "short-unix", "--unit", "etcd.service")
             out(f"    {name}: {timeline(journal, begun)}")
-        shown = bare_etcd.lay(lab, EVERYONE, f"bare-{number}")
+        shown = bare_etcd.install(lab, EVERYONE, f"bare-{number}")
         if number == 0:
             out(f"bare: {' '.join(bare_etcd.START)}\nwith {bare_etcd.ENV}:")
             out("".join(f"    {line}\n" for line in shown.splitlines()).rstrip())
@@ -87,18 +87,18 @@ def births(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> list[R
             what="confirmation to first committed write, s",
             keel=rows.listed(keel),
             beside=f"bare etcd {rows.listed(bare)}",
-            goal=rows.ratios(keel, bare, BIRTH_RATIO),
+            goal=rows.ratios(keel, bare, BOOTSTRAP_RATIO),
         )
     ]
 
 
 def rested(lab: Lab) -> bool:
-    """Whether the members' timers have had their first passes: what a boot begins is no birth's."""
+    """Whether the timers' first passes after boot are over, so that they are not measured."""
     argv = ["systemctl", "show", "-P", "ExecMainExitTimestampMonotonic", *FIRST_PASSES]
     return all("0" not in lab.exec(name, argv).stdout.split() for name in (A, B))
 
 
-def birth(lab: Lab, token: str) -> tuple[float, float]:
+def bootstrap(lab: Lab, token: str) -> tuple[float, float]:
     """When the join was confirmed, and the seconds to the first write, through the signer."""
     writing = lab.popen(A, ["sh", "-c", f'eval "$(keel mesh etcd env)"\n{FIRST_WRITE}'])
     argv = ["keel", "mesh", "join", "--token-file", "-"]
@@ -112,16 +112,16 @@ def birth(lab: Lab, token: str) -> tuple[float, float]:
     assert joining.stdin  # a pipe was asked for
     joining.stdin.write(f"{token}\n")
     joining.stdin.close()
-    book = lab.machine(A).disk / "upper" / BOOK
-    begun = _moment(lambda: _confirmed(book), "the confirmation")
+    log = lab.machine(A).disk / "upper" / BOOTSTRAP_LOG
+    begun = _moment(lambda: _confirmed(log), "the confirmation")
     written = float(writing.communicate(timeout=WRITE_SECONDS)[0])
     joining.wait(WRITE_SECONDS)
     return begun, written - begun
 
 
 def timeline(journal: str, begun: float) -> str:
-    """Where a birth's time goes on one member: seconds from the confirmation to each mark that its
-    etcd.service first left since (`journalctl -o short-unix`)."""
+    """The seconds from the join's confirmation to each milestone in one member's etcd journal
+    (`journalctl -o short-unix`)."""
     found: dict[str, float] = {}
     for line in journal.splitlines():
         moment, _, text = line.partition(" ")
@@ -167,7 +167,7 @@ def middle(pairs: Sequence[tuple[float, float]]) -> tuple[float, float]:
 
 
 def command_rows(found: Mapping[str, tuple[float, float]], trip: float) -> list[Row]:
-    """From the medians of what each took."""
+    """The rows for the commands' median times."""
     version, bare_version = found["keel --version"][0], found["etcdctl version"][0]
     status_wall, status = found["keel mesh status"]
     bare_wall = found["etcdctl endpoint status --cluster"][0]
@@ -189,7 +189,7 @@ def command_rows(found: Mapping[str, tuple[float, float]], trip: float) -> list[
 
 
 def round_trip(lab: Lab, source: Name) -> float:
-    """Median seconds of the link."""
+    """The link's median round trip in seconds."""
     pings = ping(lab, source, lab.exec(A, ["hostname", "-I"]).stdout.split()[0], 40)
     return statistics.median(pings.times_ms) / 1000
 
@@ -229,9 +229,9 @@ def _phase_is(lab: Lab, name: Name, phase: str) -> bool:
     return bool(mesh.status(lab, name)["etcd"]["phase"] == phase)
 
 
-def _confirmed(book: Path) -> bool:
+def _confirmed(log: Path) -> bool:
     try:
-        found = json.loads(book.read_bytes())
+        found = json.loads(log.read_bytes())
     except FileNotFoundError:
         return False
     return any(one["confirmed"] for one in found["formations"])
