@@ -26,8 +26,8 @@ from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from netns import build, image, mesh
-from netns.lab import Lab, forget_snapshot, has_snapshot
+from netns import image, mesh
+from netns.lab import Lab, forget_snapshot, has_snapshot, layers_of
 from netns.scenario import (
     SHORT,
     STANDARD,
@@ -42,7 +42,7 @@ from netns.topology import names
 
 REQUIRED = Path(__file__).parent / "scenarios" / "required.txt"
 SEEDS = (1, 2)  # of the first and of the second try of a link
-AT_ONCE = 5  # each takes about a third of a core; KEEL_SCENARIOS_AT_ONCE says otherwise
+AT_ONCE = 6  # each takes about a quarter of a core; KEEL_SCENARIOS_AT_ONCE overrides it
 LONGEST_SECONDS = 1500  # no scenario takes half of it, on a busy machine either
 WHY_CHARS = 600
 ENDS_SECONDS = 60  # a process that has told its result
@@ -296,21 +296,30 @@ def _boot(lab: Lab, scenario: Scenario, seed: int) -> None:
     )
 
 
+def build_images(scenarios: Iterable[Scenario]) -> None:
+    """Build the scenarios' images ahead, so that no scenario's time includes a build."""
+    bases = sorted({"appliance", *(scenario.image for scenario in scenarios)}, reverse=True)
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(layers_of, bases))
+
+
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run all scenarios, or those named; 0 when every one passed."""
+    """Run all scenarios, or those named; 0 when every one passed. `--images` only builds."""
     wanted = list(sys.argv[1:] if argv is None else argv)
     if os.geteuid() != 0:
         sys.stderr.write("netns/check: error: needs root\n")
         return 77
     scenarios = discover()
+    if wanted == ["--images"]:
+        build_images(scenarios)
+        return 0
     unknown = set(wanted) - {scenario.name for scenario in scenarios}
     if unknown:
         sys.stderr.write(f"netns/check: error: no such scenario: {', '.join(sorted(unknown))}\n")
         return 2
     required = required_names(REQUIRED.read_text())
     chosen = [one for one in in_order(scenarios, required) if not wanted or one.name in wanted]
-    for base in sorted({"appliance", *(one.image for one in chosen)}):
-        build.appliance_layers(base, packages=True)  # in no scenario's time
+    build_images(chosen)
     at_once = int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE))
     begun = time.monotonic()
     results = run_all(chosen, at_once=at_once)

@@ -18,7 +18,7 @@ lab-test: lab-deps venv ## the lab's own tests, on this machine's kernel
 
 .PHONY: etcd-test
 etcd-test: lab-deps venv ## keel's etcd settings, certificates and client against the real etcd
-	$(PY) -m pytest -n 3 --dist worksteal netns/etcd
+	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
 .PHONY: image-test
 image-test: lab-deps ## the tests of coverage, slow and fuzz with Debian 13's own Python
@@ -28,17 +28,17 @@ image-test: lab-deps ## the tests of coverage, slow and fuzz with Debian 13's ow
 scenarios: lab-deps ## the scenarios, with their table
 	netns/check
 
-# What is in the lab waits for a third of its time: image-test takes that.
+.PHONY: images
+images: lab-deps
+	netns/check --images
+
+# Both steps pair work that mostly waits (etcd-test, scenarios) with work that only computes, so
+# that no core is idle.
 .PHONY: check
 check: lab-deps ## everything that has to hold: what CI runs
-	$(MAKE) --jobs=2 --output-sync=target lint packages lint-certificates lint-alerts
-	$(MAKE) --jobs=2 image-test in-the-lab
-
-.PHONY: in-the-lab
-in-the-lab:
-	$(MAKE) etcd-test
-	$(MAKE) lab-test
-	$(MAKE) scenarios
+	$(MAKE) --jobs=4 --output-sync=target \
+		packages images etcd-test lint lab-test lint-certificates lint-alerts
+	$(MAKE) --jobs=2 image-test scenarios
 
 .PHONY: bench
 bench: lab-deps ## keel beside bare etcd in one run (PARTS="bootstrap rejoin" for some); not in CI

@@ -79,10 +79,7 @@ class Lab:
         packages: bool = True,
     ) -> None:
         """Boot that many appliances, joined by links of that quality, but not into a mesh."""
-        if base == "venv":
-            layers = wheels.layers()
-        else:
-            layers = build.appliance_layers(base, packages=packages)
+        layers = layers_of(base, packages=packages)
         choice = probe.decide(probe.observe(), os.environ.get("KEEL_LINK", ""))
         everyone = list(names(members))
         qualities = {pair: link for one in everyone for pair in pairs(everyone, one)}
@@ -439,6 +436,11 @@ class Lab:
             current = self.state()
             yield current
             state.write(self.instance, current)
+
+
+def layers_of(base: str, *, packages: bool = True) -> list[Path]:
+    """The trees of an appliance with this image, topmost first; built if need be."""
+    return wheels.layers() if base == "venv" else build.appliance_layers(base, packages=packages)
 
 
 def _snapshot(name: str) -> Path:
