@@ -331,6 +331,8 @@ def etcdctl(of: Member) -> list[str]:
         f"--cacert={files.trust}",
         f"--cert={files.client}",
         f"--key={files.client}",
+        "--dial-timeout=30s",  # includes a login's bcrypt, which is slow on a busy machine
+        "--command-timeout=30s",
     ]
 
 
