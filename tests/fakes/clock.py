@@ -24,7 +24,7 @@ class VirtualClock:
         self._start = start
         self._elapsed = 0.0
         self._events: list[tuple[float, int, Callable[[], None]]] = []
-        self._order = itertools.count()
+        self._order = 0
         self._target = 0.0
         """When the current sleep ends."""
 
@@ -49,7 +49,8 @@ class VirtualClock:
 
     def after(self, seconds: float, event: Callable[[], None]) -> None:
         """Run `event` once that many seconds have passed."""
-        heapq.heappush(self._events, (self._elapsed + seconds, next(self._order), event))
+        self._order += 1
+        heapq.heappush(self._events, (self._elapsed + seconds, self._order, event))
 
     def every(self, seconds: float, event: Callable[[], None]) -> None:
         """Run `event` periodically, as a timer unit does. A long sleep runs it only during its last
