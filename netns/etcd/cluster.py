@@ -123,9 +123,7 @@ class Member:
                 token=TOKEN,
             )
         ).decode()
-        env = env.replace(LAID_DIR, str(self.scratch)).replace(
-            DATA_DIR, str(self.scratch / "data")
-        )
+        env = env.replace(LAID_DIR, str(self.scratch)).replace(DATA_DIR, str(self.scratch / "data"))
         pairs = dict(line.split("=", 1) for line in env.splitlines() if line and line[0] != "#")
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
