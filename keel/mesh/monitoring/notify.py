@@ -17,7 +17,7 @@ from keel import codec
 from keel.errors import KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import alertstate
+from keel.mesh.monitoring import alertstate, metrics, status, statusdocument
 from keel.mesh.monitoring.alertstate import JOURNAL, Event, Notice
 from keel.mesh.monitoring.alertwatch import Gauge, load_alerts, write_textfile
 from keel.mesh.monitoring.warningcatalog import Severity, Warning, of_failure, warn
@@ -85,8 +85,6 @@ def _take_status(
 ) -> tuple[list[Warning], list[Gauge]]:
     """The tend's failures are always among the warnings, because they are raised at once: also
     where status folds one into another warning, or fails itself."""
-    from keel.mesh.monitoring import metrics, status, statusdocument  # fast passes need none
-
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_from(state, failures)
