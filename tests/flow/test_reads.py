@@ -1,5 +1,6 @@
 """A pass reads each file once, and what arrives after that does no harm and is not lost."""
 
+import shutil
 from collections import Counter
 from collections.abc import Callable
 from itertools import count
@@ -117,7 +118,7 @@ def own_serial(world, name):
     return certs.serial_of(grant[1].certificate)
 
 
-def grant(world, at_read):
+def join(world, at_read):
     make_idle(world, "abc")
     token = world.invite("a")
     if not tend_interrupted(world, at_read, lambda: world.join("e", token)):
@@ -130,18 +131,26 @@ def grant(world, at_read):
     return True
 
 
-def revocation(world, at_read):
-    make_idle(world, "abcd")
-    serial = own_serial(world, "d")
-    # as after a boot: the signer compares its CRL with the members', which then have a newer one
-    world.host("a").paths.holder_compared.unlink()
+def grant(world, at_read):
+    """A member shows the pass a certificate that the ledger lacked when the pass read it."""
+    make_idle(world, "abc")
+    old = own_serial(world, "b")
 
-    def leave():
-        world.leave("d")
-        world.sync("b")
+    def enrol_again():
+        shutil.rmtree(world.host("b").paths.intermediate(1))
         world.tend("b")
 
-    if not tend_interrupted(world, at_read, leave):
+    if not tend_interrupted(world, at_read, enrol_again):
+        return False
+    ledger = State(world.host("a")).ledger
+    assert own_serial(world, "b") in {line.serial for line in ledger.lines} - {old}, at_read
+    return True
+
+
+def leave(world, at_read):
+    make_idle(world, "abcd")
+    serial = own_serial(world, "d")
+    if not tend_interrupted(world, at_read, lambda: world.leave("d")):
         return False
     world.settle()
     for name in "abc":
@@ -151,9 +160,23 @@ def revocation(world, at_read):
     return True
 
 
-@pytest.mark.parametrize("story", [grant, revocation])
+@pytest.mark.parametrize("story", [join, grant, leave])
 def test_a_message_in_mid_pass_neither_stops_the_signer_nor_is_lost(tmp_path, story):
     at_read = stride = 15  # 1 tries every read, and takes minutes
     while story(World(tmp_path / str(at_read)), at_read):
         at_read += stride
     assert at_read > 3 * stride
+
+
+def test_after_a_long_wait_the_status_knows_who_joined_meanwhile(world):
+    make_idle(world, "abc")
+    token = world.invite("a")
+    textfile = world.host("a").paths.textfile
+    textfile.parent.mkdir(parents=True, exist_ok=True)
+
+    def join_slowly():
+        world.join("e", token)
+        world.net.clock.sleep(10)
+
+    assert tend_interrupted(world, 45, join_slowly)
+    assert 'keel_mesh_members{state="up"} 3.0' in textfile.read_text()
