@@ -73,12 +73,12 @@ def read_state(cls: type[T], path: Path, raw: bytes | None) -> T | None:
     if raw is None:
         return None
     try:
-        return again(cls, raw, max_bytes=MAX_STATE_BYTES)
+        return loads_cached(cls, raw, max_bytes=MAX_STATE_BYTES)
     except BadValue as error:
         raise StateCorrupt(path, error.summary()) from error
 
 
-def again(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = False) -> T:
+def loads_cached(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = False) -> T:
     """`loads` with a cache keyed by the bytes, for a pass reads most state files ten times or more.
     Records are frozen, so callers can share them. Not for secrets."""
     load = loads if len(raw) > MAX_CACHED_BYTES else _loads_cached

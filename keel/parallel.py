@@ -9,7 +9,7 @@ from typing import TypeVar
 K = TypeVar("K")
 T = TypeVar("T")
 
-MOST = 256
+MAX_THREADS = 256
 """The limit of threads: enough to ask a mesh of 200 in one round."""
 
 
@@ -32,7 +32,7 @@ def in_parallel(
         except BaseException as error:  # noqa: BLE001  # raised again below
             errors.append(error)
 
-    threads = [threading.Thread(target=work) for _ in range(min(MOST, len(items)))]
+    threads = [threading.Thread(target=work) for _ in range(min(MAX_THREADS, len(items)))]
     for thread in threads:
         thread.start()
     try:

@@ -11,16 +11,16 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-MOST = 32
+MAX_ENTRIES = 32
 """Entries per function: a pass needs a handful of keys, each a dozen times."""
 
 
 _caches: list[functools._lru_cache_wrapper[Any]] = []
 
 
-def remembered(derive: Callable[[bytes], T]) -> Callable[[bytes], T]:
+def cache_until_forgotten(derive: Callable[[bytes], T]) -> Callable[[bytes], T]:
     """A decorator that caches a function of a secret's bytes until `forget`."""
-    cached = functools.lru_cache(maxsize=MOST)(derive)
+    cached = functools.lru_cache(maxsize=MAX_ENTRIES)(derive)
     _caches.append(cached)
     return cached
 

@@ -19,7 +19,7 @@ ETCD_UNIT = "etcd.service"
 """Debian's own, with keel's drop-in."""
 
 TIMERS = (SYNC_TIMER, TEND_TIMER)
-LASTING = (MESH_UNIT, CHANNEL_SOCKET, *TIMERS)
+ENABLED_UNITS = (MESH_UNIT, CHANNEL_SOCKET, *TIMERS)
 """Enabled on every member; the tend's timer idles on a node that is not capable."""
 PASSES = (SYNC_UNIT, TEND_UNIT, FAST_UNIT)
 """What timers start."""

@@ -85,7 +85,7 @@ class Mesh:
         self.genesis = founding or genesis()
         self.genesis_raw = dsse.encode(self.genesis)
         self.id: MeshId = mesh_id_of(self.genesis)
-        self.empty = roster.founded(self.genesis_raw)
+        self.empty = roster.from_genesis(self.genesis_raw)
 
     def admission_body(
         self, by: str, who: str, *, minutes: float = 1, wireguard: WgKey | None = None, n: int = 0

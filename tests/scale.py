@@ -22,7 +22,7 @@ from typing import Any
 
 from keel import codec
 from keel.mesh.channel import broadcast, exchange, messages
-from keel.mesh.channel.exchange import HelloAnswer, RosterAnswer, RosterAsk
+from keel.mesh.channel.exchange import HelloAnswer, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Answered, Message, Reply
 from keel.mesh.membership import roster
 from keel.mesh.membership.roster import Roster
@@ -62,18 +62,18 @@ def roster_of(mesh: Mesh, count: int) -> Roster:
 def exchanged(mine: Roster, theirs: Roster) -> Exchanged:
     """One member's sync with another, by messages as they are sealed for the channel."""
     sent, trips = 0, 0
-    ask: RosterAsk | None = exchange.opening(mine)
+    ask: RosterRequest | None = exchange.first_request(mine)
     while ask is not None:
         theirs = roster.merge(theirs, ask.records).roster
         answer = exchange.reply_to(theirs, ask)
         sent += len(sealed_ask(mine, ask)) + len(sealed_answer(mine, answer))
         trips += 1
         mine = roster.merge(mine, answer.records).roster
-        ask = exchange.next_ask(mine, answer)
+        ask = exchange.next_request(mine, answer)
     return Exchanged(mine=mine, theirs=theirs, sent=sent, trips=trips)
 
 
-def sealed_ask(mine: Roster, ask: RosterAsk) -> bytes:
+def sealed_ask(mine: Roster, ask: RosterRequest) -> bytes:
     message = Message(
         mesh=mine.mesh,
         sender=key(FOUNDER),

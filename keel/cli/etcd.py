@@ -7,7 +7,7 @@ import shlex
 from keel.cli.commandtypes import Report, argument, changes, flag, reads, report
 from keel.errors import LockHeld, Refused
 from keel.mesh import etcdstate
-from keel.mesh.etcdcluster import leadership, memberplace, restart as restart_flow, space
+from keel.mesh.etcdcluster import defragmentation, leadership, memberplace, restart as restart_flow
 from keel.mesh.etcdconf import etcdctlenv
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring import notify
@@ -83,7 +83,7 @@ def defrag(host: Host) -> Report:
     is not healthy. Where one had reached its quota, old revisions are compacted first, and the
     alarm is taken back at the end. The tend does it as well when half of a large database is
     free."""
-    freed = space.defragment(host, specfile.load(host), store.require(host))
+    freed = defragmentation.defragment(host, specfile.load(host), store.require(host))
     before, after = freed.before_bytes / (1 << 20), freed.after_bytes / (1 << 20)
     return report(
         "keel.defrag/1",
@@ -114,6 +114,6 @@ def recover(host: Host, **_: bool) -> Report:
             steps = tend.tend(host, wait_seconds=store.PASS_SECONDS)
             lines += [f"{step.name}: {step.text}" for step in steps if step.waiting]
         except LockHeld:
-            lines.append(tend.BESIDE_ANOTHER)
+            lines.append(tend.ALREADY_RUNNING)
     text = "\n".join(lines)
     return report("keel.recover/1", text, text=text)

@@ -135,7 +135,7 @@ def compare(host: Host, *, name: str) -> Report:
     node = store.require(host)
     differences = compare_flow.with_member(host, node, name)
     rows = [
-        (compare_flow.text(pair.key), *_excerpts(pair.then, pair.now))
+        (compare_flow.printable(pair.key), *_excerpts(pair.then, pair.now))
         for pair in islice(differences, MAX_KEYS_SHOWN)
     ]
     more = sum(1 for _ in differences)
@@ -154,7 +154,7 @@ def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
     common = len(os.path.commonprefix([kv.value if kv else b"" for kv in both]))
     start = max(0, common - CONTEXT_BYTES)
     return tuple(
-        repr(compare_flow.text(kv.value[start : start + EXCERPT_BYTES])) if kv else ""
+        repr(compare_flow.printable(kv.value[start : start + EXCERPT_BYTES])) if kv else ""
         for kv in both
     )
 

@@ -100,7 +100,7 @@ def credentials(
 
 
 def _list(host: Host, name: str | None) -> Report:
-    listed, why_partial = credentialcommands.listing(host, store.require(host))
+    listed, why_partial = credentialcommands.list_programs(host, store.require(host))
     matching = [program for program in listed if name in (None, program.name)]
     rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after)) for p in matching]
     return report(

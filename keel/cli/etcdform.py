@@ -10,7 +10,7 @@ from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import RESUME, Report, argument, changes, changes_text, flag, report
 from keel.errors import Exit, UsageError
-from keel.mesh.etcdcluster import reset as reset_flow, scale, upgrade as upgrade_flow
+from keel.mesh.etcdcluster import addlearners, reset as reset_flow, upgrade as upgrade_flow
 from keel.mesh.etcdform import form as form_flow, preflight
 from keel.mesh.node import store
 from keel.outcome import Done, Plan, Waiting, exit_of
@@ -42,7 +42,9 @@ def form(
     if replace_learner is not None and without:
         raise UsageError("--replace-learner takes no --without", command="keel mesh etcd form")
     if replace_learner is not None:
-        change = scale.replace_learner(host, store.require(host), replace_learner, dry_run=dry_run)
+        change = addlearners.replace_learner(
+            host, store.require(host), replace_learner, dry_run=dry_run
+        )
         if isinstance(change, Plan):
             return render.plan_report(change)
         return report("keel.form/1", change, changed=[change])
@@ -67,7 +69,7 @@ def form(
 
 def _preview(preview: form_flow.Preview) -> Report:
     """The plan or the refusal, and the verdict of each preflight check."""
-    failed = preflight.against(preview.checks)
+    failed = preflight.failed_checks(preview.checks)
     rows = [(check.what, check.where, check.value, check.verdict.value) for check in preview.checks]
     parts = [] if preview.plan is None else [render.plan_text(preview.plan), ""]
     parts.append(render.table(("CHECK", "WHERE", "VALUE", "VERDICT"), rows))
@@ -162,7 +164,7 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     last, and lets another one lead first. Refused for a version that would not start beside the
     others'."""
     node = store.require(host)
-    survey = upgrade_flow.look(host, node, packages)
+    survey = upgrade_flow.survey_versions(host, node, packages)
     if dry_run:
         plan = upgrade_flow.plan(host, node, survey)
         members, rows = [], []

@@ -65,7 +65,9 @@ def rotate_ca(
         signer.drop_old(host, node, dry_run=dry_run)
     elif step == ROLLBACK:
         signer.roll_back(host, node, dry_run=dry_run)
-    rotation = _follow(host) if follow and not dry_run else signer.look(host, store.require(host))
+    rotation = (
+        _follow(host) if follow and not dry_run else signer.fetch_status(host, store.require(host))
+    )
     if rotation.phase is phases.Phase.IDLE and (step is None or dry_run):
         plan = signer.preview(host, store.require(host), kind)
         return _with_plan(rotation, _idle_text(rotation), START, plan)
@@ -85,14 +87,14 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     seconds. Programs elsewhere need new certificates afterwards. Typed again it goes on. For a
     stolen member, `keel mesh remove` it."""
     signer.replace_now(host, store.require(host), typed=confirm)
-    return _report(_follow(host) if follow else signer.look(host, store.require(host)))
+    return _report(_follow(host) if follow else signer.fetch_status(host, store.require(host)))
 
 
-def _follow(host: Host) -> phases.Standing:
+def _follow(host: Host) -> phases.RotationStatus:
     """Run tend passes until the rotation is over or needs the operator."""
     while True:
-        rotation = signer.look(host, store.require(host))
-        if signer.rests(rotation):
+        rotation = signer.fetch_status(host, store.require(host))
+        if signer.is_at_rest(rotation):
             host.console.end()
             return rotation
         left = "; ".join(wait.text for wait in rotation.waiting)
@@ -103,7 +105,12 @@ def _follow(host: Host) -> phases.Standing:
 
 
 def _with_plan(
-    rotation: phases.Standing, text: str, step: str, plan: Plan, *, notes: tuple[str, ...] = ()
+    rotation: phases.RotationStatus,
+    text: str,
+    step: str,
+    plan: Plan,
+    *,
+    notes: tuple[str, ...] = (),
 ) -> Report:
     return report(
         SCHEMA,
@@ -114,17 +121,17 @@ def _with_plan(
     )
 
 
-def _idle_text(rotation: phases.Standing) -> str:
+def _idle_text(rotation: phases.RotationStatus) -> str:
     again = rotation.record is not None and rotation.record.direction is records.Direction.BACK
     suffix = " again, as before the last rotation" if again else ""
     return f"no rotation is open: root g{_generation(rotation)} signs{suffix}"
 
 
-def _report(rotation: phases.Standing) -> Report:
+def _report(rotation: phases.RotationStatus) -> Report:
     return report(SCHEMA, _text(rotation), **_fields(rotation), notes=_hint(rotation))
 
 
-def _text(rotation: phases.Standing) -> str:
+def _text(rotation: phases.RotationStatus) -> str:
     lines = [f"phase: {rotation.phase.value}"]
     if rotation.record is not None:
         lines.append(f"since: {codec.time_text(rotation.record.time)}")
@@ -135,15 +142,15 @@ def _text(rotation: phases.Standing) -> str:
     return "\n".join(lines)
 
 
-def _hint(rotation: phases.Standing) -> tuple[str, ...]:
+def _hint(rotation: phases.RotationStatus) -> tuple[str, ...]:
     return (f"hint: {signer.NEXT[rotation.phase]}",)
 
 
-def _generation(rotation: phases.Standing) -> int:
+def _generation(rotation: phases.RotationStatus) -> int:
     return 1 if rotation.record is None else rotation.record.signs
 
 
-def _fields(rotation: phases.Standing) -> dict[str, Any]:
+def _fields(rotation: phases.RotationStatus) -> dict[str, Any]:
     waiting = rotation.waiting
     commands = [{"command": wait.remedy or None} for wait in waiting]
     return {

@@ -66,7 +66,7 @@ def signer(
 
 
 def _show(host: Host) -> Report:
-    view = signerview.look(host, store.require(host))
+    view = signerview.describe_signer(host, store.require(host))
     state = "answers" if view.answers else "does not answer" if view.member else "was removed"
     lines = [f"{view.signer} signs with root g{view.generation}, and {state}"]
     if view.since:

@@ -72,7 +72,7 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
     ask_etcd = partial(etcd.enrolment, host, spec, token)
     prepare = partial(etcd.before_confirmation, host, lambda: spec, None)
     redeem = partial(joiner.join, host, spec, token, ask_etcd=ask_etcd, prepare=prepare)
-    done = damage.mended(host, partial(redeem, discard=discard_pending))
+    done = damage.run_with_repair(host, partial(redeem, discard=discard_pending))
     etcd_notes = etcd.after_join(host, lambda: spec, None, done.value)
     return report(
         "keel.join/1",
@@ -136,8 +136,10 @@ def up(host: Host, *, dry_run: bool) -> Report:
     """Raises the interface with its live members, open claims and invites. keel-mesh.service does
     it at boot."""
     if dry_run:
-        return render.plan_report(networkchange.plan_raise(host, specfile.held(host)))
-    damage.mended(host, lambda: networkchange.raise_all(host, specfile.held(host)))
+        return render.plan_report(networkchange.plan_mesh_up(host, specfile.read_or_recover(host)))
+    damage.run_with_repair(
+        host, lambda: networkchange.mesh_up(host, specfile.read_or_recover(host))
+    )
     node = store.require(host)
     return report("keel.up/1", f"mesh/{node.mesh} up", **_node_fields(node))
 
@@ -167,7 +169,7 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
         done = clockcheck.accept_clock(host)
         check, changed = done.value, done.changed
     else:
-        check = clockcheck.look_at_clock(host)
+        check = clockcheck.inspect_clock(host)
     skew, now = check.judged, codec.time_text(check.now)
     highest = None if check.highest is None else codec.time_text(check.highest)
     lines = (

@@ -88,7 +88,7 @@ def remove(
         etcd=removed.etcd or None,
         enforced=removed.enforced.holds,
         not_yet=render.waiting_rows(removed.enforced.waiting),
-        notes=notes(removed),
+        notes=removal_notes(removed),
         exit=_exit_status(removed),
     )
 
@@ -109,7 +109,7 @@ def _exit_status(removed: remove_flow.Removed) -> Exit:
     return Exit.HERE_ONLY if removed.means is pendingchange.Means.BLOCK else Exit.DONE
 
 
-def notes(removed: remove_flow.Removed) -> tuple[str, ...]:
+def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
     """How far the removal has got, and what is left to do."""
     lines = []
     if removed.votes:
@@ -176,12 +176,12 @@ def _change_trust(host: Host, member: str, *, add: bool) -> Report:
 def confirm(host: Host) -> Report:
     """Confirms the change that waits and goes on with it. Type it in a session that was opened
     after the change: then you know that you can still get in."""
-    done = networkchange.confirm(host, specfile.held(host))
+    done = networkchange.confirm(host, specfile.read_or_recover(host))
     return report(
         "keel.network/1",
         changes_text(done.changed),
         changed=done.changed,
-        notes=() if done.value is None else notes(done.value),
+        notes=() if done.value is None else removal_notes(done.value),
         exit=Exit.DONE if done.value is None else _exit_status(done.value),
     )
 
@@ -190,6 +190,6 @@ def confirm(host: Host) -> Report:
 def undo(host: Host) -> Report:
     """Puts the network back as it was before the change that waits. A timer does it by itself after
     120 s, and the next boot before it raises any peer."""
-    done = commitconfirm.undo(host, specfile.held(host))
+    done = commitconfirm.undo(host, specfile.read_or_recover(host))
     text = "\n".join(done.changed) or "no change to the network waits"
     return report("keel.network/1", text, changed=done.changed)

@@ -30,7 +30,7 @@ FIXED = {
 
 def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.Spec:
     try:
-        return specfile.wanted(host, path, needed=needed)
+        return specfile.read_strict(host, path, needed=needed)
     except DiskTrouble as error:
         if error.error_number == errno.EACCES and not host.machine.is_root():
             raise NotRoot from error
@@ -64,13 +64,13 @@ def check(host: Host, *, file: Path | None) -> Report:
 def apply(host: Host) -> Report:
     """Makes this node what the spec says and prints what it changed. Run again it changes nothing.
     On a node in no mesh there is nothing to change."""
-    old_port = _old_port(apply_flow.differences(host), specfile.wanted(host))
+    old_port = _old_port(apply_flow.differences(host), specfile.read_strict(host))
     done = apply_flow.apply(host)
     if done.value.waiting is not None:
         pending = remove.report_pending(done.value.waiting)
         return replace(pending, notes=(*pending.notes, *old_port))
     notes = [f"waits for {w.waiting_for}: {w.why}" for w in done.value.left.waiting]
-    notes += _fixed(apply_flow.fixed(host, specfile.wanted(host)))
+    notes += _fixed(apply_flow.fixed_differences(host, specfile.read_strict(host)))
     if done.value.restart_due:
         notes += [
             "etcd still runs with the settings it was started with",
@@ -91,7 +91,7 @@ def diff(host: Host) -> Report:
     """Compares this node with its spec and changes nothing. Exit status 0: no difference; 1: it
     differs; 2: the spec is not valid."""
     applicable = apply_flow.differences(host)
-    fixed = apply_flow.fixed(host, specfile.wanted(host))
+    fixed = apply_flow.fixed_differences(host, specfile.read_strict(host))
     rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in (*applicable, *fixed)]
     return report(
         "keel.diff/1",

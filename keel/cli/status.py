@@ -18,16 +18,16 @@ from keel.ports import Host
 def status(host: Host, *, check: bool) -> Report:
     """Asks every member for a signed answer and looks at the packets received: up, suspect or down
     is what is seen, never what is configured. Ends with every warning and what to type."""
-    document = look(host)
+    document = collect_document(host)
     exit = Exit.DIFFERS if check and document["warnings"] else Exit.DONE
-    return Report(text=text(document), document=document, exit=exit)
+    return Report(text=status_text(document), document=document, exit=exit)
 
 
 @reads("keel mesh etcd status --json")
 def etcd_status(host: Host) -> Report:
     """Phase, members with role and health, leader, quorum and fault tolerance, certificates with
     their ends, what waits and why, what failed."""
-    document: Mapping[str, Any] = look(host)
+    document: Mapping[str, Any] = collect_document(host)
     etcd = document["etcd"]
     parts = [_etcd_text(etcd)]
     if rows := [(cert["kind"], cert["not_after"], cert["serial"]) for cert in etcd["certificates"]]:
@@ -36,10 +36,10 @@ def etcd_status(host: Host) -> Report:
     return Report(text="\n\n".join(parts), document=fields)
 
 
-def look(host: Host) -> statusdocument.Document:
+def collect_document(host: Host) -> statusdocument.Document:
     """Collect the status of the mesh and of etcd, as the document keel.status/1."""
     spec = specfile.load(host)
-    mesh, etcd = status_flow.whole(host, spec)
+    mesh, etcd = status_flow.collect_all(host, spec)
     capability = selfrecord.own_capability(host, spec)
     return statusdocument.document(spec, mesh, etcd, capability, host.clock.now())
 
@@ -56,7 +56,7 @@ _NO_CLUSTER = (
 )
 
 
-def text(document: Mapping[str, Any]) -> str:
+def status_text(document: Mapping[str, Any]) -> str:
     me, mesh = document["self"], document["mesh"]
     bound = "" if me["tcp_bound"] == "off" else f", TCP {me['tcp_bound']}"
     parts = [

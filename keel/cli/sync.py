@@ -15,8 +15,10 @@ def sync(host: Host, *, dry_run: bool) -> Report:
     """Exchanges records with every member, ends what has expired, and puts the interface's peers
     right. keel-mesh-sync.timer does it every minute."""
     if dry_run:
-        return render.plan_report(sync_flow.plan(host, specfile.held(host)))
-    outcome = damage.mended(host, lambda: sync_flow.sync(host, specfile.held(host)))
+        return render.plan_report(sync_flow.plan(host, specfile.read_or_recover(host)))
+    outcome = damage.run_with_repair(
+        host, lambda: sync_flow.sync(host, specfile.read_or_recover(host))
+    )
     value = outcome.value
     missing = outcome.missing if isinstance(outcome, Incomplete) else ()
     notes = (*missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()

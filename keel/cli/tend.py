@@ -14,7 +14,7 @@ def tend(host: Host) -> Report:
     """One pass over every duty, with a sentence about each: credentials, bootstrap, renewal,
     revocation list, members to bring in or take out, alerts. Exit status 4 when one failed. Safe to
     cut off; never two at once."""
-    steps = damage.mended(host, lambda: tend_flow.tend(host))
+    steps = damage.run_with_repair(host, lambda: tend_flow.tend(host))
     rows = [{"name": step.name, "result": step.result, "text": step.text} for step in steps]
     failed = any(step.result is Result.FAILED for step in steps)
     text = "\n".join(": ".join(row.values()) for row in rows)

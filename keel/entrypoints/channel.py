@@ -23,12 +23,12 @@ from keel.mesh.channel.workerapi import WorkerRequest
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import specfile, store
 from keel.mesh.wireguard.firewall import invite_range
-from keel.ports import Host, Passes
+from keel.ports import Host, WorkerCall
 from keel.ports.etcdids import PEER_PORT
 from keel.system import deadtcp
 from keel.system.channelserver import ChannelServer, inherited_sockets
 from keel.system.deadtcp import Connection
-from keel.system.workerserver import KickedUnits, WorkerClient
+from keel.system.workerserver import WorkerClient, WorkerUnits
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,7 @@ def run() -> int:
     logging.basicConfig(level=logging.INFO, format="%(message)s", stream=sys.stderr)
     host = compose(verbose=False, stderr=sys.stderr)
     node = store.require(host)
-    host = narrowed(host, WorkerClient(host.paths.passes_socket))
+    host = restrict_host(host, WorkerClient(host.paths.passes_socket))
     handlers = etcd.doors()
 
     def handle(path: str, source: IPv6Address, body: bytes) -> tuple[int, bytes]:
@@ -81,11 +81,11 @@ def watch(
             log.info("etcd's connection with %s was dead: ended, it dials again", connection.remote)
 
 
-def narrowed(host: Host, send: Passes) -> Host:
+def restrict_host(host: Host, send: WorkerCall) -> Host:
     """The channel's host: whatever needs systemd or etcd's directories is sent to the worker."""
 
     def ask(request: str) -> bytes:
         raw = send(request)
         return workerapi.open_answer(raw) if request in workerapi.ANSWERED else raw
 
-    return replace(host, units=KickedUnits(ask, worker.KICKS), worker=ask)
+    return replace(host, units=WorkerUnits(ask, worker.KICKS), worker=ask)

@@ -80,11 +80,11 @@ def _execute(call: parser.Invocation, host: Host) -> Iterable[Report]:
         return [answer] if isinstance(answer, Report) else answer
 
     if not command.previews and options.pop("dry_run", False) and not command.read_only(options):
-        return [render.plan_report(planned(host, lambda dry: list(reports(dry))))]
+        return [render.plan_report(plan_command(host, lambda dry: list(reports(dry))))]
     return reports(host)
 
 
-def planned(host: Host, command: Callable[[Host], object]) -> Plan:
+def plan_command(host: Host, command: Callable[[Host], object]) -> Plan:
     """Run a command up to its first change, without taking locks, and return its plan."""
     no_locks = SimpleNamespace(hold=lambda *_, **__: nullcontext())
     try:
@@ -107,7 +107,7 @@ def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
         user = os.getlogin()  # the login's user, even behind sudo and su
     except OSError:
         user = "root"
-    commandlog.note(host, f"{call.path} {options.get('member', '')}".strip(), user, status)
+    commandlog.log_command(host, f"{call.path} {options.get('member', '')}".strip(), user, status)
 
 
 def _print_report(report: Report, stdout: TextIO, stderr: TextIO, *, json: bool) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TextIO
 
 from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
-from keel.mesh.etcdstate.numbered import whole_leaves
+from keel.mesh.etcdstate.numbered import newest_leaves
 from keel.paths import Paths
 from keel.ports import Host
 from keel.system.channelclient import HttpChannel
@@ -19,7 +19,7 @@ from keel.system.files import DurableFiles
 from keel.system.installation import LocalInstallation
 from keel.system.locks import Flocks
 from keel.system.machine import LinuxMachine
-from keel.system.notifiers import Messengers
+from keel.system.notifiers import Notifiers
 from keel.system.processes import Programs
 from keel.system.randombytes import SystemRandom
 from keel.system.snapshotetcd import SnapshotEtcd
@@ -58,7 +58,7 @@ def compose(
 
     def client_files() -> ClientFiles:
         """The newest complete pair of leaves."""
-        number = whole_leaves(host)
+        number = newest_leaves(host)
         return ClientFiles(
             client=paths.client_credential(number),
             member=paths.member_credential(number),
@@ -84,7 +84,7 @@ def compose(
         console=console,
         channel=HttpChannel(clock),
         etcd_at=lambda address: GatewayClient(address, client_files(), clock),
-        alerts=Messengers(proc),
+        alerts=Notifiers(proc),
         snapshots=SnapshotDisk(),
         open_snapshot=private_etcd.open_snapshot,
         open_member=private_etcd.open_member,

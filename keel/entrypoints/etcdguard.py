@@ -20,7 +20,7 @@ from keel.spec import etcdoverrides
 from keel.system.clock import SystemClock
 from keel.system.files import DurableFiles
 
-GOOD_SECONDS = 15.0
+PERMIT_SECONDS = 15.0
 """A start follows its permit at once; a busy machine may take seconds for it."""
 
 
@@ -29,7 +29,7 @@ def run(paths: Paths | None = None) -> int:
     paths = paths or Paths()
     files = DurableFiles()
     env = files.read(paths.laid / etcdoverrides.ENV_FILE) or b""
-    unchanged = etcdoverrides.foreign(os.environ, env) is None
+    unchanged = etcdoverrides.find_override(os.environ, env) is None
     boot, now = this_boot(files, paths), SystemClock().monotonic()
     invocation = os.environ.get("INVOCATION_ID", "")
     if unchanged and consume(files, paths, boot=boot, now=now, invocation=invocation):
@@ -63,7 +63,7 @@ def consume(files: DurableFiles, paths: Paths, *, boot: str, now: float, invocat
     files.remove(paths.etcd_permit)
     try:
         permit = json.loads(raw)
-        fresh = permit["boot"] == boot and 0.0 <= now - permit["time"] <= GOOD_SECONDS
+        fresh = permit["boot"] == boot and 0.0 <= now - permit["time"] <= PERMIT_SECONDS
         loaded = {**permit["loads"], "invocation": invocation}
     except (ValueError, TypeError, KeyError):
         return False

@@ -14,9 +14,9 @@ from msgspec import Struct
 from keel.entrypoints import etcdguard
 from keel.errors import KeelError
 from keel.mesh.etcdclient import those_with_leader
-from keel.mesh.etcdcluster.stalemember import highest_lived
-from keel.mesh.etcdconf.prestart import PeerChecks, guard, loading
-from keel.mesh.reconcile.damage import mended
+from keel.mesh.etcdcluster.diskage import ask_remembered_age
+from keel.mesh.etcdconf.startguard import PeerChecks, encode_loaded, guard
+from keel.mesh.reconcile.damage import run_with_repair
 from keel.ports import Host
 
 LEADER_SECONDS = 6.0
@@ -24,7 +24,7 @@ LEADER_SECONDS = 6.0
 
 
 class Peers(Struct, frozen=True):
-    """keel.mesh.etcdconf.prestart.PeerChecks, asked of the real members."""
+    """keel.mesh.etcdconf.startguard.PeerChecks, asked of the real members."""
 
     host: Host
 
@@ -32,13 +32,13 @@ class Peers(Struct, frozen=True):
         return those_with_leader(self.host.etcd_at, members, timeout_seconds=LEADER_SECONDS)
 
     def highest_lived(self, *, patient: bool) -> int | None:
-        return highest_lived(self.host, patient=patient)
+        return ask_remembered_age(self.host, patient=patient)
 
 
 def check(host: Host) -> None:
     invocation = os.environ.get("INVOCATION_ID", "")
     start = partial(guard, host, Peers(host), invocation=invocation)
-    allowed = mended(host, partial(start, environment=os.environ))
+    allowed = run_with_repair(host, partial(start, environment=os.environ))
     sys.stderr.write(f"etcd may start: {allowed.why}\n")
 
 
@@ -48,5 +48,5 @@ def permit(host: Host, peers: PeerChecks) -> None:
     boot = etcdguard.this_boot(host.files, host.paths)
     with contextlib.suppress(KeelError):
         guard(host, peers, invocation="", address_seconds=0.0)
-        loads = loading(host, "")
+        loads = encode_loaded(host, "")
         etcdguard.issue(host.files, host.paths, boot=boot, now=host.clock.monotonic(), loads=loads)

@@ -24,7 +24,7 @@ from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import worker
 from keel.mesh.node import selfrecord, specfile, store
 from keel.mesh.reconcile import sync, tend
-from keel.mesh.reconcile.damage import mended
+from keel.mesh.reconcile.damage import run_with_repair
 from keel.ports import Host, Units
 from keel.system.channelserver import inherited_sockets
 from keel.system.workerserver import WorkerServer
@@ -126,9 +126,9 @@ def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
             sys.stderr.write(f"{step.name}: {step.result}: {step.text}\n")
 
     def run_sync() -> None:
-        reached = ", ".join(sync.sync(host, specfile.held(host)).value.reached)
+        reached = ", ".join(sync.sync(host, specfile.read_or_recover(host)).value.reached)
         sys.stderr.write(f"exchanged rosters with {reached or 'nobody'}\n")
 
-    jobs[TEND_UNIT] = Job("tend", partial(mended, host, run_tend))
-    jobs[SYNC_UNIT] = Job("sync", partial(mended, host, run_sync))
+    jobs[TEND_UNIT] = Job("tend", partial(run_with_repair, host, run_tend))
+    jobs[SYNC_UNIT] = Job("sync", partial(run_with_repair, host, run_sync))
     return host, units

@@ -16,10 +16,10 @@ from keel.mesh.etcdstate import Stage, files, reservationfile
 from keel.mesh.etcdstate.signer import signer_member, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import etcd
-from keel.mesh.handlers.dispatch import Doors
+from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint, Token
-from keel.mesh.lifecycle.inviter import EtcdWords
+from keel.mesh.lifecycle.inviter import TokenEtcdInfo
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.store import Node
@@ -34,9 +34,9 @@ JOIN = "join"
 LoadSpec = Callable[[], Spec]
 
 
-def doors() -> Doors:
+def doors() -> Handlers:
     """The channel's handlers for messages about etcd."""
-    return Doors(etcd=etcd.kinds())
+    return Handlers(etcd=etcd.kinds())
 
 
 def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
@@ -53,17 +53,17 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     with store.locked(host, "the mesh"):
         signing.make_root(host, node)
         statement = files.load_signer_statement(host) or b""
-        node, _ = store.merge_held(host, store.require(host), (statement,))
-    enrol.grant_oneself(host, node)
+        node, _ = store.merge_locked(host, store.require(host), (statement,))
+    enrol.grant_self(host, node)
     return () if before else ("etcd/root g1 created",)
 
 
-def words(host: Host, node: Node) -> EtcdWords:
+def words(host: Host, node: Node) -> TokenEtcdInfo:
     """What a new token says about the etcd cluster. Asks no other member."""
     state = State(host, node)
     signer = signer_member(state)
     root = certs.fingerprint(state.roots[0]) if state.roots else None
-    return EtcdWords(hint=_hint(state), root=root, holder=signer.name if signer else None)
+    return TokenEtcdInfo(hint=_hint(state), root=root, holder=signer.name if signer else None)
 
 
 def _hint(state: State) -> EtcdHint:
@@ -130,7 +130,7 @@ def after_join(
     try:
         results = tend.tend(host)
     except LockHeld:
-        return (*notes, tend.BESIDE_ANOTHER)
+        return (*notes, tend.ALREADY_RUNNING)
     except KeelError as error:
         return (*notes, error.summary())
     notes += [step.text for step in results if step.result in (Result.WAITING, Result.FAILED)]

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from keel.system.installation import LocalInstallation
     from keel.system.locks import Flocks
     from keel.system.machine import LinuxMachine
-    from keel.system.notifiers import Messengers
+    from keel.system.notifiers import Notifiers
     from keel.system.processes import Programs
     from keel.system.randombytes import SystemRandom
     from keel.system.snapshots import SnapshotDisk
@@ -131,7 +131,7 @@ class UnitState(Struct, frozen=True, kw_only=True):
 
 
 Meanwhile = Callable[[], object]
-Passes = Callable[[str], bytes]
+WorkerCall = Callable[[str], bytes]
 """Sends a request to the worker and returns its answer (keel.mesh.channel.workerapi)."""
 
 
@@ -155,8 +155,8 @@ class Host(Struct, frozen=True, kw_only=True):
     snapshots: SnapshotDisk
     open_snapshot: OpenSnapshot
     open_member: OpenMember
-    alerts: Messengers
-    worker: Passes
+    alerts: Notifiers
+    worker: WorkerCall
     dry_run: bool = False
 
     def begin(self, plan: Plan) -> None:

@@ -52,7 +52,7 @@ USER = "etcd"
 _RUN = re.compile(r"path=(?P<path>\S+) ; argv\[\]=(?P<argv>.*?) ;")
 
 
-def harmful(environment: Mapping[str, str]) -> str | None:
+def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
     """The first harmful setting, with the harm that it does."""
     given = {**_variables(environment.get(ARGUMENTS, "").split()), **environment}
     for name, harm in HARM.items():
@@ -61,10 +61,10 @@ def harmful(environment: Mapping[str, str]) -> str | None:
     return None
 
 
-def foreign(environment: Mapping[str, str], etcd_env: bytes) -> str | None:
+def find_override(environment: Mapping[str, str], etcd_env: bytes) -> str | None:
     """The first harmful setting, or the first of etcd.env that is missing or overridden. An
     environment without any of etcd.env's is not etcd's, and is not compared."""
-    harm = harmful(environment)
+    harm = find_harmful_setting(environment)
     own = _settings(etcd_env)
     if harm is not None or not own.keys() & environment.keys():
         return harm
@@ -92,14 +92,14 @@ def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
     )
 
 
-def foreign_runs(runs: UnitRuns) -> str | None:
+def find_unit_override(runs: UnitRuns) -> str | None:
     """How etcd.service's program, flags, user or guard differ from keel's, if they do."""
     if not runs.start:
         return None
     start = _RUN.search(runs.start)
     if start is None or start["path"] != PROGRAM:
         return f"another program, {start['path'] if start else runs.start}"
-    harm = harmful({ARGUMENTS: start["argv"]})
+    harm = find_harmful_setting({ARGUMENTS: start["argv"]})
     if harm is not None:
         return harm
     if runs.user != USER:

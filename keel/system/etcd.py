@@ -17,7 +17,7 @@ from keel.errors import Refused
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
 from keel.ports.etcd import DataState, StrayMember
-from keel.spec.etcdoverrides import foreign_runs
+from keel.spec.etcdoverrides import find_unit_override
 from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
 
@@ -90,7 +90,7 @@ class EtcdUnit:
         # `stale`: a kill after the drop-in's write and before its reload is made good here
         if state.enabled != "enabled" or state.stale:
             self._units.reload_configuration()
-            changed = foreign_runs(self._units.state(ETCD_UNIT).runs)
+            changed = find_unit_override(self._units.state(ETCD_UNIT).runs)
             if changed is not None:  # visible only after the reload
                 raise Refused(
                     "etcd-unit-changed",

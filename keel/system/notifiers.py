@@ -51,7 +51,7 @@ def in_transient_unit(argv: Sequence[str], seconds: float, detaches: bool) -> Se
     )
 
 
-class Messengers:
+class Notifiers:
     """Each way of sending raises AlertFailed unless the message was accepted."""
 
     def __init__(

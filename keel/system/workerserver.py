@@ -79,7 +79,7 @@ class WorkerServer:
     def _handle(self, sock: socket.socket) -> None:
         sock.settimeout(REQUEST_SECONDS)
         try:
-            request = workerapi.parse_request(sock.recv(workerapi.MAX_ASK_BYTES + 1))
+            request = workerapi.parse_request(sock.recv(workerapi.MAX_REQUEST_BYTES + 1))
         except OSError:
             request = None
         if request in ANSWERED and self._slots.acquire(blocking=False):
@@ -135,7 +135,7 @@ class WorkerClient:
             return sock.recv(MAX_ANSWER_BYTES)
 
 
-class KickedUnits:
+class WorkerUnits:
     """The channel's stand-in for systemd: it starts some units through the worker (P2)."""
 
     def __init__(self, send: Callable[[str], object], requests: Mapping[str, str]) -> None:

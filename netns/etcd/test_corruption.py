@@ -29,12 +29,12 @@ def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_lis
     found = memberlist.read_list(host(cluster))
     assert isinstance(found, memberlist.MemberList)
     assert found.corrupt == {NAMELESS}
-    output = datahash.ask(host(cluster), found.members)
+    output = datahash.fetch_hashes(host(cluster), found.members)
     assert datahash.differing(output) == {member_id(address("b"), TOKEN)}
     assert memberlist.disarm_gone(host(cluster), found) == ()
     b.kill()
     kept.write_bytes(kept.read_bytes().replace(WRONG, RIGHT))
     b.start("abc")
-    until(lambda: datahash.agree(datahash.ask(host(cluster), found.members)))
+    until(lambda: datahash.agree(datahash.fetch_hashes(host(cluster), found.members)))
     assert memberlist.disarm_gone(host(cluster), found) == (NAMELESS,)
     cluster.client("c").put(b"any", b"thing")

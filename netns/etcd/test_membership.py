@@ -12,10 +12,10 @@ import pytest
 
 from keel.errors import EtcdError
 from keel.mesh.etcdclient import GatewayClient
-from keel.mesh.etcdcluster import memberlist, scaleplan
+from keel.mesh.etcdcluster import learnerplan, memberlist
+from keel.mesh.etcdcluster.learnerplan import ScaleView
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
-from keel.mesh.etcdcluster.scaleplan import ScaleView
-from keel.mesh.etcdconf import prestart
+from keel.mesh.etcdconf import startguard
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
@@ -109,17 +109,17 @@ def seen(network: Network, names: str) -> ScaleView:
     )
 
 
-def decided(network: Network) -> scaleplan.Change | None:
-    return scaleplan.plan_change(seen(network, "abcd"), NOW)
+def decided(network: Network) -> learnerplan.Change | None:
+    return learnerplan.plan_change(seen(network, "abcd"), NOW)
 
 
 def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
     learner = add(cluster, "d")
     assert isinstance(decided(cluster), Waiting)
     assert "not caught up" in why_not(memberlist.promote, host(cluster), learner)
-    assert why_not(memberlist.add, host(cluster), address("e")) == scaleplan.ONE_AT_A_TIME
+    assert why_not(memberlist.add, host(cluster), address("e")) == learnerplan.ONE_AT_A_TIME
     cluster.members["d"].start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(cluster), scaleplan.Promote))
+    until(lambda: isinstance(decided(cluster), learnerplan.Promote))
     until(lambda: not why_not(memberlist.promote, host(cluster), learner))
     cluster.client("d").put(b"by", b"d")
     assert cluster.client("a").get(b"by") == b"d"
@@ -128,7 +128,7 @@ def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
 def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Network) -> None:
     learner = add(cluster, "d")
     cluster.members["d"].start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(cluster), scaleplan.Promote))
+    until(lambda: isinstance(decided(cluster), learnerplan.Promote))
     cluster.members["d"].kill()
     found = decided(cluster)
     assert isinstance(found, Waiting)
@@ -177,8 +177,8 @@ def test_a_change_whose_answer_is_lost_was_made(cluster: Network, lost: str) -> 
 def test_one_that_never_started_goes_by_id_and_the_next_comes_in(cluster: Network) -> None:
     add(cluster, "d")
     late = NOW + timedelta(hours=1)
-    found = scaleplan.plan_change(seen(cluster, "abc"), late)
-    assert isinstance(found, scaleplan.TakeOut)
+    found = learnerplan.plan_change(seen(cluster, "abc"), late)
+    assert isinstance(found, learnerplan.TakeOut)
     gone = found.member.id
     until(lambda: not why_not(memberlist.remove, host(cluster), gone))
     add(cluster, "e")
@@ -219,7 +219,7 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
         ),
     )
     at = host(cluster).etcd_at
-    assert not prestart.served(at, record, address("d"))
+    assert not startguard.served_before(at, record, address("d"))
 
     def start() -> None:
         mine.start("abcd", RecordState.EXISTING)
@@ -227,12 +227,12 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
     def start_without_data() -> None:
         mine.kill()
         mine.wipe()
-        assert prestart.served(at, record, address("d"))
+        assert startguard.served_before(at, record, address("d"))
         start()
 
     start()
     for _ in ELECTIONS:
-        until(lambda: prestart.served(at, record, address("d")))
+        until(lambda: startguard.served_before(at, record, address("d")))
         until(
             lambda: cluster.client("d").status().raft_index
             >= cluster.client("a").status().raft_index
@@ -245,9 +245,9 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
     until(lambda: not why_not(memberlist.remove, host(cluster), learner))
     new_id = add_again(cluster, "d")
     assert new_id != learner
-    assert not prestart.served(at, record, address("d"))
+    assert not startguard.served_before(at, record, address("d"))
     mine.start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(cluster), scaleplan.Promote))
+    until(lambda: isinstance(decided(cluster), learnerplan.Promote))
     until(lambda: not why_not(memberlist.promote, host(cluster), new_id))
     assert cluster.client("d").get(b"early") == b"kept"
 

@@ -15,7 +15,7 @@ import pytest
 from keel.errors import EtcdError
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdconf import EtcdSettings, render_env
-from keel.mesh.etcdconf.prestart import awaits
+from keel.mesh.etcdconf.startguard import is_awaited
 from keel.mesh.etcdmsg import new_record
 from keel.mesh.etcdpki import Credential, encode_credential
 from keel.mesh.etcdpki.certs import fingerprint, serial_of
@@ -171,7 +171,7 @@ def test_the_late_third_is_awaited_and_joins_the_cluster_as_existing(network: Ne
         return GatewayClient(where, network.members["b"].files, SystemClock())
 
     def awaited() -> bool:
-        return awaits(at, [ABC[0], ABC[2]], record, ABC[1])
+        return is_awaited(at, [ABC[0], ABC[2]], record, ABC[1])
 
     assert awaited()
     network.members["b"].start("abc", RecordState.EXISTING)

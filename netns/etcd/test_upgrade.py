@@ -10,7 +10,7 @@ from pathlib import Path
 
 from keel.errors import EtcdError
 from keel.mesh.etcdcluster import memberlist, upgrade
-from keel.mesh.etcdcluster.space import Database
+from keel.mesh.etcdcluster.defragmentation import Database
 from keel.mesh.etcdstate import RecordState
 from netns import image
 from netns.etcd.cluster import Member, Network, address, until
@@ -59,7 +59,7 @@ def listed_learners(member: Member) -> int:
     data = member.scratch / "data"
     tool = member.program.with_name("etcdutl")
     subprocess.run([tool, "defrag", f"--data-dir={data}"], check=True, capture_output=True)
-    argv = (*upgrade.LEARNERS, str(data / "member/snap/db"))
+    argv = (*upgrade.COUNT_LEARNERS, str(data / "member/snap/db"))
     return int(subprocess.run(argv, check=False, capture_output=True).stdout)
 
 

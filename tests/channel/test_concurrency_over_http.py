@@ -16,11 +16,11 @@ from keel.errors import PeerError
 from keel.mesh import etcd
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, Hello, HelloAnswer
-from keel.mesh.channel.limits import ADMITS, KICKS, QUICK, Limits
+from keel.mesh.channel.limits import JOINS, QUICK, STARTS_PASS, Limits
 from keel.mesh.channel.messages import Message
 from keel.mesh.etcdmsg import AskPlace, PlaceAnswer
 from keel.mesh.handlers import dispatch
-from keel.mesh.handlers.dispatch import Doors
+from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.membership import roster
 from keel.system.channelserver import HttpReply
 from keel.system.clock import SystemClock
@@ -129,7 +129,7 @@ def door(world, held, limits=None):
     """A channel's process of its own each time; what is held ends with it."""
     host = replace(world.host(SERVER), locks=Flocks(SystemClock(), RecordingConsole()))
     kinds = {name: replace(kind, body=AskPlace, act=held) for name, kind in KINDS.items()}
-    doors: Doors = replace(etcd.doors(), etcd=kinds)
+    doors: Handlers = replace(etcd.doors(), etcd=kinds)
     addresses: Mapping[IPv6Address, IPv6Address] = {
         IPv6Address(f"::ffff:{source}"): world.loaded(name).address
         for name, source in SOURCES.items()
@@ -174,12 +174,12 @@ def test_whoever_colludes_in_all_that_lasts_there_is_room_for_others(world):
 def test_all_that_lasts_leaves_a_third_of_the_threads():
     threads = Limits().threads
     lasting = [kind.bound.at_once or 0 for kind in LASTING.values()]
-    assert sum(lasting) + (ADMITS.at_once or 0) <= threads - threads // 3
+    assert sum(lasting) + (JOINS.at_once or 0) <= threads - threads // 3
     assert set(LASTING) == {"replace", "report", "give-up", "log", "reset"}
 
 
 def test_what_has_a_pass_run_is_asked_for_no_oftener_than_passes_run():
-    kicking = {name for name, kind in KINDS.items() if kind.bound is KICKS}
+    kicking = {name for name, kind in KINDS.items() if kind.bound is STARTS_PASS}
     granting = {"sign-credential", "revoke-credential", "sign-on"}
     forming = {"cluster", "enroll", "enrolled", "grant", "place", "revoke"}
     assert kicking == forming | granting

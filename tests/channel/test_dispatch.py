@@ -20,7 +20,9 @@ def world(tmp_path):
 def ask_roster(world, name):
     node = world.loaded(name)
     a = node.view.by_key(world.loaded("a").key)
-    return rpc.call(world.host(name), node, a, ROSTER, exchange.opening(node.roster), RosterAnswer)
+    return rpc.call(
+        world.host(name), node, a, ROSTER, exchange.first_request(node.roster), RosterAnswer
+    )
 
 
 def post_hello(world, name, kind="hello"):

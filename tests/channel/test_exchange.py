@@ -62,14 +62,14 @@ def test_all_that_a_roster_may_hold_fits_one_list_and_one_load():
 )
 def test_the_largest_rosters_fit_the_channels_messages(size):
     mine, theirs = holding(200, size), holding(MOST, size)
-    opened = exchange.reply_to(theirs, exchange.opening(mine))
+    opened = exchange.reply_to(theirs, exchange.first_request(mine))
     assert opened.have
     assert sent_size(opened) <= MAX_REPLY_BYTES
-    told = exchange.next_ask(MESH.roster(A), opened)
+    told = exchange.next_request(MESH.roster(A), opened)
     assert told is not None
     assert sent_size(exchange.reply_to(theirs, told)) <= MAX_REPLY_BYTES
     lacking = RosterAnswer(digest="other", have=_others(MOST))
-    following = exchange.next_ask(mine, lacking)
+    following = exchange.next_request(mine, lacking)
     assert following.records
     assert sent_size(following) <= MAX_MESSAGE_BYTES
 
@@ -120,16 +120,16 @@ def test_a_large_roster_of_the_last_release_is_asked_for_its_list(large):
     """It answers with sums of its parts first."""
     lacking = MESH.roster()
     summed = RosterAnswer(digest=roster.digest(large), sums=("ab" * 16,) * 64)
-    asked = exchange.next_ask(lacking, summed)
+    asked = exchange.next_request(lacking, summed)
     assert asked.buckets == tuple(range(64))
     listed = replace(exchange.reply_to(large, asked), buckets=asked.buckets)
-    assert exchange.next_ask(lacking, listed).want
+    assert exchange.next_request(lacking, listed).want
 
 
 def test_nothing_is_left_to_say_when_both_hold_the_same(large):
     """The rest of the difference came from a third member meanwhile."""
     listed = RosterAnswer(digest="other", have=roster.offered(large))
-    assert exchange.next_ask(large, listed) is None
+    assert exchange.next_request(large, listed) is None
 
 
 def _others(count):

@@ -1,6 +1,6 @@
 """Token buckets, and the rates of the server."""
 
-from keel.mesh.channel.limits import KICKS, SOURCE_RATE, TOTAL_RATE, Buckets, Rate
+from keel.mesh.channel.limits import SOURCE_RATE, STARTS_PASS, TOTAL_RATE, Buckets, Rate
 
 RATE = Rate(per_second=2.0, burst=3)
 
@@ -23,4 +23,4 @@ def test_four_members_that_flood_leave_room_for_the_others():
 
 def test_what_has_a_pass_run_may_be_said_about_as_often_as_the_fast_timer_runs():
     seconds = 5.0
-    assert 1.0 <= KICKS.rate.per_second * seconds < 2.0
+    assert 1.0 <= STARTS_PASS.rate.per_second * seconds < 2.0

@@ -19,9 +19,9 @@ from keel.mesh.handlers import worker
 from keel.system.workerserver import (
     IDLE_SECONDS,
     MAX_ANSWERING,
-    KickedUnits,
     WorkerClient,
     WorkerServer,
+    WorkerUnits,
 )
 from keel.unitnames import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 from tests.fakes.clock import VirtualClock
@@ -212,7 +212,7 @@ def test_where_nobody_takes_it_a_kick_is_lost_and_a_question_ends_in_time(desk, 
 
 def test_only_these_units_are_started_by_the_channel_each_by_its_word():
     said: list[str] = []
-    units = KickedUnits(said.append, worker.KICKS)
+    units = WorkerUnits(said.append, worker.KICKS)
     units.start(TEND_UNIT, FAST_TIMER, block=False)
     units.start(SYNC_UNIT, block=False)
     units.start(PASSES_UNIT, block=False)
@@ -233,7 +233,7 @@ def test_only_these_units_are_started_by_the_channel_each_by_its_word():
 def test_whatever_else_is_asked_of_systemd_is_a_bug(beyond):
     said: list[str] = []
     with pytest.raises(Internal):
-        beyond(KickedUnits(said.append, worker.KICKS))
+        beyond(WorkerUnits(said.append, worker.KICKS))
     assert not said
 
 

@@ -23,8 +23,8 @@ from keel.mesh.etcdstate.bootstraps import (
     BootstrapMember,
     cancel,
     confirm,
+    current_attempt,
     note_given_up,
-    standing_attempt,
 )
 from keel.outcome import Waiting
 from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
@@ -156,8 +156,8 @@ def test_a_confirmed_formation_stands_after_its_record_expired():
 
 def test_a_cancelled_claim_frees_the_reservation_but_a_confirmed_one_stays():
     log = reserved(with_joiner())
-    assert standing_attempt(cancel(log, C.key), NOW) is None
-    assert standing_attempt(cancel(confirm(log, C.key), C.key), NOW) is not None
+    assert current_attempt(cancel(log, C.key), NOW) is None
+    assert current_attempt(cancel(confirm(log, C.key), C.key), NOW) is not None
     assert cancel(log, D.key) == log
 
 

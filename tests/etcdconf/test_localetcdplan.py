@@ -154,7 +154,7 @@ def test_a_start_waits_and_says_for_whom(change, whom):
 def test_a_wrong_clock_issues_no_leaf(view):
     view = replace(view, clock_off=True)
     assert Action.ISSUE_LEAF not in actions(view)
-    assert Action.LAY_FILES not in actions(view)
+    assert Action.INSTALL_FILES not in actions(view)
     assert waits_for(view) == ["the clock"]
 
 
@@ -236,7 +236,7 @@ EFFECTS: dict[str, Callable[[MemberView], MemberView]] = {
     Action.ISSUE_LEAF: lambda view: replace(view, has_leaf=True, files_current=False),
     Action.ENABLE_SPEC: lambda view: replace(view, spec_enabled=True),
     Action.WRITE_DROP_IN: lambda view: replace(view, drop_in_current=True),
-    Action.LAY_FILES: lambda view: replace(view, files_current=True),
+    Action.INSTALL_FILES: lambda view: replace(view, files_current=True),
     Action.START_ETCD: lambda view: replace(view, unit=ON, data=DataState.PRESENT, marker=MINE),
     Action.MARK_FORMED: lambda v: replace(v, cluster=mark_formed(v.cluster), files_current=False),
 }

@@ -84,7 +84,7 @@ def test_a_permit_is_good_for_nothing_else_than_was_judged(permitted, change):
 
 @pytest.mark.parametrize(
     ("boot", "later"),
-    [("other", 1.0), (BOOT, etcdguard.GOOD_SECONDS + 1.0), (BOOT, -1.0)],
+    [("other", 1.0), (BOOT, etcdguard.PERMIT_SECONDS + 1.0), (BOOT, -1.0)],
     ids=["another-boot", "late", "of-the-future"],
 )
 def test_a_permit_of_another_time_is_none(permitted, boot, later):

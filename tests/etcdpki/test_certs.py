@@ -172,7 +172,7 @@ def test_pem_has_one_form(raw):
 )
 def test_a_name_that_is_no_roots_has_no_generation(name):
     with raises(PkiRejected, "subject"):
-        certs.name_words(name)
+        certs.parse_root_name(name)
 
 
 def test_names_carry_no_dot_and_fit():

@@ -17,7 +17,7 @@ from keel.mesh.etcdpki.ledger import (
     live_grant,
     owner_of,
     read_ledger,
-    unended_credentials,
+    unexpired_credentials,
 )
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, grant_line, key, ledger
@@ -83,7 +83,7 @@ def test_a_client_port_s_certificate_is_no_grant_and_is_revoked_with_its_member(
         replace(port, credential=None)
     log = ledger(grant, port)
     assert live_grant(log, key("b")) == grant
-    assert unended_credentials(log, NOW) == (port,)
+    assert unexpired_credentials(log, NOW) == (port,)
     gone = ledger(grant, port, revoked("b", seconds=9))
     assert set(gone.revoked) == {grant.serial, port.serial}
 

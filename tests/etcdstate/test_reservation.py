@@ -49,7 +49,7 @@ def test_a_reservation_lasts_ten_minutes_unless_a_clock_made_it_that_ran_ahead(t
     world.create("a")
     host, found = world.host("a"), reserve(world, "a", "a")
     assert found.until - found.since == RESERVED_FOR
-    assert reservationfile.held(host) == found
+    assert reservationfile.in_force(host) == found
     later = Reservation(by=found.by, since=found.since, until=found.until + timedelta(days=1))
     host.files.write(host.paths.forming, codec.dumps(later))
-    assert reservationfile.held(host) is None
+    assert reservationfile.in_force(host) is None

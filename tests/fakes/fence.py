@@ -96,7 +96,7 @@ def narrowed(node: FakeNode) -> Host:
     unsandboxed."""
     files = FencedFiles(node)
     fenced = replace(node.host, files=files, overlay=FencedOverlay(node, files))
-    return channel.narrowed(fenced, partial(_say, node))
+    return channel.restrict_host(fenced, partial(_say, node))
 
 
 def _say(node: FakeNode, word: str) -> bytes:

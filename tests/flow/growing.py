@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from keel.mesh.monitoring import status
-from keel.mesh.monitoring.etcdstatus import EtcdSeen
+from keel.mesh.monitoring.etcdstatus import EtcdReport
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Cluster
 from tests.flow.arranged import arranged
@@ -56,8 +56,8 @@ def grow(world: World, *names: str, rounds: int = 20) -> None:
     )
 
 
-def status_of(world: World, name: str) -> EtcdSeen:
-    return status.whole(world.host(name), world.spec(name))[1]
+def status_of(world: World, name: str) -> EtcdReport:
+    return status.collect_all(world.host(name), world.spec(name))[1]
 
 
 def waits(world: World, name: str) -> str:

@@ -21,7 +21,7 @@ def failed(world: World, name: str) -> list[str]:
 
 
 def warned(world: World, name: str = "a") -> list[dict[str, str]]:
-    found: list[dict[str, str]] = status.look(world.host(name))["warnings"]  # type: ignore[assignment]
+    found: list[dict[str, str]] = status.collect_document(world.host(name))["warnings"]  # type: ignore[assignment]
     return found
 
 

@@ -24,7 +24,7 @@ def sign(world: World, by: str, name: str) -> None:
     host, node, subject = world.host(by), world.loaded(by), world.loaded(name)
     with store.locked(host, "the mesh"):
         after, _ = store.sign(host, node, recordbuilder.new_removal, subject.key)
-        tunnel.follow(host, world.spec(by), after)
+        tunnel.update_peers(host, world.spec(by), after)
 
 
 def remove(world: World, by: str, name: str) -> Enforced:

@@ -45,7 +45,7 @@ def steady_text(text: str) -> str:
 def expect(state: str, found: dict[str, Any], *more: str) -> None:
     """This document, its text and what else is said are those of the golden files."""
     said = steady(found)
-    text = steady_text("\n".join((status.text(said), *more, "")))
+    text = steady_text("\n".join((status.status_text(said), *more, "")))
     golden = GOLDEN / f"{state}.txt"
     if golden == WHOLE:
         text = steady_text(json.dumps(said, indent=2, sort_keys=True)) + "\n\n" + text

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from keel.mesh.etcdca import credentialcommands
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.ledger import credentials_of
+from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import files
 from tests.flow.arranged import arranged
 from tests.flow.growing import three_voters
@@ -54,7 +54,7 @@ def it_has_its_files(world: World) -> None:
     """The newest that the signer signed, with the one key."""
     host, now = world.host("b"), world.host("a").clock.now()
     place = host.paths.laid_credential("patroni")
-    issued = credentials_of(files.load_ledger(world.host("a")), now, world.loaded("b").address)
+    issued = valid_credentials(files.load_ledger(world.host("a")), now, world.loaded("b").address)
     assert len({one.csr_key for one in issued}) == 1
     (leaf,) = certs.parse_pem_certificates((place / "cert.pem").read_bytes(), most=1)
     assert certs.der(leaf) == issued[-1].credential
@@ -66,7 +66,7 @@ def it_has_its_files(world: World) -> None:
 
 def it_is_renewed_and_told(world: World) -> None:
     it_has_its_files(world)
-    issued = credentials_of(files.load_ledger(world.host("a")), world.host("a").clock.now())
+    issued = valid_credentials(files.load_ledger(world.host("a")), world.host("a").clock.now())
     assert len(issued) == 2
     calls = world.net.nodes["b"].proc.calls
     assert [one.argv[-1] for one in calls if one.argv[0] == "systemd-run"][-1] == RELOAD
@@ -74,7 +74,7 @@ def it_is_renewed_and_told(world: World) -> None:
 
 def it_is_gone(world: World) -> None:
     host, ledger = world.host("b"), files.load_ledger(world.host("a"))
-    assert credentials_of(ledger, world.host("a").clock.now()) == ()
+    assert valid_credentials(ledger, world.host("a").clock.now()) == ()
     assert len(crl(world).revoked) == 1
     assert host.files.names(host.paths.credentials) == ()
     assert host.files.names(host.paths.laid_credentials) == ()

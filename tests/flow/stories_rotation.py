@@ -50,7 +50,7 @@ def _go(world: World, begins: Type, ends: Type | None = None) -> None:
         if any(node.effects.dead for node in world.net.nodes.values()) or _is_over(world):
             return
         host, node = world.host("a"), world.loaded("a")
-        phase = signer.look(host, node).phase
+        phase = signer.fetch_status(host, node).phase
         if phase is Phase.IDLE:
             tolerate(partial(begins, host, node))  # whoever was killed may not serve again yet
         if phase is Phase.SWITCHED and ends is not None:
@@ -62,7 +62,7 @@ def _is_over(world: World) -> bool:
     record = files.load_signing_record(world.host("a"))
     if record is None or len(record.roots) > 1:
         return False
-    return signer.look(world.host("a"), world.loaded("a")).phase is Phase.IDLE
+    return signer.fetch_status(world.host("a"), world.loaded("a")).phase is Phase.IDLE
 
 
 def rotated(world: World) -> None:

@@ -61,7 +61,7 @@ def b_signs_for(world: World, names: str) -> None:
     found = [name for name in names if State(world.host(name)).authority is not None]
     assert found == ["b"]
     for name in names:
-        assert signer.obeyed(State(world.host(name))) == world.loaded("b").key
+        assert signer.verified_signer(State(world.host(name))) == world.loaded("b").key
         assert failed(world, name) == []
     ledger = files.load_ledger(world.host("b"))
     assert len({one.address for one in ledger.lines if one.event is Event.GRANTED}) == 3
@@ -106,9 +106,9 @@ def it_signs_anew(world: World) -> None:
     for name in "bc":
         host = world.host(name)
         assert files.load_roots(host) == (new, old)
-        assert signer.obeyed(State(host)) == world.loaded("b").key
+        assert signer.verified_signer(State(host)) == world.loaded("b").key
         granted = files.load_intermediate(host)
-        assert certs.issued(granted[1].certificate, new)
+        assert certs.is_issued_by(granted[1].certificate, new)
         assert failed(world, name) == []
     assert not world.host("b").paths.holder_restored.exists()
 

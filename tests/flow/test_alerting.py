@@ -42,7 +42,7 @@ world = given(two_with_alert_channels)
 
 def tend(world, name="a"):
     """One pass, a minute and more after the last."""
-    world.net.clock.sleep(notify.LOOK_SECONDS + 1)
+    world.net.clock.sleep(notify.STATUS_INTERVAL_SECONDS + 1)
     world.sync(name)
     found = world.duty(name, notify.NAME)
     world.settle()
@@ -144,18 +144,18 @@ def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
 
 
 def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
-    world.net.clock.sleep(notify.QUIET_SECONDS)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
-    for seconds, looks in ((5.0, False), (notify.LOOK_SECONDS, False), (300.0, True)):
+    for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
         world.net.clock.sleep(seconds)
         assert (world.duty("a", notify.NAME).text != "looked a moment ago") is looks
 
 
 def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
-    world.net.clock.sleep(notify.QUIET_SECONDS)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
     break_start(world)
-    for seconds, looks in ((5.0, False), (notify.LOOK_SECONDS, True), (5.0, False)):
+    for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, True), (5.0, False)):
         world.net.clock.sleep(seconds)
         assert (world.duty("a", notify.NAME).text != "looked a moment ago") is looks
 
@@ -167,7 +167,7 @@ def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeyp
     tend(world)
     break_start(world)
     monkeypatch.setattr(world.net.nodes["a"].wireguard, "show", deaf)
-    world.net.clock.sleep(notify.QUIET_SECONDS)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     world.tend("a")
     world.settle()
     (told,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
@@ -222,7 +222,7 @@ def test_the_textfile_has_the_phase_the_ends_and_the_warnings(world):
 def test_a_cluster_is_counted_in_the_textfile(tmp_path):
     made = World(tmp_path)
     made.cluster("abc")
-    made.net.clock.sleep(notify.QUIET_SECONDS)
+    made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     path = exporter_on(made, "a")
     tend(made)
     found = gauges(path)
@@ -236,7 +236,7 @@ def test_what_is_told_at_once_is_told_within_a_minute(tmp_path):
     """A sync finds it: the next pass of the tend is up to five minutes away."""
     made = World(tmp_path)
     made.cluster("abc")
-    made.net.clock.sleep(notify.QUIET_SECONDS)
+    made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(made)
     said = made.net.nodes["a"].console.said
     assert not any("etcd-corrupt" in line for line in said)
@@ -257,7 +257,7 @@ def minute(world):
 def test_what_held_for_five_minutes_is_told_by_the_next_sync(world):
     tend(world)
     world.host("a").paths.mesh.chmod(0o755)
-    world.net.clock.sleep(notify.QUIET_SECONDS)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
     said = world.net.nodes["a"].console.said
     for told in (0, 0, 0, 0, 0, 1, 1):
@@ -364,7 +364,7 @@ def test_that_the_spec_cannot_be_read_is_told_to_the_channels_that_stood_there(w
     tend(world)
     world.net.nodes["a"].paths.spec.write_bytes(damage)
     for _ in range(2):  # seen, and still there later
-        world.net.clock.sleep(notify.QUIET_SECONDS)
+        world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
         tend(world)
     told = [(who, "spec" in what) for who, what in world.net.nodes["a"].alerts.taken]
     assert {who for who, about_it in told if about_it} == {HOOK, "root@localhost", "/usr/bin/tell"}

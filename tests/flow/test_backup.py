@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from keel.cli import etcdbackup
-from keel.entrypoints.command import planned
+from keel.entrypoints.command import plan_command
 from keel.errors import BadSignature, BadValue, DeadlinePassed, EtcdError, Exit, Refused
 from keel.mesh.etcdbackup import copies, daily, snapshots
 from keel.mesh.etcdstate.state import State
@@ -110,7 +110,7 @@ def test_a_failure_is_a_warning_until_one_succeeds(world):
     with pytest.raises(Refused, match="needs 512 MB of free disk"):
         step(world)
     world.tend("a")
-    seen, etcd = status.whole(world.host("a"), world.spec("a"))
+    seen, etcd = status.collect_all(world.host("a"), world.spec("a"))
     found = statusdocument.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
     assert ("snapshot-failed", "warning") in [(one.code, one.severity) for one in found]
     world.net.nodes["a"].machine.free = 10 << 30
@@ -241,7 +241,7 @@ def test_without_a_leader_what_this_member_holds_is_better_than_nothing(world):
 
 def test_the_commands(world):
     host = world.host("a")
-    (step_,) = planned(host, partial(etcdbackup.now.run, if_due=False)).steps
+    (step_,) = plan_command(host, partial(etcdbackup.now.run, if_due=False)).steps
     assert step_.action == "take-snapshot"
     made = etcdbackup.now.run(host, if_due=False).text
     assert Path(made).exists()
@@ -310,12 +310,12 @@ def test_each_new_one_is_copied_and_none_twice(world, places):
     assert places.took == {"a-thursday.db": newest.read_bytes()}
     places.took.clear()
     assert step(world).result is Result.NOTHING
-    assert not planned(world.host("a"), etcdbackup.copy.run)
+    assert not plan_command(world.host("a"), etcdbackup.copy.run)
     assert etcdbackup.copy.run(world.host("a")).text == ""
     said = etcdbackup.now.run(world.host("a"), if_due=False)
     assert said.text.endswith("copied to /mnt/far")
     assert [*places.took] == ["a-thursday.db"]
-    assert not planned(world.host("a"), partial(etcdbackup.now.run, if_due=True))
+    assert not plan_command(world.host("a"), partial(etcdbackup.now.run, if_due=True))
     assert etcdbackup.now.run(world.host("a"), if_due=True).text == ""
 
 
@@ -414,7 +414,7 @@ def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, places):
     home = world.net.nodes["a"].root / "home"
     home.mkdir()
     key = home / "key"
-    assert planned(host, partial(etcdbackup.key.run, file=key)).steps[0].action == "write"
+    assert plan_command(host, partial(etcdbackup.key.run, file=key)).steps[0].action == "write"
     public = etcdbackup.key.run(host, file=key).text
     backup = f"{{copies: [{{type: directory, path: /mnt}}], recipient: '{public}'}}"
     assert wants(world, backup).recipient == public
@@ -425,7 +425,7 @@ def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, places):
     assert newest.read_bytes() not in sealed.read_bytes()
     opened = home / "opened.db"
     decrypt = partial(etcdbackup.opened.run, file=sealed, key=key, to=opened)
-    assert planned(host, decrypt).steps[0].subject == str(opened)
+    assert plan_command(host, decrypt).steps[0].subject == str(opened)
     decrypt(host)
     assert opened.read_bytes() == newest.read_bytes()
     with pytest.raises(Refused, match="there already"):

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcdcluster import memberlist, scaleplan
+from keel.mesh.etcdcluster import learnerplan, memberlist
 from keel.mesh.etcdcluster.memberlist import Members, NoQuorum
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
@@ -61,7 +61,7 @@ def test_a_learner_is_added_once_and_the_next_waits_for_it(world):
     for _ in range(2):
         assert waits(world, memberlist.add, OTHER) == DONE
         assert [one.address for one in listed(world) if one.learner] == [OTHER]
-    assert waits(world, memberlist.add, NEW) == ("the next pass", scaleplan.ONE_AT_A_TIME)
+    assert waits(world, memberlist.add, NEW) == ("the next pass", learnerplan.ONE_AT_A_TIME)
 
 
 @pytest.mark.parametrize("late", [False, True], ids=["made", "not made"])

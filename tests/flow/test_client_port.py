@@ -8,12 +8,12 @@ from keel.errors import PeerError, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcdca import credentialsigning, renew, revocation
-from keel.mesh.etcdconf import prestart
+from keel.mesh.etcdconf import startguard
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdpki.crls import Reason
-from keel.mesh.etcdpki.ledger import unended_credentials
+from keel.mesh.etcdpki.ledger import unexpired_credentials
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
@@ -93,7 +93,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_laid_and_is_asked_for_anew(worl
         now=host.clock.now(),
     )
     files.save_server(host, number, foreign)
-    laid = prestart.files_to_install(State(host), node.address)
+    laid = startguard.files_to_install(State(host), node.address)
     assert laid["server.pem"] == laid["member.pem"]
     world.timers("b")
     assert signed(world, "b").leaf not in (foreign, held.leaf)
@@ -151,12 +151,12 @@ def test_what_the_signer_refuses_stops_nothing(world):
     """A disk that was put back: its next key was signed, and that certificate revoked."""
     host, before = world.host("b"), signed(world, "b")
     with store.locked(host, "the mesh"):
-        _, key = files.begin_next(host, "server", Algorithm.P256)
+        _, key = files.next_key(host, "server", Algorithm.P256)
     given = ask(world, etcdpki.new_request(key, world.loaded("b").address))
     a, node = world.host("a"), world.loaded("b")
     serial = certs.serial_of(certs.parse_certificate(given))
     with store.locked(a, "the mesh"):
-        revocation.note(a, node.address, node.key, Reason.KEY_COMPROMISE, serial)
+        revocation.append_revocation(a, node.address, node.key, Reason.KEY_COMPROMISE, serial)
     days(world, 270)
     world.sync("b")
     found = renew.renew_client_port(State(host, world.loaded("b")))
@@ -169,10 +169,10 @@ def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     """A signer that was cut off asks again with the same key; this one answers with c's."""
     host, before = world.host("b"), signed(world, "b")
     with store.locked(host, "the mesh"):
-        number, key = files.begin_next(host, "server", Algorithm.P256)
+        number, key = files.next_key(host, "server", Algorithm.P256)
     days(world, 270)
     now = host.clock.now()
-    lines = unended_credentials(files.load_ledger(world.host("a")), now)
+    lines = unexpired_credentials(files.load_ledger(world.host("a")), now)
     line = next(one for one in lines if one.address == world.loaded("b").address)
     line = replace(
         line,

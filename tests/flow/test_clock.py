@@ -14,7 +14,7 @@ from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.node import clockcheck
 from keel.mesh.node.clockcheck import (
     clock_is_off,
-    clock_is_unheard,
+    clock_is_unconfirmed,
     judge_clock,
     load_highest_time,
     save_highest_time,
@@ -80,15 +80,15 @@ def test_a_member_of_a_wrong_clock_starts_no_etcd_until_it_is_right(world):
 def test_a_holder_of_a_wrong_clock_grants_nothing(world):
     set_clock(world, "a", WRONG)
     with raises(Refused, "clock-off"):
-        enrol.grant_oneself(world.host("a"), world.loaded("a"))
+        enrol.grant_self(world.host("a"), world.loaded("a"))
     world.net.nodes["a"].clock.wrong_by = timedelta()
-    enrol.grant_oneself(world.host("a"), world.loaded("a"))
+    enrol.grant_self(world.host("a"), world.loaded("a"))
 
 
 def test_the_inviter_that_confirmed_a_join_vouches_for_the_joiners_clock(world):
     """Before its first sync: without NTP it would wait a minute for its first certificate."""
-    assert not clock_is_unheard(world.host("c"), world.loaded("c"))
-    assert clockcheck.look_at_clock(world.host("c")).why == ""
+    assert not clock_is_unconfirmed(world.host("c"), world.loaded("c"))
+    assert clockcheck.inspect_clock(world.host("c")).why == ""
 
 
 def test_a_join_given_again_keeps_what_a_sync_heard_of_many(world):
@@ -139,10 +139,10 @@ def test_a_lone_node_signs_nothing_before_a_time_that_it_has_seen(alone):
     alone.net.nodes["a"].clock.wrong_by = -YEAR
     alone.net.nodes["a"].machine.ntp = False
     with raises(Refused, "clock-off") as caught:
-        enrol.grant_oneself(alone.host("a"), alone.loaded("a"))
+        enrol.grant_self(alone.host("a"), alone.loaded("a"))
     assert "keel mesh doctor" in caught.value.remedy()
     alone.net.nodes["a"].clock.wrong_by = timedelta()
-    enrol.grant_oneself(alone.host("a"), alone.loaded("a"))
+    enrol.grant_self(alone.host("a"), alone.loaded("a"))
 
 
 def test_the_time_is_kept_now_and_then_and_never_lowered_by_itself(alone):
@@ -162,7 +162,7 @@ def test_the_operator_may_accept_the_clock_of_a_lone_node(alone):
     node = alone.net.nodes["a"]
     node.machine.ntp = False
     node.clock.wrong_by = -YEAR
-    found = clockcheck.look_at_clock(alone.host("a"))
+    found = clockcheck.inspect_clock(alone.host("a"))
     assert "which it has seen" in found.why
     assert "--accept-clock" in found.remedy
     accepted = clockcheck.accept_clock(alone.host("a"))
@@ -186,7 +186,7 @@ def test_a_damaged_file_of_the_time_is_begun_anew_once_somebody_vouches_for_it(a
 def test_a_clock_that_the_members_contradict_is_not_accepted(world):
     set_clock(world, "b", WRONG)
     before = load_highest_time(world.host("b"))
-    assert "1 of 1 members' clocks differ" in clockcheck.look_at_clock(world.host("b")).why
+    assert "1 of 1 members' clocks differ" in clockcheck.inspect_clock(world.host("b")).why
     with raises(Refused, "clock-contradicted"):
         clockcheck.accept_clock(world.host("b"))
     assert load_highest_time(world.host("b")) == before

@@ -14,7 +14,7 @@ from keel.mesh.etcdca import credentialcommands, credentials, credentialsigning
 from keel.mesh.etcdca.credentialcommands import ListedProgram
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
-from keel.mesh.etcdpki.ledger import credentials_of
+from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import CREDENTIALS
@@ -551,11 +551,11 @@ def test_revoked_ones_count_until_they_end(world):
     me = node.view.by_key(node.key)
     assert me is not None
     with store.locked(host, "the mesh"):
-        for number in range(credentialsigning.MAX_UNENDED - 1):  # and its client port's
+        for number in range(credentialsigning.MAX_UNEXPIRED - 1):  # and its client port's
             request = etcdpki.new_request(pki.key(f"{number}"), node.address)
             credentialsigning.sign(host, me, "p", request)
         credentialsigning.revoke(host, node, me, "p")
-        assert credentials_of(files.load_ledger(host), host.clock.now()) == ()
+        assert valid_credentials(files.load_ledger(host), host.clock.now()) == ()
         request = etcdpki.new_request(pki.key("q"), node.address)
         found = rule_of(lambda: credentialsigning.sign(host, me, "q", request))
     assert found == "credential-too-many"
@@ -578,7 +578,7 @@ def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     provide(world, "b")
     ledger = files.load_ledger(world.host("a"))
     now = world.host("a").clock.now()
-    (own,) = credentials_of(ledger, now, world.loaded("b").address)
+    (own,) = valid_credentials(ledger, now, world.loaded("b").address)
     other = certs.der(laid(world, "c").leaf)
     files.append_grant(
         world.host("a"), replace(own, time=now + timedelta(days=30), credential=other)

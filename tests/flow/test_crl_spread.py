@@ -93,7 +93,7 @@ def test_a_member_that_tells_of_a_higher_number_keeps_no_crl_of_the_holder_back(
 @pytest.mark.parametrize("late", [True, False], ids=["the older one", "the newer one"])
 def test_a_grant_brings_its_crl_unless_a_newer_one_is_held(world, late):
     a, b = world.host("a"), world.host("b")
-    files.begin_next(b, "intermediate", Algorithm.P256)
+    files.next_key(b, "intermediate", Algorithm.P256)
     request = enrol.enrolment(b, world.loaded("b"))
     newer = 0 if late else issue(world)
     grant = signing.grant(a, world.loaded("a"), request)

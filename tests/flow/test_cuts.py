@@ -93,7 +93,7 @@ def knows(host):
         leaves=leaves.number if leaves else 0,
         grants=len(files.load_ledger(host).lines),
         holder=State(host).authority is not None,
-        lived=files.load_lived(host).counter,
+        lived=files.load_disk_age(host).counter,
     )
 
 

@@ -37,7 +37,7 @@ def read_all(host):
     pendingjoin.load(host, node.mesh)
     etcdstore.load_pinned(host)
     _ = State(host).authority
-    signer.held_epoch(State(host))
+    signer.signer_epoch(State(host))
 
 
 class Changing:

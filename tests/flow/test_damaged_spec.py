@@ -38,15 +38,15 @@ def test_what_the_yaml_says_is_kept_until_it_changes(world):
     spec, known = world.net.nodes["a"].paths.spec, world.net.nodes["a"].paths.known_spec
     world.sync("a")
     first = known.read_bytes()
-    assert specfile.wanted(world.host("a")).network.wireguard.port == 51999
+    assert specfile.read_strict(world.host("a")).network.wireguard.port == 51999
     spec.write_text(spec.read_text().replace("51999", "52000"))
-    assert specfile.wanted(world.host("a")).network.wireguard.port == 52000
+    assert specfile.read_strict(world.host("a")).network.wireguard.port == 52000
     world.sync("a")
     assert known.read_bytes() != first
     known.write_bytes(first.replace(b"51999", b"[]"))  # says what no spec can say
-    assert specfile.wanted(world.host("a")).network.wireguard.port == 52000
+    assert specfile.read_strict(world.host("a")).network.wireguard.port == 52000
     spec.write_text(spec.read_text().replace("52000", "51999"))
-    assert specfile.wanted(world.host("a")).network.wireguard.port == 51999
+    assert specfile.read_strict(world.host("a")).network.wireguard.port == 51999
 
 
 def test_a_spec_of_comments_alone_is_kept_once_as_any_other(world):
@@ -179,7 +179,7 @@ def test_an_open_window_is_confirmed(world):
 @damages
 def test_status_says_so(world, damage):
     spoil(world, damage)
-    found = status.look(world.host("a"))
+    found = status.collect_document(world.host("a"))
     (told,) = (one for one in found["warnings"] if one["code"] == "spec-invalid")
     assert str(world.host("a").paths.spec) in told["text"]
 
@@ -207,7 +207,7 @@ def test_nothing_begins_with_a_spec_that_cannot_be_read(world, damage):
 @pytest.mark.parametrize("name", ["c", "d"], ids=["a member that is not capable", "a new node"])
 def test_where_no_mode_was_ever_needed_its_absence_means_the_default(world, loss, name):
     loss(world.node(name, mode="cloud").paths.spec)
-    assert specfile.wanted(world.host(name)).installation.mode is Mode.CLOUD
+    assert specfile.read_strict(world.host(name)).installation.mode is Mode.CLOUD
 
 
 def test_a_mode_that_is_set_at_last_is_the_operators_word(world):
@@ -230,4 +230,4 @@ ESCAPED = 'installation: {"m\\u006fde": cloud_advanced}\n'
 @pytest.mark.parametrize("spelt", [ONE_LINE, ESCAPED], ids=["one line", "escaped"])
 def test_a_mode_that_is_spelt_in_an_unusual_way_is_there(world, spelt):
     world.net.nodes["a"].paths.spec.write_text(spelt)
-    assert specfile.wanted(world.host("a")).installation.mode is Mode.CLOUD_ADVANCED
+    assert specfile.read_strict(world.host("a")).installation.mode is Mode.CLOUD_ADVANCED

@@ -391,7 +391,7 @@ def test_a_clock_that_members_contradict_is_refused_alike(world):
 def test_alerts_show_who_would_be_told_what(tmp_path):
     world = two_with_alert_channels(tmp_path)
     line, trial = "mesh etcd alert", "this is a trial; nothing is wrong"
-    names = [*notify.names(world.spec("a")).values()]
+    names = [*notify.channel_names(world.spec("a")).values()]
     assert shown(world, "a", line) == []
     assert shown(world, "a", f"{line} --test") == [("tell", name) for name in names]
     assert trial in typed(world, "a", f"{line} --test --dry-run")[1]

@@ -9,7 +9,7 @@ from keel import codec
 from keel.errors import PeerError
 from keel.mesh import etcd
 from keel.mesh.channel import rpc
-from keel.mesh.channel.limits import ADMITS
+from keel.mesh.channel.limits import JOINS
 from keel.mesh.etcdca import enrol, signing
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdmsg import TakeGrant, TakeGrantAnswer
@@ -59,7 +59,7 @@ def queued(world, name):
 
 def shown(world, name):
     """What status says that it waits for."""
-    return status.whole(world.host(name), world.spec(name))[1].waiting
+    return status.collect_all(world.host(name), world.spec(name))[1].waiting
 
 
 def hastens(world, name):
@@ -225,7 +225,7 @@ def test_while_no_holder_is_known_nothing_is_hastened(fresh):
     assert queued(fresh, "x") == [(Wanted.RELAY, "c", 0)]
     assert fresh.duty("x", "relay").text == signer.UNKNOWN
     assert not hastens(fresh, "x")
-    assert enrol.waiting(State(fresh.host("x"), fresh.loaded("x"))) == ()
+    assert enrol.pending_requests(State(fresh.host("x"), fresh.loaded("x"))) == ()
 
 
 def test_a_damaged_queue_keeps_nobody_from_joining(world):
@@ -297,8 +297,8 @@ def test_who_joins_while_the_holder_grants_to_enough_others_is_a_member_and_gran
     )
     token = world.invite("a")
     with ExitStack() as others:
-        for one in range(ADMITS.at_once or 0):
-            others.enter_context(doors.turns.taken(dispatch.JOIN, one, ADMITS, clock.monotonic()))
+        for one in range(JOINS.at_once or 0):
+            others.enter_context(doors.turns.taken(dispatch.JOIN, one, JOINS, clock.monotonic()))
         joined = world.join("c", token)
     assert joined.etcd.grant is None
     assert "as many join messages as may be" in (joined.etcd.note or "")

@@ -123,16 +123,16 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     world.etcd.users = True
     world.timers(*BORN)
     for name in BORN:
-        found = status.look(world.host(name))
+        found = status.collect_document(world.host(name))
         (warned,) = as_rows(found["warnings"])
         assert warned["code"] == "etcd-auth"
         assert "auth disable" in warned["remedy"]
-        assert "election" not in status.text(found)
+        assert "election" not in status.status_text(found)
     (waiting,) = localetcd.plan(world.host("c"), world.spec("c"), world.loaded("c")).waiting
     assert waiting == localetcdplan.BARRED
     world.etcd.users = False
     world.timers(*BORN)
-    assert [status.look(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
 
 
 def test_a_removal_blames_nobody_for_etcd_s_users(world):
@@ -156,7 +156,7 @@ def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world
     units.disable(UNIT)
     world.timers(*BORN)
     assert (units.unit(UNIT).active, units.unit(UNIT).enabled) == (True, True)
-    assert status.look(world.host("c"))["warnings"] == []
+    assert status.collect_document(world.host("c"))["warnings"] == []
 
 
 @pytest.mark.parametrize("runtime", [False, True], ids=["for good", "until the next boot"])
@@ -173,7 +173,7 @@ def test_an_etcd_that_was_masked_stays_down_and_says_what_starts_it(world, runti
     assert said(world, "a", "etcd-voter-silent")
     unit.masked = unit.until_boot = False
     world.timers(*BORN)
-    assert [status.look(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
 
 
 def test_an_etcd_that_ends_whenever_it_is_started_is_not_said_to_wait_for_a_leader(world):
@@ -184,7 +184,7 @@ def test_an_etcd_that_ends_whenever_it_is_started_is_not_said_to_wait_for_a_lead
     assert "it ends whenever it is started" in text
     assert "journalctl -u etcd" in text
     assert "recover --replace" in text
-    assert "election" not in status.text(status.look(world.host("c")))
+    assert "election" not in status.status_text(status.collect_document(world.host("c")))
 
 
 def without_the_guard(world):
@@ -212,7 +212,7 @@ def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(worl
     world.etcd.guards["c"] = guard
     world.net.nodes["c"].units.restart(UNIT)
     world.timers(*BORN)
-    assert [status.look(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
 
 
 def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
@@ -230,7 +230,7 @@ def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
     assert said(world, "c", "etcd-down") == []
     unit.runs = UnitRuns()
     world.timers(*BORN)
-    assert [status.look(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
 
 
 def test_a_setting_that_has_no_effect_is_told(world):
@@ -238,7 +238,7 @@ def test_a_setting_that_has_no_effect_is_told(world):
     unit.runs = UnitRuns(environment="ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000")
     (text,) = said(world, "c", "etcd-setting-ignored")
     assert text.startswith("ETCD_HEARTBEAT_INTERVAL=1000 in a drop-in")
-    assert len(as_rows(status.look(world.host("c"))["warnings"])) == 1
+    assert len(as_rows(status.collect_document(world.host("c"))["warnings"])) == 1
 
 
 def as_rows(value):

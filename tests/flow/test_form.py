@@ -126,7 +126,7 @@ def test_whoever_became_capable_later_is_enrolled_by_the_holder(world):
         world.admit(name, mode="cloud")
         world.make_capable(name)
     plan = world.plan_form("a")
-    assert [step.action for step in plan.steps] == [*[Action.ENROL] * 2, Action.GIVE_BIRTH]
+    assert [step.action for step in plan.steps] == [*[Action.ENROL] * 2, Action.BOOTSTRAP]
     assert isinstance(world.form("a"), Done)
     world.rest("a", "b", "c")
     one_cluster(world, "abc")

@@ -10,7 +10,7 @@ from keel import codec
 from keel.cli import status
 from keel.errors import PeerError, Refused
 from keel.mesh.channel import exchange, messages, rpc
-from keel.mesh.channel.exchange import JOIN_PATH, RosterAnswer, RosterAsk
+from keel.mesh.channel.exchange import JOIN_PATH, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Message, Reply
 from keel.mesh.channel.refusals import Refusal
 from keel.mesh.invite import messages as join_messages
@@ -47,7 +47,7 @@ def tell(world, teller, listener, *records):
     """The teller says these records to one member, and keeps none of them."""
     node = world.loaded(teller)
     member = members.find(node.view, listener)
-    ask = RosterAsk(digest=roster.digest(node.roster), records=records)
+    ask = RosterRequest(digest=roster.digest(node.roster), records=records)
     rpc.call(world.host(teller), node, member, exchange.ROSTER, ask, RosterAnswer)
 
 
@@ -197,11 +197,13 @@ def test_whatever_a_member_answers_the_others_look_and_sync(world, name):
     body, time = ANSWERS[name]
     answers(world, "b", body=body, time=time)
     before = roster.digest(world.loaded("a").roster)
-    shown = status.text(status.look(world.host("a")))
+    shown = status.status_text(status.collect_document(world.host("a")))
     assert all(char.isprintable() or char == "\n" for char in shown)
     world.sync("a")
     assert roster.digest(world.loaded("a").roster) == before
-    assert {m["name"]: m["state"] for m in status.look(world.host("a"))["members"]}["c"] == "up"
+    assert {m["name"]: m["state"] for m in status.collect_document(world.host("a"))["members"]}[
+        "c"
+    ] == "up"
 
 
 def test_a_member_that_dawdles_and_has_always_more_to_tell_holds_no_pass_up(world):

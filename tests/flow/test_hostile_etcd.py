@@ -12,7 +12,7 @@ from keel.mesh import etcd
 from keel.mesh.etcdca import enrol, revocation, signing, stalesigner
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdca.signing import MAX_UNEXPIRED
-from keel.mesh.etcdcluster import stalemember
+from keel.mesh.etcdcluster import diskage
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
@@ -121,7 +121,7 @@ def test_who_claims_more_and_then_says_nothing_stops_the_holder_once_an_hour_at_
         numbers.append(_crl_number(world))
     assert len(set(numbers)) <= 2
     assert files.load_restored(host) is None
-    world.net.clock.sleep(stalesigner.DOUBTED_SECONDS)
+    world.net.clock.sleep(stalesigner.IGNORED_SECONDS)
     world.timers("a", "c", "d", rounds=2)
     assert _crl_number(world) <= max(numbers) + 1
 
@@ -132,11 +132,11 @@ def _crl_number(world):
 
 def test_only_what_a_node_signed_itself_says_how_long_its_disk_lived(world):
     record = says(world, "b", lived=10**9)
-    before = stalemember.highest_lived(world.host("a"))
+    before = diskage.ask_remembered_age(world.host("a"))
     lies(world, "b", probe=lambda said: replace(said, newest_of_you=record))
-    assert stalemember.highest_lived(world.host("a")) == before
+    assert diskage.ask_remembered_age(world.host("a")) == before
     lies(world, "b", probe=lambda said: replace(said, newest_of_you=b"{}"))
-    assert stalemember.highest_lived(world.host("a")) == before
+    assert diskage.ask_remembered_age(world.host("a")) == before
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.timers(rounds=2)
@@ -170,7 +170,7 @@ def test_enrolments_in_a_loop_end_and_the_ledger_stays_small(world):
         key = certs.new_key(Secret(bytes(range(n, n + certs.KEY_ENTROPY_BYTES))))
         request = savereceived.enrolment(host, node.mesh, node.identity.signing, key)
         try:
-            enrol.ask(host, node, holder, request, node.key)
+            enrol.request_grant(host, node, holder, request, node.key)
         except PeerError as error:
             reasons.append(error.reason)
     assert reasons == ["enrolment-too-many"] * 5
@@ -218,9 +218,9 @@ def test_who_calls_itself_the_holder_keeps_no_joiner_from_its_grant(fresh):
 def test_a_state_file_that_cannot_be_read_is_shown_and_stops_no_look(world, name):
     path = world.host("c").paths.etcd / name
     path.write_bytes(b"garbage")
-    found = status.look(world.host("c"))
+    found = status.collect_document(world.host("c"))
     assert str(path) in json.dumps(found["warnings"])
-    assert status.text(found)
-    seen = status.look(world.host("a"))["members"]
+    assert status.status_text(found)
+    seen = status.collect_document(world.host("a"))["members"]
     assert isinstance(seen, list)
     assert {one["name"]: one["state"] for one in seen}["c"] == "up"

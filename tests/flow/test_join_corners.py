@@ -331,7 +331,7 @@ def test_a_path_that_the_channel_does_not_have_is_not_found(world):
 
 def test_peers_of_an_interface_that_is_gone_are_left_for_when_it_is_back(world):
     world.net.nodes["a"].wireguard.devices.clear()
-    tunnel.follow(world.host("a"), world.spec("a"), world.loaded("a"))
+    tunnel.update_peers(world.host("a"), world.spec("a"), world.loaded("a"))
     world.up("a")
     assert len(world.peers("a")) >= 2
 

@@ -121,7 +121,7 @@ def test_the_three_go_on_as_one_mesh_with_one_cluster_and_nothing_to_warn_of(wor
     assert world.formed(MEMBERS)
     assert len(world.etcd.clusters) == 1
     for name in MEMBERS:
-        found = status.look(world.host(name))
+        found = status.collect_document(world.host(name))
         assert [member["state"] for member in found["members"]] == ["up", "up"]
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
@@ -135,7 +135,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, na
         add_a_field(path)
     add_a_field(node.paths.lived)
     before = state(node)
-    status.look(node.host)
+    status.collect_document(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER)
     write_again(node.host)
     after = state(node)
@@ -162,7 +162,7 @@ def write_again(host):
     for invite in load_invites(host):
         save_invite(host, invite)
     files.save_cluster(host, files.load_cluster(host))
-    files.save_lived(host, files.load_lived(host))
+    files.save_disk_age(host, files.load_disk_age(host))
     files.save_queue(host, files.load_queue(host))
     files.save_learner_log(host, files.load_learner_log(host))
     files.save_bootstrap_log(host, files.load_bootstrap_log(host))
@@ -206,7 +206,7 @@ def test_its_certificates_are_renewed_in_time(world):
         world.net.clock.leap(timedelta(days=12).total_seconds())
         world.timers(rounds=2)
     for name in MEMBERS:
-        found = status.look(world.host(name))
+        found = status.collect_document(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
         leaves = files.load_leaves(world.host(name))
         assert leaves.number > 1
@@ -218,5 +218,5 @@ def test_it_goes_on_after_months_in_which_its_leaves_ended(world):
     go_on(world)
     world.timers()
     for name in MEMBERS:
-        found = status.look(world.host(name))
+        found = status.collect_document(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])

@@ -3,7 +3,7 @@
 import pytest
 
 from keel.cli import etcd as cli_etcd
-from keel.entrypoints.command import planned
+from keel.entrypoints.command import plan_command
 from keel.errors import DeadlinePassed, Refused
 from tests.flow.growing import off, the_cluster, three_voters
 
@@ -20,7 +20,7 @@ def leader(world, name, *, at="a"):
 
 
 def steps(world, name, *, at="a"):
-    plan = planned(world.host(at), lambda dry: cli_etcd.leader.run(dry, name=name))
+    plan = plan_command(world.host(at), lambda dry: cli_etcd.leader.run(dry, name=name))
     return [(one.action, one.subject) for one in plan.steps]
 
 

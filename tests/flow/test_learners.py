@@ -7,7 +7,7 @@ import pytest
 
 from keel.cli import etcdform
 from keel.errors import Refused
-from keel.mesh.etcdcluster import memberplace, scale, scaleplan
+from keel.mesh.etcdcluster import addlearners, learnerplan, memberplace
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.monitoring.etcdstatus import Phase
@@ -97,7 +97,7 @@ def test_while_a_voter_is_down_the_fourth_waits_with_its_name(world):
     duty = world.duty("a", "membership")
     assert (duty.result, duty.waiting[0].waiting_for) == (Result.WAITING, "c")
     world.timers("d")
-    assert waits(world, "d").endswith("d as a learner waits for c: " + scaleplan.VOTER_DOWN)
+    assert waits(world, "d").endswith("d as a learner waits for c: " + learnerplan.VOTER_DOWN)
     assert learners(world) == []
     world.boot("c")
     grow(world, *"abcd")
@@ -200,7 +200,7 @@ def a_dead_learner(world):
 
 def refused(world, name):
     with pytest.raises(Refused) as caught:
-        scale.replace_learner(world.host("a"), world.loaded("a"), name)
+        addlearners.replace_learner(world.host("a"), world.loaded("a"), name)
     return caught.value.rule
 
 
@@ -250,7 +250,7 @@ def test_a_learner_that_somebody_else_added_and_that_never_starts_goes(world):
 
 def stands(world, name):
     """Its place in the signer's line."""
-    return scale.place(world.host("a"), world.loaded(name).key).place
+    return addlearners.queue_position(world.host("a"), world.loaded(name).key).place
 
 
 def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):

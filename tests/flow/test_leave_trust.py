@@ -9,7 +9,7 @@ from keel.mesh.etcdcluster.quorumpolicy import Override
 from keel.mesh.etcdconf import etcdctlenv
 from keel.mesh.lifecycle import leave
 from keel.mesh.node import store
-from keel.mesh.wireguard.firewall import GONE
+from keel.mesh.wireguard.firewall import DELETE_TABLE
 from keel.unitnames import CHANNEL_SOCKET, FAST_TIMER, MESH_UNIT, PASSES, PULLED_IN, TIMERS
 from tests.flow.arranged import arranged
 from tests.flow.world import World
@@ -79,7 +79,9 @@ def test_a_voter_leaves_and_the_others_take_it_out_of_their_list(tmp_path):
     assert not node.units.enabled() & set(keels)
     assert {f"stop {unit}" for unit in PASSES} <= set(node.effects.done)
     assert node.wireguard.devices == {}
-    assert [one for one in node.proc.calls if one.argv[0] == "nft"][-1].stdin == GONE.encode()
+    assert [one for one in node.proc.calls if one.argv[0] == "nft"][
+        -1
+    ].stdin == DELETE_TABLE.encode()
     world.timers("a", "b", rounds=3)
     assert voters(world) == 2
 

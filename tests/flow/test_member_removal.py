@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from keel.cli.remove import notes
+from keel.cli.remove import removal_notes
 from keel.errors import Exit, Refused
 from keel.mesh.etcdcluster import memberremoval
 from keel.mesh.etcdcluster.quorumpolicy import Override
@@ -383,7 +383,7 @@ def test_keel_mesh_remove_says_what_is_enforced(world):
         "etcd: c is out of the list of members",
         "etcd: CRL 2 revokes the certificates of c",
     )
-    assert "etcd: c is out of the list of members" in notes(found)
+    assert "etcd: c is out of the list of members" in removal_notes(found)
     assert listed(world) == {"a", "b"}
     assert any("2 voters are left" in text for text in world.net.nodes["a"].console.said)
 
@@ -403,7 +403,7 @@ def test_keel_mesh_remove_says_what_is_not_enforced_yet(world):
     found = done.value
     (waiting,) = found.enforced.waiting
     assert waiting.what == "the end of c's place in etcd"
-    assert any(text.startswith("not enforced yet: the end of c's") for text in notes(found))
+    assert any(text.startswith("not enforced yet: the end of c's") for text in removal_notes(found))
     assert world.loaded("c").key in world.loaded("a").view.removed
     assert listed(world) == {"a", "b", "c"}
 

@@ -53,10 +53,10 @@ def test_who_was_blocked_here_stays_so(world, torn):
 def test_status_names_a_damaged_file_before_a_pass_has_met_it(world):
     host = world.host("b")
     host.paths.etcd_record.write_bytes(b"{")
-    found = status.look(host)["warnings"]
+    found = status.collect_document(host)["warnings"]
     assert str(host.paths.etcd_record) in str(found)
     world.timers("b")
-    assert "state-corrupt" not in str(status.look(host))
+    assert "state-corrupt" not in str(status.collect_document(host))
 
 
 def test_without_a_copy_it_stops_and_is_left_as_it_is(world):
@@ -123,7 +123,7 @@ def test_etcd_begins_nothing_where_neither_record_nor_marker_tells_of_it(world):
             host.paths.etcd_marker.unlink()
         else:
             host.paths.etcd_marker.write_bytes(left)
-        found = damage.mended(host, lambda: files.load_cluster(host))
+        found = damage.run_with_repair(host, lambda: files.load_cluster(host))
         assert found.stage is Stage.IDLE
 
 
@@ -132,7 +132,7 @@ def test_the_data_of_a_birth_that_is_under_way_is_not_taken_for_its_own(world):
     cluster = files.load_cluster(host)
     files.save_cluster(host, replace(cluster, stage=Stage.STARTING))
     host.paths.etcd_marker.write_bytes(b"{")
-    assert damage.mended(host, lambda: files.read_marker(host)) is None
+    assert damage.run_with_repair(host, lambda: files.read_marker(host)) is None
 
 
 def test_a_member_that_lost_root_and_statement_is_granted_anew(world):
@@ -158,7 +158,7 @@ def test_a_join_that_was_begun_goes_on_without_its_notes(world):
     world.net.heal()
     host = world.host("e")
     (host.paths.pending_join(token.mesh) / "join.json").write_bytes(b"")
-    damage.mended(host, lambda: world.join("e", token))
+    damage.run_with_repair(host, lambda: world.join("e", token))
     assert world.loaded("e").mesh == token.mesh
 
 
@@ -168,7 +168,7 @@ def test_a_root_of_which_no_copy_is_left_stops_the_signer(world):
     for path in (host.paths.etcd_trust, host.paths.holder_statement, root):
         path.write_bytes(b"")
     with pytest.raises(StateCorrupt):
-        damage.mended(host, lambda: State(host).authority)
+        damage.run_with_repair(host, lambda: State(host).authority)
     assert not root.read_bytes()
 
 

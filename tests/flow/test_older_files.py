@@ -166,11 +166,11 @@ def renewed(world, name):
     """It has the next intermediate, and a signer of the last release revoked the one before."""
     host, node, signer = world.host(name), world.loaded(name), world.host("a")
     before = _own_intermediate(world, name)
-    files.begin_next(host, "intermediate", Algorithm.P256)
+    files.next_key(host, "intermediate", Algorithm.P256)
     world.timers(*BORN, seconds=10.0)
     with store.locked(signer, "the mesh"):
         why, serial = Reason.SUPERSEDED, serial_of(before)
-        revocation.note(signer, node.address, node.key, why, serial)
+        revocation.append_revocation(signer, node.address, node.key, why, serial)
         revocation.publish(signer, world.loaded("a"))
     world.timers(*BORN, seconds=10.0)
     assert _revoked(world, before)
@@ -195,7 +195,7 @@ def test_an_intermediate_that_was_renewed_since_is_renewed_again(world, name, le
     host = world.host(name)
     host.files.remove(host.paths.intermediate(2))
     if leaves_too:
-        for number in range(2, numbered.whole_leaves(host) + 1):
+        for number in range(2, numbered.newest_leaves(host) + 1):
             host.files.remove(host.paths.leaf(number))
     laid = host.overlay.laid(MEMBER_FILE)
     world.net.partition("a", "bc")

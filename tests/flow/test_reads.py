@@ -46,7 +46,7 @@ def tend_with_status(world):
 
 
 def full_status(world):
-    assert status.look(world.host("a"))["warnings"] == []
+    assert status.collect_document(world.host("a"))["warnings"] == []
 
 
 def sync(world):

@@ -127,14 +127,14 @@ def test_who_was_cut_off_from_all_is_behind_until_one_answers(world):
     host = world.host("d")
     world.sync("d")
     with raises(Refused, "channel-behind"):
-        catchup.refuse(host, "b")
+        catchup.refuse_while_behind(host, "b")
     tends = world.net.nodes["d"].units.unit(TEND_UNIT)
     before = tends.starts
     world.sync("d")
     assert tends.starts == before
     world.net.heal()
     world.sync("d")
-    catchup.refuse(host, "b")
+    catchup.refuse_while_behind(host, "b")
     assert tends.starts == before + 1  # what waited for the others waits for no timer
 
 
@@ -144,7 +144,7 @@ def test_who_is_alone_is_never_behind(fresh):
     fresh.boot("a")
     assert fresh.host("a").files.exists(fresh.host("a").paths.behind)
     fresh.sync("a")
-    catchup.refuse(fresh.host("a"), "b")
+    catchup.refuse_while_behind(fresh.host("a"), "b")
 
 
 def test_a_members_own_removal_does_not_cut_its_answer_off(world):

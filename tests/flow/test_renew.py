@@ -180,7 +180,7 @@ def test_a_holder_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(w
         assert "no member was heard" in duties["crl"].text
     assert leaf(world, "a").number == before
     assert files.load_crl(world.host("a")) == crl
-    found = clockcheck.look_at_clock(world.host("a"))
+    found = clockcheck.inspect_clock(world.host("a"))
     assert "no member was heard" in found.why
     assert "--accept-clock" in found.remedy
     world.net.heal()

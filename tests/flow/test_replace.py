@@ -7,7 +7,7 @@ import pytest
 
 from keel.cli import etcd as cli_etcd
 from keel.errors import EtcdError, KeelError, LockHeld, PeerError, Refused
-from keel.mesh.etcdcluster import memberplace, scale, scaleplan
+from keel.mesh.etcdcluster import addlearners, learnerplan, memberplace
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.members import find
@@ -204,9 +204,9 @@ def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):
     world.net.nodes["b"].units.stop(UNIT)
     world.net.clock.sleep(20)
     known = world.member("a", "b")
-    files.save_lived(host, Lived(counter=0))
+    files.save_disk_age(host, Lived(counter=0))
     recover(world, "b")
-    assert files.load_lived(host).counter >= known.lived
+    assert files.load_disk_age(host).counter >= known.lived
 
 
 def test_no_pass_does_the_same_beside_the_command(world):
@@ -254,7 +254,7 @@ def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
     off(world, "c")
     said = cli_etcd.recover.run(world.host("b"))
     assert said.text == (
-        f"a new place in the cluster waits for c: {scaleplan.VOTER_DOWN}; the timer goes on"
+        f"a new place in the cluster waits for c: {learnerplan.VOTER_DOWN}; the timer goes on"
     )
     assert voters(world) == "acde"
     waiting = world.duty("b", "replacement").waiting
@@ -323,7 +323,7 @@ def test_under_a_wrong_clock_it_is_refused(world, at):
     def asked():
         if at == "b":
             return recover(world, "b")
-        return scale.replace_member(world.host("a"), holder, asker, dry_run=False)
+        return addlearners.replace_member(world.host("a"), holder, asker, dry_run=False)
 
     assert refused(asked) == "clock-off"
     assert own_id(world, "b") == before
@@ -376,7 +376,9 @@ def test_another_refusal_of_the_holders_is_told_as_it_is(world):
 def test_the_signer_replaces_nobody_that_serves_whatever_its_member_thinks(world):
     """Its data is there; it only looked for it in the wrong place."""
     asker, before = find(world.loaded("a").view, "b"), own_id(world, "b")
-    run = partial(scale.replace_member, world.host("a"), world.loaded("a"), asker, dry_run=False)
+    run = partial(
+        addlearners.replace_member, world.host("a"), world.loaded("a"), asker, dry_run=False
+    )
     assert refused(run) == "replace-serves"
     assert own_id(world, "b") == before
 

@@ -346,7 +346,7 @@ def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
     )
     assert node.dies(lambda: reset(world, "b", "c"))
     node.new_life()
-    etcdreset.go_on(State(node.host, world.loaded("a")))
+    etcdreset.resume(State(node.host, world.loaded("a")))
     localetcd.reconcile(node.host, world.loaded("a"))
     assert files.load_reset(node.host) is not None
     cluster(world).compacted = 1 << 62

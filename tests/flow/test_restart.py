@@ -7,7 +7,7 @@ import pytest
 from keel import codec
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcdcluster import restart
-from keel.mesh.etcdconf import prestart
+from keel.mesh.etcdconf import startguard
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESTART, SELF, VERSIONS, SelfRecord
 from keel.mesh.node import selfrecord, store
@@ -68,8 +68,8 @@ def down(world):
 def asks(world, *, seconds_ago=0.0):
     """b has begun, and was killed since."""
     host = world.host("b")
-    note = restart.Asking(since=host.clock.monotonic() - seconds_ago)
-    store.keep_hint(host, host.paths.restart, codec.dumps(note))
+    note = restart.RestartRequest(since=host.clock.monotonic() - seconds_ago)
+    store.save_hint(host, host.paths.restart, codec.dumps(note))
 
 
 @pytest.mark.parametrize(
@@ -93,15 +93,15 @@ def test_nobody_restarts_while_a_leader_is_elected(world):
     world.etcd.lead("a")
     world.etcd.election_seconds = 8.0
     host = world.host("a")
-    store.keep_hint(
-        host, host.paths.restart, codec.dumps(restart.Asking(since=host.clock.monotonic()))
+    store.save_hint(
+        host, host.paths.restart, codec.dumps(restart.RestartRequest(since=host.clock.monotonic()))
     )
     world.net.nodes["a"].units.stop(ETCD_UNIT)
     assert refused(world, "b") == "a: it restarts its own etcd"
 
 
 def test_of_two_who_ask_at_once_one_tries_again(world):
-    asks(world, seconds_ago=restart.ASKS_SECONDS - 0.01)
+    asks(world, seconds_ago=restart.REQUEST_SECONDS - 0.01)
     assert ask(world, "a") is None
 
 
@@ -110,7 +110,7 @@ def test_a_yes_that_comes_late_is_none(world):
     answer = node.handler
 
     def late(path, source, body):
-        world.net.clock.sleep(restart.GOOD_SECONDS)
+        world.net.clock.sleep(restart.PERMISSION_SECONDS)
         return answer(path, source, body)
 
     node.handler = late
@@ -174,7 +174,7 @@ def test_apply_restarts_what_runs_with_older_settings(world):
     node = world.net.nodes["b"]
     node.paths.etcd_condition.parent.mkdir(parents=True, exist_ok=True)
     node.paths.etcd_condition.write_text("# an upgrade changed it\n")
-    assert prestart.restart_due(world.host("b"))
+    assert startguard.restart_due(world.host("b"))
     assert "restart etcd.service: " in typed(world, "b", "spec apply --dry-run")[1]
     world.net.nodes["a"].units.stop(ETCD_UNIT)
     found = apply.apply(world.host("b"))

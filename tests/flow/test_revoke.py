@@ -140,7 +140,7 @@ def test_the_next_crl_loses_no_serial_though_the_ledger_did(world):
 def noted(world, name):
     """The signer was killed with the line in its ledger, and no CRL yet."""
     node, host = world.loaded(name), world.host("a")
-    etcdrevoke.note(host, node.address, node.key, Reason.KEY_COMPROMISE)
+    etcdrevoke.append_revocation(host, node.address, node.key, Reason.KEY_COMPROMISE)
 
 
 def test_a_kill_between_the_line_and_the_crl_is_made_good_by_the_duty(world):

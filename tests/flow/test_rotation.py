@@ -39,7 +39,7 @@ world = given(three_in_a_cluster)
 
 
 def phase(world):
-    return signer.look(world.host("a"), world.loaded("a")).phase
+    return signer.fetch_status(world.host("a"), world.loaded("a")).phase
 
 
 def until(world, wanted, names="abc"):
@@ -52,7 +52,7 @@ def until(world, wanted, names="abc"):
         now = phase(world)
         if now is not seen[-1]:
             seen.append(now)
-    left = signer.look(world.host("a"), world.loaded("a"))
+    left = signer.fetch_status(world.host("a"), world.loaded("a"))
     raise AssertionError(f"{seen}: {left}")
 
 
@@ -67,7 +67,7 @@ def accepted(world, name):
 def issuer(world, name):
     """The generation of the root above what the member's etcd shows."""
     granted = files.load_intermediate(world.host(name))
-    return certs.name_words(granted[1].certificate.issuer)[1]
+    return certs.parse_root_name(granted[1].certificate.issuer)[1]
 
 
 def test_a_whole_rotation(world):
@@ -282,7 +282,7 @@ def test_what_would_stop_it_half_way_keeps_it_from_beginning(world, happens, rul
 def test_an_older_keel_that_came_meanwhile_is_waited_for_and_not_asked(world):
     start(world)
     age(world)
-    left = signer.look(world.host("a"), world.loaded("a")).waiting
+    left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
     (why,) = [one.why for one in left if one.waiting_for == "b"]
     assert why == "its keel knows no second root: upgrade it there"
 
@@ -347,7 +347,7 @@ def acknowledge(world, typed):
 
 def programs(world):
     """Of what the rotation waits for."""
-    left = signer.look(world.host("a"), world.loaded("a")).waiting
+    left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
     return [(one.what, one.waiting_for, one.remedy) for one in left]
 
 
@@ -432,7 +432,7 @@ def test_a_program_that_does_not_take_its_files_is_waited_for(world):
     b.proc.answers["systemd-run",] = Completed(returncode=1, stdout=b"", stderr=b"")
     start(world)
     world.timers(seconds=7.0, rounds=5)
-    standing = signer.look(world.host("a"), world.loaded("a"))
+    standing = signer.fetch_status(world.host("a"), world.loaded("a"))
     assert standing.phase is Phase.DISTRIBUTING
     assert standing.waiting[0].text == (
         "the rotation of etcd's root waits for b: it waits for patroni: its command has yet to end"
@@ -485,7 +485,7 @@ def test_one_that_waits_or_is_forgotten_is_told(world):
     world.timers("a", "b")
     assert waits(world) == ["the rotation of etcd's root waits for c"]
     record = files.load_signing_record(world.host("a"))
-    assert status.look(world.host("a"))["rotation"] == {
+    assert status.collect_document(world.host("a"))["rotation"] == {
         "phase": "switching",
         "since": codec.format_time(record.time),
         "waits_for": ["c"],

@@ -7,7 +7,7 @@ from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
-from keel.mesh.rotation import lastlook, member, signer
+from keel.mesh.rotation import laststatus, member, signer
 from keel.mesh.rotation.phases import Action, Phase
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
@@ -26,7 +26,7 @@ def ready(world):
     """The signer's next pass has the new root sign."""
     start(world)
     for _ in range(30):
-        if signer.look(world.host("a"), world.loaded("a")).action is Action.SWITCH:
+        if signer.fetch_status(world.host("a"), world.loaded("a")).action is Action.SWITCH:
             return
         world.sync("a")
         for name in "bc":
@@ -94,7 +94,7 @@ def test_without_a_leader_nobody_says_who_has_to_be_ready(world):
         world.net.nodes[name].power_off()
     world.net.clock.sleep(60)
     roll_back(world)
-    standing = signer.look(world.host("a"), world.loaded("a"))
+    standing = signer.fetch_status(world.host("a"), world.loaded("a"))
     assert standing.phase is Phase.ROLLING_BACK
     assert [one.waiting_for for one in standing.waiting] == ["etcd's list"]
 
@@ -107,7 +107,7 @@ def test_a_signer_without_an_etcd_asks_the_members_all_the_same(world):
     move(world, "a", "d")
     world.timers("a", "b", "d", seconds=7.0, rounds=3)
     assert signers(world, "abd") == ["d"]
-    standing = signer.look(world.host("d"), world.loaded("d"))
+    standing = signer.fetch_status(world.host("d"), world.loaded("d"))
     assert (standing.phase, standing.action) == (Phase.DISTRIBUTING, None)
     assert "c" in [one.waiting_for for one in standing.waiting]
 
@@ -144,8 +144,8 @@ def test_the_way_back_goes_on_with_the_next_signer(world):
 def test_the_signer_before_tells_no_more_how_far_it_is(world):
     start(world)
     advance(world)
-    assert lastlook.load(world.host("a")) is not None
+    assert laststatus.load(world.host("a")) is not None
     world.sync("b")
     move(world, "a", "b")
     world.tend("a")
-    assert lastlook.load(world.host("a")) is None
+    assert laststatus.load(world.host("a")) is None

@@ -50,7 +50,7 @@ def without_c(world, during):
     assert phase(world) is during
     world.net.nodes["c"].power_off()
     world.timers("a", "b", seconds=7.0, rounds=2)
-    standing = signer.look(world.host("a"), world.loaded("a"))
+    standing = signer.fetch_status(world.host("a"), world.loaded("a"))
     assert (standing.phase, standing.action) in ((during, None), (Phase.SWITCHING, None))
     assert "c" in [one.waiting_for for one in standing.waiting]
     assert not any("c: c:" in one.text for one in standing.waiting)

@@ -345,7 +345,9 @@ def test_who_has_not_heard_of_the_removal_is_granted_nothing_by_it(fresh):
     removed.note(fresh.host("a"))
     host, node = fresh.host("b"), fresh.loaded("b")
     with raises(PeerError, "node-removed"):
-        enrol.ask(host, node, fresh.member("b", "a"), enrol.enrolment(host, node), node.key)
+        enrol.request_grant(
+            host, node, fresh.member("b", "a"), enrol.enrolment(host, node), node.key
+        )
 
 
 def everything_below(root):

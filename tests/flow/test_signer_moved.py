@@ -22,11 +22,11 @@ from keel.mesh.etcdca import (
 )
 from keel.mesh.etcdca.credentialcommands import ListedProgram
 from keel.mesh.etcdca.signermove import HAND_OVER, HandOver, HandOverAnswer
-from keel.mesh.etcdca.signerstate import KeptFile
+from keel.mesh.etcdca.signerstate import SignerFile
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdpki import Credential, bundle, certs, chain
 from keel.mesh.etcdpki.certs import Serial
-from keel.mesh.etcdpki.ledger import credentials_of
+from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
@@ -208,7 +208,7 @@ def test_replaced_from_an_export_everything_renews_and_grows_again(world):
     replace(world, "b", file)
     signs_for_all(world, "b", "bc")
     ledger = files.load_ledger(world.host("b"))
-    (known,) = credentials_of(ledger, host.clock.now(), world.loaded("c").address)
+    (known,) = valid_credentials(ledger, host.clock.now(), world.loaded("c").address)
     assert known.name == "patroni"
 
 
@@ -222,7 +222,7 @@ def test_a_program_that_ended_since_the_export_stays_ended(world):
     gone(world)
     replace(world, "b", file)
     rounds(world, "bc", 3)
-    assert credentials_of(files.load_ledger(world.host("b")), host.clock.now()) == ()
+    assert valid_credentials(files.load_ledger(world.host("b")), host.clock.now()) == ()
 
 
 @pytest.mark.lives
@@ -241,7 +241,7 @@ def test_an_export_may_be_older_than_what_the_next_signer_was_given(world):
     gone(world)
     replace(world, "b", file)
     signs_for_all(world, "b", "bc")
-    known = credentials_of(files.load_ledger(host), host.clock.now(), node.address)
+    known = valid_credentials(files.load_ledger(host), host.clock.now(), node.address)
     assert "patroni" in [one.name for one in known]
 
 
@@ -260,7 +260,7 @@ def test_a_program_is_taken_back_by_the_name_that_was_signed_alone(world):
     replace(world, "b", file)
     signs_for_all(world, "b", "bc")
     ledger = files.load_ledger(world.host("b"))
-    assert credentials_of(ledger, host.clock.now(), node.address) == ()
+    assert valid_credentials(ledger, host.clock.now(), node.address) == ()
     said = codec.dumps(Program(name=NodeName("x" * 70000), certificate=b"", in_use=True))
     with pytest.raises(BadValue):
         codec.loads(Program, said, max_bytes=len(said))
@@ -445,7 +445,7 @@ def test_without_a_root_there_is_no_signer(tmp_path):
     world = World(tmp_path)
     world.mesh("ab", mode="cloud")
     with raises(Refused, "no-signer"):
-        signerview.look(world.host("a"), world.loaded("a"))
+        signerview.describe_signer(world.host("a"), world.loaded("a"))
     with raises(Refused, "no-certificate"):
         replace(world, "a", tmp_path)
 
@@ -512,12 +512,12 @@ def test_files_that_are_no_signer_s_are_not_kept(world):
     assert offered(world, b"{}") == "signer-state"
     assert offered(world, whole.replace(b"roots/g1", b"../../g1")) == "signer-state"
     assert offered(world, codec.dumps(structs.replace(state, files=()))) == "signer-state"
-    keys = [KeptFile(name=f"roots/g1/root.{end}", data=b"x") for end in ("pem", "key")]
+    keys = [SignerFile(name=f"roots/g1/root.{end}", data=b"x") for end in ("pem", "key")]
     assert offered(world, codec.dumps(structs.replace(state, files=tuple(keys)))) == "signer-state"
     pem = host.paths.generation(1) / "root.pem"
     other = [
-        KeptFile(name="roots/g1/root.pem", data=pem.read_bytes()),
-        KeptFile(name="roots/g1/root.key", data=pki.key("x").reveal()),
+        SignerFile(name="roots/g1/root.pem", data=pem.read_bytes()),
+        SignerFile(name="roots/g1/root.key", data=pki.key("x").reveal()),
     ]
     assert offered(world, codec.dumps(structs.replace(state, files=tuple(other)))) == "signer-state"
     assert offered(world, whole, "c") == "handover-not-signer"
@@ -574,7 +574,7 @@ def test_what_is_signed_meanwhile_the_next_signer_hears_of(world):
         said = take(asked)
         host = world.host("c")
         with store.locked(host, "the mesh"):
-            files.begin_next(host, "intermediate", certs.Algorithm.P256)
+            files.next_key(host, "intermediate", certs.Algorithm.P256)
         assert enrol.enrol(host, world.loaded("c"), "") is None
         return said
 

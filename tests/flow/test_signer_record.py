@@ -52,7 +52,7 @@ def signs(world, name):
 def issuer(world, name):
     """The generation of the root that signed the member's intermediate."""
     granted = files.load_intermediate(world.host(name))
-    return certs.name_words(granted[1].certificate.issuer)[1]
+    return certs.parse_root_name(granted[1].certificate.issuer)[1]
 
 
 def take_root_keys(world, source, target):
@@ -72,7 +72,7 @@ def test_a_second_root_is_trusted_everywhere_while_the_first_signs(world):
     told(world)
     for name in "abc":
         assert trusted(world, name) == [2, 1]
-        assert signer.held_epoch(State(world.host(name))) == record.epoch == 2
+        assert signer.signer_epoch(State(world.host(name))) == record.epoch == 2
         assert signs(world, name) == (name == "a")
         assert failed(world, name) == []
     assert world.duty("b", signerrecord.NAME).result is Result.NOTHING

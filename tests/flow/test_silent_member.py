@@ -37,12 +37,12 @@ def world(scratch):
 
 
 def look(world):
-    return status.whole(world.host("a"), world.spec("a"))
+    return status.collect_all(world.host("a"), world.spec("a"))
 
 
 def sync_after_a_boot(world):
     """At another place, of which the others are told."""
-    catchup.mark(world.host("b"))
+    catchup.mark_behind(world.host("b"))
     world.net.nodes["b"].move(IPv4Address("198.51.100.7"))
     return world.sync("b")
 

@@ -47,7 +47,7 @@ def test_status_on_both_ends_names_the_path(world):
     assert said(world, "a") == [("path-mtu", "c")]
     assert said(world, "c") == [("path-mtu", "a")]
     assert said(world, "b") == []
-    found = cli.look(world.host("a"))
+    found = cli.collect_document(world.host("a"))
     states = {one["name"]: one["state"] for one in found["members"]}  # type: ignore[attr-defined]
     assert states == {"b": "up", "c": "suspect"}
     world.net.heal()
@@ -62,14 +62,14 @@ def test_what_is_asked_in_full_packets_takes_more_than_one(world):
 
 
 def test_one_that_answers_nothing_is_only_silent(world):
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     world.net.cut("a", "c")
     world.net.clock.sleep(20)
     assert said(world, "a") == [("member-suspect", "c")]
 
 
 def test_a_link_that_comes_back_while_it_is_looked_at_is_not_narrow(world):
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     world.net.lose("reply", source="a", target="c")
     assert ("path-mtu", "c") not in said(world, "a")
 

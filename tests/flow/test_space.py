@@ -3,7 +3,7 @@
 import pytest
 
 from keel.cli import etcd as cli_etcd
-from keel.entrypoints.command import planned
+from keel.entrypoints.command import plan_command
 from keel.errors import DeadlinePassed, Refused
 from keel.outcome import Result
 from tests.fakes.etcd import UNIT
@@ -25,7 +25,8 @@ def defrag(world):
 
 def steps(world):
     return [
-        (one.action, one.subject) for one in planned(world.host("a"), cli_etcd.defrag.run).steps
+        (one.action, one.subject)
+        for one in plan_command(world.host("a"), cli_etcd.defrag.run).steps
     ]
 
 

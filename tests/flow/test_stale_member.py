@@ -1,8 +1,8 @@
 """Before a start over data the peers are asked how long they saw this disk live."""
 
 from keel.mesh.channel import catchup
-from keel.mesh.etcdcluster import stalemember
-from keel.mesh.etcdcluster.stalemember import highest_lived
+from keel.mesh.etcdcluster import diskage
+from keel.mesh.etcdcluster.diskage import ask_remembered_age
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import selfrecord
@@ -24,38 +24,38 @@ pair = given(two_members)
 
 
 def test_a_peer_remembers_the_highest_lived_that_it_was_told(pair):
-    assert highest_lived(pair.host("b")) == 0
+    assert ask_remembered_age(pair.host("b")) == 0
     selfrecord.refresh(pair.host("b"), pair.spec("b"), pair.loaded("b"), lived=7)
     pair.sync("b")
     pair.settle()
-    assert highest_lived(pair.host("b")) == 7
+    assert ask_remembered_age(pair.host("b")) == 7
 
 
 def test_peers_that_are_silent_are_asked_for_a_minute(pair):
     pair.net.cut("a", "b")
     before = pair.net.clock.monotonic()
-    assert highest_lived(pair.host("b")) is None
+    assert ask_remembered_age(pair.host("b")) is None
     assert 60 <= pair.net.clock.monotonic() - before < 65
 
 
 def test_each_start_of_etcd_counts_within_the_hour_as_well(world):
     formed(world)
     world.tend("b")
-    before = files.load_lived(world.host("b")).counter
+    before = files.load_disk_age(world.host("b")).counter
     world.tend("b")
-    assert files.load_lived(world.host("b")).counter == before
+    assert files.load_disk_age(world.host("b")).counter == before
     world.net.nodes["b"].units.restart(UNIT)
     world.net.clock.sleep(20)
     world.tend("b")
     world.tend("b")
-    assert files.load_lived(world.host("b")).counter == before + 1
+    assert files.load_disk_age(world.host("b")).counter == before + 1
 
 
 def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
     formed(world)
     world.tend("b")
     world.net.clock.sleep(3600)
-    before = files.load_lived(world.host("b")).counter
+    before = files.load_disk_age(world.host("b")).counter
     host = world.host("b")
     units = world.net.nodes["b"].units
 
@@ -65,34 +65,36 @@ def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
         return host.etcd_at(address)
 
     restarts = replace(host, etcd_at=and_restarts)
-    stalemember.count_disk_age(State(restarts, world.loaded("b")))
+    diskage.count_disk_age(State(restarts, world.loaded("b")))
     world.tend("b")
     world.tend("b")
-    assert files.load_lived(host).counter == before + 2
+    assert files.load_disk_age(host).counter == before + 2
 
 
 def test_a_count_that_a_node_may_not_tell_yet_is_told_once_it_may(world):
     formed(world)
     world.tend("b")
     world.net.nodes["b"].units.restart(UNIT)
-    catchup.mark(world.host("b"))
+    catchup.mark_behind(world.host("b"))
     world.net.clock.sleep(20)
-    assert {duty.name for duty in world.tend("b") if duty.open} == {stalemember.NAME}
-    mine = files.load_lived(world.host("b")).counter
-    assert highest_lived(world.host("b")) == mine - 1
+    assert {duty.name for duty in world.tend("b") if duty.open} == {diskage.NAME}
+    mine = files.load_disk_age(world.host("b")).counter
+    assert ask_remembered_age(world.host("b")) == mine - 1
     world.sync("b")
     world.tend("b")
     world.sync("b")
     world.settle()
-    assert highest_lived(world.host("b")) == mine == files.load_lived(world.host("b")).counter
+    assert (
+        ask_remembered_age(world.host("b")) == mine == files.load_disk_age(world.host("b")).counter
+    )
 
 
 def test_an_hour_is_counted_once(world):
     formed(world)
     world.tend("b")
-    before = files.load_lived(world.host("b")).counter
+    before = files.load_disk_age(world.host("b")).counter
     for seconds, counted in ((3500, 0), (200, 1), (3300, 1), (400, 2)):
         world.net.clock.sleep(seconds)
         world.tend("b")
         world.tend("b")
-        assert files.load_lived(world.host("b")).counter == before + counted
+        assert files.load_disk_age(world.host("b")).counter == before + counted

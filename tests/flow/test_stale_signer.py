@@ -173,7 +173,7 @@ def test_what_members_say_is_believed_only_under_this_root(world):
     assert member is not None
     lies = TellAnswer(crl=b"\x30\x00", intermediate=b"\x30\x00", record=b"\xff", formed=True)
     with store.locked(host, "the mesh"):
-        note = signercatchup._take(host, node, {member: lies})
+        note = signercatchup._merge_evidence(host, node, {member: lies})
     assert note.heard == (member.key,)
     assert (files.load_ledger(host), crl(world, "a")) == before
 
@@ -196,7 +196,7 @@ def test_a_holder_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(wo
     host = world.host("a")
     said = probe_capable(State(host, world.loaded("a")))
     host.paths.etcd_crl.write_bytes(b"")
-    stalesigner.notice(State(host), said)
+    stalesigner.detect(State(host), said)
     assert files.load_restored(host) is None
 
 
@@ -209,6 +209,6 @@ def test_a_holder_with_a_wrong_clock_still_takes_what_its_members_can_show(world
     assert member is not None
     asked = Request(host=world.host("d"), spec=world.spec("d"), node=d, member=member, body=Tell())
     with store.locked(host, "the mesh"):
-        stalesigner.ask_first(host)
-        signercatchup._take(host, node, {member: signercatchup.tell(asked)})
+        stalesigner.suspend_signing(host)
+        signercatchup._merge_evidence(host, node, {member: signercatchup.give_evidence(asked)})
     assert live_grant(files.load_ledger(host), d.key) is not None

@@ -40,14 +40,14 @@ def without_etcd(world):
 
 def suspect(world):
     without_etcd(world)
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     world.net.cut("a", "b")
     world.net.clock.sleep(20)
 
 
 def down(world):
     formed(world)
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     for name in "ab":
         world.net.cut(name, "c")
     world.net.clock.sleep(60)
@@ -56,7 +56,7 @@ def down(world):
 def cut_off(world):
     """Seen from the one that is alone: its etcd has no leader, and it says so."""
     formed(world)
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     for name in "bc":
         world.net.cut("a", name)
     world.net.clock.sleep(60)
@@ -77,11 +77,11 @@ def clock_off(world):
 def one_way(world):
     """Packets pass from c to a, and none from a to c."""
     formed(world)
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     world.net.one_way("c", "a")
     for _ in range(4):
         world.net.clock.sleep(60)
-        cli.look(world.host("a"))
+        cli.collect_document(world.host("a"))
     world.etcd.settle()
 
 
@@ -162,7 +162,7 @@ def test_status_says_what_is_so(state, tmp_path):
     arrange, name = STATES[state]
     world = World(tmp_path)
     arrange(world)
-    expect(state, cli.look(world.host(name)))
+    expect(state, cli.collect_document(world.host(name)))
 
 
 def test_check_is_red_with_any_warning_and_green_without(world):
@@ -190,17 +190,17 @@ def test_when_nobody_was_heard_for_long_this_node_may_be_the_one_that_is_out(wor
 
 def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_that(world):
     world.mesh("abc", mode="cloud")
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     for name in "bc":
         world.net.nodes[name].power_off()
     world.net.clock.sleep(60)
     assert codes(world) == ["member-down", "member-down"]
     world.net.clock.sleep(600)
-    found = cli.look(world.host("a"))
+    found = cli.collect_document(world.host("a"))
     assert [one["code"] for one in found["warnings"]] == ["all-silent"]
     assert [one["state"] for one in found["members"]] == ["down", "down"]
     spec, now = world.spec("a"), world.net.clock.now()
-    held = statusdocument.warnings(spec, *status.whole(world.host("a"), spec), now)
+    held = statusdocument.warnings(spec, *status.collect_all(world.host("a"), spec), now)
     assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
 
 
@@ -278,13 +278,15 @@ def test_when_something_was_heard_is_said_no_more_exactly_than_it_is_known(
     (told,) = statusdocument.mesh_warnings(spec, replace(seen, members=(met,)), now)
     assert said in told.text
     ages = {"rx_age_seconds": ago, "rx_age_at_most_seconds": at_most}
-    _, row = cli.members_text([{**cli.look(world.host("a"))["members"][0], **ages}]).splitlines()
+    _, row = cli.members_text(
+        [{**cli.collect_document(world.host("a"))["members"][0], **ages}]
+    ).splitlines()
     assert row.split()[-2] == shown
 
 
 def test_a_channel_that_is_down_here_is_no_reason_of_a_members_silence(world):
     without_etcd(world)
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     world.net.nodes["a"].units.stop("keel-channel.socket")
     world.net.cut("a", "b")
     world.net.clock.sleep(60)

@@ -336,7 +336,7 @@ def diff(world, name):
 @pytest.mark.parametrize("state", STATES)
 def test_status_tells_the_truth_about_the_registry(state, world):
     name = STATES[state](world)
-    found = cli.look(world.host(name))
+    found = cli.collect_document(world.host(name))
     check = cli.status.run(world.host(name), check=True).exit
     more = (f"status --check: exit {int(check)}", f"diff: {diff(world, name)}")
     expect(f"etcd-{state}", found, *more)
@@ -347,13 +347,13 @@ def test_the_list_is_asked_of_a_voter_that_answers(world):
     formed(world)
     world.net.nodes["b"].units.stop("etcd.service")
     voters = [world.loaded(name).address for name in "bc"]
-    found = memberlist.known(world.host("a"), None, voters)
+    found = memberlist.best_known(world.host("a"), None, voters)
     assert found.source is Source.ETCD
     assert len(found.members) == 3
-    assert memberlist.known(world.host("a"), None, voters[:1]).source is Source.RECORD
+    assert memberlist.best_known(world.host("a"), None, voters[:1]).source is Source.RECORD
     said = world.host("a").etcd_at(LOCALHOST).status()
     world.net.nodes["a"].units.stop("etcd.service")
-    assert memberlist.known(world.host("a"), said, ()).source is Source.RECORD
+    assert memberlist.best_known(world.host("a"), said, ()).source is Source.RECORD
 
 
 def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_it(world):
@@ -361,14 +361,14 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
     host = world.host("b")
     starting = replace(files.load_cluster(host), stage=etcdstate.Stage.STARTING)
     files.save_cluster(host, starting)
-    assert cli.look(host)["etcd"]["phase"] == "voter"  # type: ignore[index]
+    assert cli.collect_document(host)["etcd"]["phase"] == "voter"  # type: ignore[index]
     world.net.nodes["b"].units.stop("etcd.service")
-    assert cli.look(host)["etcd"]["phase"] == "forming"  # type: ignore[index]
+    assert cli.collect_document(host)["etcd"]["phase"] == "forming"  # type: ignore[index]
 
 
 def test_a_node_that_never_took_a_record_knows_no_list(world):
     two_ready(world)
-    assert memberlist.known(world.host("b"), None, ()) == MemberList()
+    assert memberlist.best_known(world.host("b"), None, ()) == MemberList()
 
 
 def test_the_registry_s_own_status_shows_what_failed(world):
@@ -380,7 +380,7 @@ def test_the_registry_s_own_status_shows_what_failed(world):
 
 def seen_from_a(world):
     spec = world.spec("a")
-    return spec, *status.whole(world.host("a"), spec)
+    return spec, *status.collect_all(world.host("a"), spec)
 
 
 def told(world, spec, seen, etcd):
@@ -412,14 +412,14 @@ def test_who_waits_for_a_voter_that_is_down_says_only_that_it_is(world):
 def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
     data_lost(world)
     comes_up(world, "c")
-    (told,) = cli.look(world.host("c"))["warnings"]
+    (told,) = cli.collect_document(world.host("c"))["warnings"]
     assert (told["code"], "data is gone" in told["text"]) == ("etcd-down", True)
 
 
 def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
     data_lost_and_tended(world)
     spec = world.spec("c")
-    seen, etcd = status.whole(world.host("c"), spec)
+    seen, etcd = status.collect_all(world.host("c"), spec)
     assert told(world, spec, seen, etcd) == [("etcd-down", SPARE)]
     (failure,) = etcd.failures
     other = replace(failure, code="odd", text="it is odd")
@@ -442,7 +442,7 @@ def test_a_voter_that_is_no_node_of_the_mesh_is_told_as_such_alone(world):
     (cluster,) = world.etcd.births()
     cluster.members[7] = Member(7, "https://[fd00::7]:2380")
     assert told(world, *seen_from_a(world)) == [("etcd-stranger", LISTED)]
-    names = [one["name"] for one in cli.look(world.host("a"))["etcd"]["members"]]  # type: ignore[index]
+    names = [one["name"] for one in cli.collect_document(world.host("a"))["etcd"]["members"]]  # type: ignore[index]
     assert names == ["a", "b", "c", "fd00::7"]
 
 
@@ -461,7 +461,7 @@ def test_who_joins_while_a_look_is_taken_is_no_stranger(world):
 
 def test_a_silent_voter_behind_a_path_that_is_too_narrow_is_told_by_that_alone(world):
     formed(world)
-    cli.look(world.host("a"))
+    cli.collect_document(world.host("a"))
     world.net.narrow("a", "c")
     world.net.nodes["c"].units.stop("etcd.service")
     world.etcd.settle()

@@ -100,7 +100,7 @@ def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
 
 def test_serials_are_shown_where_etcd_alone_is(world):
     formed(world)
-    serial = status.look(world.host("a"))["etcd"]["certificates"][0]["serial"]
+    serial = status.collect_document(world.host("a"))["etcd"]["certificates"][0]["serial"]
     assert serial not in typed(world, "a", "mesh status")[1]
     assert serial in typed(world, "a", "mesh etcd status")[1]
 

@@ -16,7 +16,7 @@ def pair(tmp_path):
 
 
 def waits(world, name):
-    found = status.whole(world.host(name), world.spec(name))[1]
+    found = status.collect_all(world.host(name), world.spec(name))[1]
     return found.phase, found.waiting
 
 

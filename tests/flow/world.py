@@ -7,13 +7,13 @@ from functools import partial
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from keel.entrypoints.command import planned
+from keel.entrypoints.command import plan_command
 from keel.errors import EtcdError, KeelError
 from keel.mesh import etcd
 from keel.mesh.etcdbackup import copies, daily
-from keel.mesh.etcdcluster import stalemember
+from keel.mesh.etcdcluster import diskage
 from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdconf import prestart
+from keel.mesh.etcdconf import startguard
 from keel.mesh.etcdform import form as etcdform
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import dispatch
@@ -39,7 +39,7 @@ from keel.mesh.node import pendingchange, specfile, store
 from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync, tend
-from keel.mesh.reconcile.damage import mended
+from keel.mesh.reconcile.damage import run_with_repair
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Done, Incomplete, Plan, StepResult
 from keel.ports import Host
@@ -48,7 +48,7 @@ from keel.types import Nonce
 from keel.unitnames import (
     ALERT_UNIT,
     BACKUP_UNIT,
-    LASTING,
+    ENABLED_UNITS,
     MESH_UNIT,
     SYNC_TIMER,
     SYNC_UNIT,
@@ -73,7 +73,7 @@ overlays: {{etcd: disabled}}
 
 @dataclass(frozen=True)
 class Asks:
-    """keel.mesh.etcdconf.prestart.PeerChecks on the fake overlay."""
+    """keel.mesh.etcdconf.startguard.PeerChecks on the fake overlay."""
 
     host: Host
 
@@ -81,7 +81,7 @@ class Asks:
         return tuple(one for one in members if self._saw_leader(one))
 
     def highest_lived(self, *, patient: bool) -> int | None:
-        return stalemember.highest_lived(self.host, patient=patient)
+        return diskage.ask_remembered_age(self.host, patient=patient)
 
     def _saw_leader(self, address: IPv6Address) -> bool:
         try:
@@ -98,7 +98,7 @@ class World:
         self.etcd = FakeEtcd(self.net)
         self.kicks: list[partial[None]] = []
         """Units started without blocking, which `settle` runs."""
-        self._doors: dict[str, dispatch.Doors] = {}
+        self._doors: dict[str, dispatch.Handlers] = {}
         """The handlers of each node's channel process."""
         self.tokens: dict[str, Token] = {}
         """Tokens, by the name of the node that will join with them."""
@@ -192,12 +192,12 @@ class World:
 
     def sync(self, name: str) -> object:
         host = self.host(name)
-        return mended(host, lambda: sync.sync(host, self.held(name)))
+        return run_with_repair(host, lambda: sync.sync(host, self.held(name)))
 
     def plan(self, name: str, flow: Callable[..., object], *args: object, **more: object) -> Plan:
         """What a dry run of this flow shows on the node."""
         spec = self.spec(name)
-        return planned(self.host(name), lambda dry: flow(dry, spec, *args, **more))
+        return plan_command(self.host(name), lambda dry: flow(dry, spec, *args, **more))
 
     def trust(self, name: str, whom: str) -> None:
         trustflow.change(self.host(name), self.spec(name), whom, add=True)
@@ -291,7 +291,7 @@ class World:
                 self.up(name)
             except KeelError as error:
                 self.refused.append((name, error))
-        for unit in (*LASTING, ETCD_UNIT):
+        for unit in (*ENABLED_UNITS, ETCD_UNIT):
             if unit in enabled:
                 node.units.start_without_effect(unit)
         for timer, run in ((SYNC_TIMER, self._quiet_sync), (TEND_TIMER, self._quiet_tend)):
@@ -301,7 +301,7 @@ class World:
     def up(self, name: str) -> None:
         """`keel mesh up`."""
         host = self.host(name)
-        mended(host, lambda: networkchange.raise_all(host, self.held(name)))
+        run_with_repair(host, lambda: networkchange.mesh_up(host, self.held(name)))
 
     def timers(self, *names: str, seconds: float = 60.0, rounds: int = 1) -> None:
         """Run sync and tend on these nodes (default: all), letting time pass after each round."""
@@ -359,7 +359,7 @@ class World:
         return specfile.load(self.host(name))
 
     def held(self, name: str) -> Spec:
-        return specfile.held(self.host(name))
+        return specfile.read_or_recover(self.host(name))
 
     def loaded(self, name: str) -> Node:
         return store.require(self.host(name))
@@ -399,7 +399,7 @@ class World:
 
     def _quiet_sync(self, node: FakeNode) -> None:
         try:
-            if mended(node.host, lambda: store.load(node.host)) is not None:
+            if run_with_repair(node.host, lambda: store.load(node.host)) is not None:
                 self.sync(node.name)
         except KeelError as error:
             self.refused.append((node.name, error))
@@ -412,8 +412,8 @@ class World:
 
     def _quiet_tend(self, node: FakeNode) -> None:
         try:
-            if mended(node.host, lambda: store.load(node.host)) is not None:
-                mended(node.host, lambda: self.tend(node.name))
+            if run_with_repair(node.host, lambda: store.load(node.host)) is not None:
+                run_with_repair(node.host, lambda: self.tend(node.name))
         except KeelError as error:
             self.refused.append((node.name, error))
 
@@ -441,8 +441,8 @@ class World:
             return False
         try:
             invocation = node.units.state(ETCD_UNIT).invocation_id
-            start = partial(prestart.guard, node.host, Asks(node.host), invocation=invocation)
-            mended(node.host, start)
+            start = partial(startguard.guard, node.host, Asks(node.host), invocation=invocation)
+            run_with_repair(node.host, start)
         except KeelError as error:
             self.refused.append((node.name, error))
             return False

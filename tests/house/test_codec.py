@@ -136,8 +136,8 @@ def test_a_state_file_is_read_by_its_bytes_and_its_kind(padding):
 def test_what_is_read_again_strictly_is_told_from_what_is_not():
     raw = b'{"later":1,"number":1}'
     for _ in range(2):
-        assert codec.again(Other, raw, max_bytes=99).extra == {"later": 1}
+        assert codec.loads_cached(Other, raw, max_bytes=99).extra == {"later": 1}
         with pytest.raises(BadValue, match="unknown field"):
-            codec.again(Other, raw, max_bytes=99, strict=True)
+            codec.loads_cached(Other, raw, max_bytes=99, strict=True)
     with pytest.raises(BadValue, match="more than"):
-        codec.again(Other, raw, max_bytes=len(raw) - 1)
+        codec.loads_cached(Other, raw, max_bytes=len(raw) - 1)

@@ -39,6 +39,6 @@ def test_a_secret_is_parsed_once_until_it_is_forgotten(parse):
 
 def test_so_many_secrets_are_remembered_and_no_more():
     secretcache.forget()
-    for number in range(secretcache.MOST + 5):
+    for number in range(secretcache.MAX_ENTRIES + 5):
         keypairs.signing_pair(Secret(number.to_bytes(32, "big")))
-    assert secretcache.count() == secretcache.MOST
+    assert secretcache.count() == secretcache.MAX_ENTRIES

@@ -11,9 +11,9 @@ import pytest
 import keel
 from keel.cli import parser
 from keel.cli.commandtree import TREE
-from keel.mesh.channel.limits import LASTS, Limits
+from keel.mesh.channel.limits import SLOW, Limits
 from keel.mesh.etcdconf import render_drop_in
-from keel.parallel import MOST
+from keel.parallel import MAX_THREADS
 from keel.paths import Paths
 from keel.spec.model import DEFAULT_INTERFACE
 from keel.unitnames import PASSES
@@ -221,7 +221,7 @@ def test_networkd_leaves_keels_interfaces_alone():
 @cases(
     "unit, asking",
     {
-        "places and joins": ("keel-channel.service", 2 * (LASTS.at_once or 0)),
+        "places and joins": ("keel-channel.service", 2 * (SLOW.at_once or 0)),
         "passes": ("keel-passes.service", 2),
     },
 )
@@ -230,7 +230,7 @@ def test_there_is_room_for_all_that_ask_everybody_at_once(unit, asking):
     is a task as well."""
     service = section(SYSTEMD / unit, "Service")
     served = Limits().connections + Limits().waiting
-    wanted = asking * (MOST + 1) + served + 32
+    wanted = asking * (MAX_THREADS + 1) + served + 32
     assert int(service["TasksMax"][-1]) >= wanted
 
 

@@ -245,5 +245,5 @@ def test_a_chain_proves_a_member(who, expected):
     held = MESH.roster(A, B, X, Y, *left)
     proof = chain(held, key(who))
     assert list(proof) == [MESH.genesis_raw, *expected]
-    alone = roster.merge(roster.founded(proof[0], MESH.id), proof[1:]).roster
+    alone = roster.merge(roster.from_genesis(proof[0], MESH.id), proof[1:]).roster
     assert view(alone).by_key(key(who)) is not None

@@ -70,9 +70,9 @@ def test_one_record_in_two_envelopes_is_kept_once():
 
 
 def test_the_genesis_is_pinned_by_the_mesh_id():
-    assert roster.founded(MESH.genesis_raw, MESH.id) == MESH.empty
+    assert roster.from_genesis(MESH.genesis_raw, MESH.id) == MESH.empty
     with raises(Refused, "foreign-genesis"):
-        roster.founded(FOREIGN.genesis_raw, MESH.id)
+        roster.from_genesis(FOREIGN.genesis_raw, MESH.id)
 
 
 def test_a_record_counts_only_after_the_admissions_that_lead_to_its_signer():

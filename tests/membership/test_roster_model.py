@@ -192,7 +192,7 @@ def test_what_always_holds_of_a_view(world):
     assert len({one.display for one in seen.members}) == len(live)
     for one in seen.members:
         proof = members.chain(held, one.key)
-        alone = roster.merge(roster.founded(proof[0], MESH.id), proof[1:]).roster
+        alone = roster.merge(roster.from_genesis(proof[0], MESH.id), proof[1:]).roster
         assert members.view(alone).by_key(one.key) is not None
 
 

@@ -14,7 +14,7 @@ SHIPPED = Path(keel.__file__).parent.parent / "debian" / "monitoring"
 def test_what_is_asked_of_keel_it_writes(tmp_path):
     world = World(tmp_path)
     world.cluster("abc")
-    world.net.clock.sleep(notify.QUIET_SECONDS)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     path = exporter_on(world, "a")
     world.tend("a")
     written = {name for name, *_ in gauges(path)}

@@ -3,7 +3,7 @@ import errno
 import pytest
 
 from keel.cli import spec as cli_spec
-from keel.entrypoints.command import planned
+from keel.entrypoints.command import plan_command
 from keel.errors import DiskTrouble, KeelError, Refused, SpecError
 from keel.mesh.lifecycle import create
 from keel.mesh.node import specfile, store
@@ -11,7 +11,7 @@ from keel.mesh.reconcile import apply
 from keel.mesh.reconcile.diff import Action
 from keel.mesh.wireguard import tunnel
 from keel.spec.model import Overlay, Spec
-from keel.unitnames import LASTING
+from keel.unitnames import ENABLED_UNITS
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.flow.world import World
@@ -39,7 +39,7 @@ def make_member(root):
 def test_a_node_in_no_mesh_is_left_alone(tmp_path):
     node = FakeNet(tmp_path).node("a")
     assert apply.differences(node.host) == ()
-    assert not planned(node.host, apply.apply)
+    assert not plan_command(node.host, apply.apply)
     assert apply.apply(node.host).changed == ()
 
 
@@ -53,7 +53,7 @@ def test_apply_makes_it_so_and_says_what_it_changed(tmp_path):
         Action.ENABLE,
     ]
     assert apply.differences(node.host) == ()
-    assert all(node.units.unit(name).active for name in LASTING)
+    assert all(node.units.unit(name).active for name in ENABLED_UNITS)
     device = node.wireguard.show("keel0")
     assert (device.port, device.mtu) == (51999, 1300)
     node.new_life()
@@ -63,7 +63,7 @@ def test_apply_makes_it_so_and_says_what_it_changed(tmp_path):
 
 def test_a_dry_run_shows_the_steps_and_has_no_effect(tmp_path):
     node = make_member(tmp_path)
-    assert planned(node.host, apply.apply).steps
+    assert plan_command(node.host, apply.apply).steps
     assert not node.effects.done
 
 
@@ -115,7 +115,7 @@ def test_enabling_etcd_without_a_spec_begins_one(tmp_path):
 def test_a_file_that_was_named_has_to_be_there(tmp_path):
     node = FakeNet(tmp_path).node("a")
     with pytest.raises(SpecError, match="no such file"):
-        specfile.wanted(node.host, tmp_path / "nowhere.yaml", needed=True)
+        specfile.read_strict(node.host, tmp_path / "nowhere.yaml", needed=True)
 
 
 def test_a_member_keeps_its_interface_and_nothing_changes(tmp_path):
@@ -135,9 +135,9 @@ def test_what_a_member_cannot_become_any_more_is_a_difference(tmp_path):
     node = FakeNet(tmp_path).node("a")
     write_spec(node, "node: {name: a}\n")
     create.create(node.host, specfile.load(node.host))
-    assert apply.fixed(node.host, specfile.wanted(node.host)) == ()
+    assert apply.fixed_differences(node.host, specfile.read_strict(node.host)) == ()
     write_spec(node, "node: {name: z}\nnetwork: {wireguard: {interface: keel7}}\n")
-    found = apply.fixed(node.host, specfile.wanted(node.host))
+    found = apply.fixed_differences(node.host, specfile.read_strict(node.host))
     assert [(one.name, one.now, one.wanted) for one in found] == [
         ("network.wireguard.interface", "keel0", "keel7"),
         ("node.name", "a", "z"),
@@ -150,7 +150,7 @@ def test_what_a_member_cannot_become_any_more_is_a_difference(tmp_path):
 def test_a_member_of_the_cluster_stays_one(tmp_path, members, names):
     world = World(tmp_path)
     world.mesh(members)
-    assert [setting.name for setting in apply.fixed(world.host("a"), Spec())] == names
+    assert [setting.name for setting in apply.fixed_differences(world.host("a"), Spec())] == names
 
 
 @pytest.mark.parametrize(("root", "code"), [(False, "not-root"), (True, "disk-trouble")])
@@ -190,7 +190,9 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
     write_spec(node, node.paths.spec.read_text() + CHANNELS)
     (found,) = apply.differences(node.host)
     assert (found.name, found.wanted) == ("monitor.channels", "the spec's 1")
-    assert [step.action for step in planned(node.host, apply.apply).steps] == [Action.KEEP_CHANNELS]
+    assert [step.action for step in plan_command(node.host, apply.apply).steps] == [
+        Action.KEEP_CHANNELS
+    ]
     (said,) = apply.apply(node.host).changed
     assert said.startswith("keep-channels monitor.channels")
     assert b"a@b.example" in node.paths.known_spec.read_bytes()

@@ -10,7 +10,7 @@ from keel.outcome import Plan, Step
 from keel.ports import UnitState, WgBackend, WgDevice, WgPeerState
 from keel.spec.model import Network, Spec, TcpBound
 from keel.types import Capability, WgKey
-from keel.unitnames import LASTING
+from keel.unitnames import ENABLED_UNITS
 from tests.cases import cases
 from tests.records import replace
 
@@ -45,7 +45,7 @@ AS_WANTED = NodeView(
     device=DEVICE,
     tcp_bound="tcp_retries2=5",
     capability=Capability.ETCD,
-    units=dict.fromkeys(LASTING, RUNS),
+    units=dict.fromkeys(ENABLED_UNITS, RUNS),
     channel_drop_in=f"[Socket]\nListenStream=\nListenStream=[{ADDRESS}]:4780\n".encode(),
 )
 HOST = replace(SPEC, network=replace(Network(), tcp_bound=TcpBound.HOST))
@@ -141,7 +141,7 @@ def test_tcp_is_the_hosts_own_affair_unless_the_spec_says_otherwise():
 
 
 def test_the_channel_is_configured_before_the_units_that_need_it():
-    units = dict.fromkeys(LASTING, replace(RUNS, active="inactive"))
+    units = dict.fromkeys(ENABLED_UNITS, replace(RUNS, active="inactive"))
     nothing = replace(AS_WANTED, device=None, tcp_bound="off", units=units, channel_drop_in=None)
     order = list(dict.fromkeys(step.action for step in decide(HOST, nothing).steps))
     assert order == [Action.WRITE_CHANNEL, Action.RAISE, Action.BOUND_TCP, Action.ENABLE]

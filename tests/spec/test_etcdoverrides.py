@@ -5,7 +5,13 @@ import pytest
 from keel.mesh.etcdconf import EtcdSettings, render_env
 from keel.mesh.etcdstate import RecordState
 from keel.ports import UnitRuns
-from keel.spec.etcdoverrides import HARM, foreign, foreign_runs, harmful, without_effect
+from keel.spec.etcdoverrides import (
+    HARM,
+    find_harmful_setting,
+    find_override,
+    find_unit_override,
+    without_effect,
+)
 from tests.etcdstate import make
 from tests.records import replace
 
@@ -44,21 +50,21 @@ OWN = dict(line.split("=", 1) for line in ENV.decode().splitlines()[1:])
     ],
 )
 def test_what_does_no_harm_is_the_operator_s_own(added):
-    assert foreign({**OWN, **added}, ENV) is None
+    assert find_override({**OWN, **added}, ENV) is None
 
 
 def test_a_guard_that_is_run_by_hand_sees_nothing_of_etcd_s():
-    assert foreign({"PATH": "/usr/bin"}, ENV) is None
+    assert find_override({"PATH": "/usr/bin"}, ENV) is None
 
 
 @pytest.mark.parametrize("name", HARM)
 def test_a_harmful_setting_is_named_with_what_it_does(name):
-    assert harmful({**OWN, name: "true"}) == f"{name}, which {HARM[name]}"
+    assert find_harmful_setting({**OWN, name: "true"}) == f"{name}, which {HARM[name]}"
 
 
 @pytest.mark.parametrize("words", ["--force-new-cluster", "-x --force-new-cluster=true"])
 def test_a_flag_is_as_good_as_its_variable(words):
-    found = foreign({**OWN, "DAEMON_ARGS": words}, ENV)
+    found = find_override({**OWN, "DAEMON_ARGS": words}, ENV)
     assert found.startswith("ETCD_FORCE_NEW_CLUSTER")
 
 
@@ -66,19 +72,19 @@ def test_a_flag_is_as_good_as_its_variable(words):
     "name", ["ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER", "ETCD_HEARTBEAT_INTERVAL"]
 )
 def test_another_value_for_one_of_keel_s_is_named(name):
-    assert foreign({**OWN, name: "/elsewhere"}, ENV) == f"another {name} than keel's"
+    assert find_override({**OWN, name: "/elsewhere"}, ENV) == f"another {name} than keel's"
 
 
 @pytest.mark.parametrize("name", ["ETCD_PEER_CLIENT_CERT_AUTH", "ETCD_CERT_FILE"])
 def test_one_of_keel_s_that_was_taken_away_is_named(name):
     """By an UnsetEnvironment=, or as an empty value in a later file."""
     left = {key: value for key, value in OWN.items() if key != name}
-    assert foreign(left, ENV) == f"no {name}, which keel sets"
-    assert foreign({**OWN, name: ""}, ENV) == f"no {name}, which keel sets"
+    assert find_override(left, ENV) == f"no {name}, which keel sets"
+    assert find_override({**OWN, name: ""}, ENV) == f"no {name}, which keel sets"
 
 
 def test_the_gateway_that_keel_uses_is_not_shut():
-    found = foreign({**OWN, "ETCD_ENABLE_GRPC_GATEWAY": "false"}, ENV)
+    found = find_override({**OWN, "ETCD_ENABLE_GRPC_GATEWAY": "false"}, ENV)
     assert found == "another ETCD_ENABLE_GRPC_GATEWAY than keel's"
 
 
@@ -120,7 +126,7 @@ BY_KEEL = UnitRuns(start=PROGRAM, before=GUARDED, user="etcd")
     ids=["keel's", "no unit", "one more before it", "a guard by way of env", "a harmless flag"],
 )
 def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
-    assert foreign_runs(runs) is None
+    assert find_unit_override(runs) is None
 
 
 @pytest.mark.parametrize(
@@ -153,6 +159,6 @@ def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
     ],
 )
 def test_another_program_user_or_no_guard_is_named(runs, words):
-    found = foreign_runs(runs)
+    found = find_unit_override(runs)
     assert found is not None
     assert words in found

@@ -12,7 +12,7 @@ import pytest
 
 from keel.errors import AlertFailed, ProcFailed
 from keel.ports import Completed
-from keel.system.notifiers import MAIL_SERVER, SENDMAIL, Messengers
+from keel.system.notifiers import MAIL_SERVER, SENDMAIL, Notifiers
 from keel.system.processes import Programs
 
 SINK = """#!/bin/sh
@@ -61,7 +61,7 @@ def program(scratch, status=0):
 def test_a_webhook_gets_the_document_whatever_the_environment_says(monkeypatch):
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1/")
     with server(204) as (url, taken):
-        Messengers(Programs()).webhook(url, b'{"a":1}', timeout_seconds=10.0)
+        Notifiers(Programs()).webhook(url, b'{"a":1}', timeout_seconds=10.0)
     assert taken == [("application/json", b'{"a":1}')]
 
 
@@ -76,7 +76,7 @@ def test_a_webhook_gets_the_document_whatever_the_environment_says(monkeypatch):
 )
 def test_a_webhook_that_says_no_did_not_take_it(status, says):
     with server(status) as (url, _), pytest.raises(AlertFailed) as caught:
-        Messengers(Programs()).webhook(url, b"{}", timeout_seconds=10.0)
+        Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=10.0)
     assert caught.value.summary() == f"an alert was not taken: it answered {status}: {says}"
     assert "--test" in caught.value.remedy()
 
@@ -107,7 +107,7 @@ def without_tls():
 )
 def test_why_a_webhook_took_nothing_is_said_without_its_secret(there, problem):
     with there as url, pytest.raises(AlertFailed) as caught:
-        Messengers(Programs()).webhook(url, b"{}", timeout_seconds=1.0)
+        Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=1.0)
     assert caught.value.problem.startswith(problem)
     assert "s3cret" not in caught.value.problem
 
@@ -130,7 +130,7 @@ def dribbling(head=b""):
 
 
 def test_who_dribbles_is_given_one_limit_in_all_and_the_others_are_told_at_once():
-    found, told = Messengers(Programs()), threading.Event()
+    found, told = Notifiers(Programs()), threading.Event()
     with dribbling() as url:
         hook = partial(found.webhook, url, b"{}", timeout_seconds=1.0)
         began = time.monotonic()
@@ -147,7 +147,7 @@ def test_what_comes_with_a_redirect_is_not_read():
         dribbling(b"HTTP/1.1 302 Found\r\nLocation: /x\r\n\r\n") as url,
         pytest.raises(AlertFailed, match="it sends elsewhere"),
     ):
-        Messengers(Programs()).webhook(url, b"{}", timeout_seconds=10.0)
+        Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=10.0)
 
 
 class Recorded:
@@ -161,7 +161,7 @@ class Recorded:
 
 def test_programs_run_outside_keels_sandbox_and_what_mail_leaves_behind_goes_on():
     proc = Recorded()
-    found = Messengers(proc)
+    found = Notifiers(proc)
     found.mail("root@localhost", "subject", "text", timeout_seconds=30.0)
     found.command(["/usr/bin/page", "${m}", "$5"], b"{}", timeout_seconds=30.0)
     unit = [
@@ -176,7 +176,7 @@ def test_programs_run_outside_keels_sandbox_and_what_mail_leaves_behind_goes_on(
 
 def test_a_command_that_fails_did_not_take_it(tmp_path):
     with pytest.raises(AlertFailed, match="ended with status 7"):
-        Messengers(Programs(), launcher=here).command(
+        Notifiers(Programs(), launcher=here).command(
             [str(program(tmp_path, 7))], b"", timeout_seconds=10.0
         )
 
@@ -195,7 +195,7 @@ class Missing:
     "proc", [Missing(203), Missing(1, "Failed to find executable /x"), Missing(127)]
 )
 def test_a_program_that_is_not_there_is_told_with_what_to_do(proc):
-    found = Messengers(proc)
+    found = Notifiers(proc)
     with pytest.raises(AlertFailed) as caught:
         found.mail("root@localhost", "subject", "text", timeout_seconds=1.0)
     assert caught.value.problem == f"{SENDMAIL} is missing or cannot be run: {MAIL_SERVER}"
@@ -206,4 +206,4 @@ def test_a_program_that_is_not_there_is_told_with_what_to_do(proc):
 def test_a_command_that_does_not_end_did_not_take_it():
     argv = [sys.executable, "-c", "import time; time.sleep(60)"]
     with pytest.raises(AlertFailed, match="did not end in 0 s"):
-        Messengers(Programs(), launcher=here).command(argv, b"", timeout_seconds=0.3)
+        Notifiers(Programs(), launcher=here).command(argv, b"", timeout_seconds=0.3)

@@ -7,7 +7,7 @@ from datetime import datetime
 
 from keel.errors import KeelError, PeerError
 from keel.mesh.channel import exchange, rpc
-from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterAnswer, RosterAsk
+from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Answered
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
@@ -87,7 +87,7 @@ def push_records(
     names = sorted(member.display for member in members)
     if names:
         host.console.waiting(f"telling {', '.join(names)}")
-    ask = RosterAsk(digest=roster.digest(node.roster), records=records)
+    ask = RosterRequest(digest=roster.digest(node.roster), records=records)
     replies = rpc.poll(
         host, node, members, ask, exchange.ROSTER, RosterAnswer, timeout_seconds=timeout_seconds
     )

@@ -11,21 +11,21 @@ from keel.ports import Host
 from keel.unitnames import SYNC_UNIT
 
 
-def mark(host: Host) -> None:
+def mark_behind(host: Host) -> None:
     if not host.files.exists(host.paths.behind):
         host.files.make_dir(host.paths.run)
         host.files.write(host.paths.behind, b"")
 
 
-def heard(host: Host, *, answered: int, asked: int) -> None:
+def record_sync(host: Host, *, answered: int, asked: int) -> None:
     """Record the outcome of a sync. A node that is alone has nobody to catch up with."""
     if answered or not asked:
         host.files.remove(host.paths.behind)
     else:
-        mark(host)
+        mark_behind(host)
 
 
-def refuse(host: Host, member: str) -> None:
+def refuse_while_behind(host: Host, member: str) -> None:
     """While this node is catching up, start a sync and refuse the request."""
     if not host.files.exists(host.paths.behind):
         return

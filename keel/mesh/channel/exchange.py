@@ -47,7 +47,7 @@ class HelloAnswer(Struct, frozen=True, kw_only=True):
             raise ValueError("a tend is silent for a time")
 
 
-class RosterAsk(Struct, frozen=True, kw_only=True):
+class RosterRequest(Struct, frozen=True, kw_only=True):
     """The sender's digest, records that the receiver lacks, and hashes that the sender lacks."""
 
     digest: str
@@ -73,11 +73,11 @@ class RosterAnswer(Struct, frozen=True, kw_only=True):
         check_length(self.have, MAX_HASHES, "hashes")
 
 
-def opening(mine: Roster) -> RosterAsk:
-    return RosterAsk(digest=digest(mine))
+def first_request(mine: Roster) -> RosterRequest:
+    return RosterRequest(digest=digest(mine))
 
 
-def reply_to(mine: Roster, ask: RosterAsk) -> RosterAnswer:
+def reply_to(mine: Roster, ask: RosterRequest) -> RosterAnswer:
     """The request's records have to be in `mine` already."""
     own = digest(mine)
     records = batch([mine.entries[record].raw for record in ask.want if record in mine.entries])
@@ -85,19 +85,19 @@ def reply_to(mine: Roster, ask: RosterAsk) -> RosterAnswer:
     return RosterAnswer(digest=own, records=records, have=have)
 
 
-def next_ask(mine: Roster, answer: RosterAnswer) -> RosterAsk | None:
+def next_request(mine: Roster, answer: RosterAnswer) -> RosterRequest | None:
     """The next request, or None when done. The answer's records have to be in `mine` already."""
     own = digest(mine)
     if own == answer.digest:
         return None
     if answer.sums is not None:  # the last release lists a large roster only by buckets
-        return RosterAsk(digest=own, buckets=tuple(range(64)))
+        return RosterRequest(digest=own, buckets=tuple(range(64)))
     give = batch(missing(mine, answer.have))
     want = [record for record in answer.have if record not in mine.entries]
     if not give and not want:
         return None
     room = MAX_WANTED if sum(map(len, give)) <= BATCH_BYTES else 0  # one large record fills it
-    return RosterAsk(digest=own, records=give, want=tuple(want[:room]))
+    return RosterRequest(digest=own, records=give, want=tuple(want[:room]))
 
 
 def batch(raws: Iterable[bytes], room: int = BATCH_BYTES) -> tuple[bytes, ...]:

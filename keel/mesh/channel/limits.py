@@ -52,12 +52,12 @@ class Bound(Struct, frozen=True, kw_only=True):
 
 QUICK = Bound(rate=Rate(per_second=2.0, burst=60))
 """For what is answered from the disk. A bootstrap asks often, but briefly."""
-KICKS = Bound(rate=Rate(per_second=0.25, burst=20))
+STARTS_PASS = Bound(rate=Rate(per_second=0.25, burst=20))
 """For what starts a pass: about as often as the fast timer does."""
-LASTS = Bound(at_once=2, rate=Rate(per_second=0.2, burst=10))
+SLOW = Bound(at_once=2, rate=Rate(per_second=0.2, burst=10))
 """For what asks others, stops a unit or measures. Two at once, so that two members that form a
 cluster at the same time both learn of it."""
-ADMITS = Bound(at_once=2, rate=Rate(per_second=0.5, burst=20))
+JOINS = Bound(at_once=2, rate=Rate(per_second=0.5, burst=20))
 """For etcd's part of a join, which may ask the whole cluster."""
 
 

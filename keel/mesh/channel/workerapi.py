@@ -15,7 +15,7 @@ from keel.errors import BadValue, Refused
 from keel.mesh.channel.refusals import Refusal
 from keel.ports.etcd import ForeignEtcd
 
-MAX_ASK_BYTES = 16
+MAX_REQUEST_BYTES = 16
 MAX_ANSWER_BYTES = 1 << 15
 _DONE, _REFUSED = b"+", b"-"
 

@@ -69,5 +69,5 @@ def _read_all(etcd: EtcdApi, revision: int) -> Iterator[KeyValue]:
         start = page[-1].key + b"\0"
 
 
-def text(key: bytes) -> str:
+def printable(key: bytes) -> str:
     return key.decode("utf-8", "backslashreplace")

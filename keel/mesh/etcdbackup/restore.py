@@ -14,7 +14,7 @@ from pathlib import Path
 
 from keel.errors import EtcdError
 from keel.mesh.etcdbackup import snapshots
-from keel.mesh.etcdbackup.compare import Change, differences, text
+from keel.mesh.etcdbackup.compare import Change, differences, printable
 from keel.outcome import Plan, Step
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi
@@ -53,7 +53,7 @@ def plan(host: Host, file: Path) -> Plan:
             if change.now is not None and len(lost) < MAX_SHOWN:
                 action = "delete" if change.then is None else "set-back"
                 why = "written since" if change.then is None else "changed since"
-                lost.append(Step(action=action, subject=text(change.key), why=why))
+                lost.append(Step(action=action, subject=printable(change.key), why=why))
     back = counts.pop("back", 0)
     more = counts.total() - len(lost)
     return Plan(steps=tuple(lost)).then(

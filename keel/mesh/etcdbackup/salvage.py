@@ -23,7 +23,7 @@ from keel.ports.etcdids import member_name, peer_url
 from keel.types import EtcdClusterId
 
 _LOG, _DATABASE = "member/wal", "member/snap/db"
-BUMP = 1_000_000_000
+REVISION_BUMP = 1_000_000_000
 """Added to the revision: above all that a client can have seen, so every watcher notices."""
 COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
@@ -40,7 +40,7 @@ class Salvaged(Struct, frozen=True, kw_only=True):
     keys: int | None
 
 
-def look(host: Host) -> LogAnswer:
+def inspect_data(host: Host) -> LogAnswer:
     """How far this member's data goes; etcd may run meanwhile, as long as it has no leader."""
     log, last = _read_log(host, host.paths.etcd_log)
     with (
@@ -96,7 +96,7 @@ def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> N
             *("etcdutl", "snapshot", "restore", str(snapshot), f"--data-dir={target}"),
             *(f"--name={name}", f"--initial-cluster={name}={url}"),
             *(f"--initial-cluster-token={token}", f"--initial-advertise-peer-urls={url}"),
-            *(f"--bump-revision={BUMP}", "--mark-compacted"),
+            *(f"--bump-revision={REVISION_BUMP}", "--mark-compacted"),
         ),
         timeout_seconds=COPY_SECONDS,
     )

@@ -75,7 +75,7 @@ def take(
             _sweep(host)
             host.files.remove(host.paths.salvaged_data)
         status = _etcd_status(host)
-        if status.member_id in localstatus.corrupt_by(host, status):
+        if status.member_id in localstatus.corrupt_ids(host, status):
             remedy = "`keel mesh etcd backup now` on another member takes the others'"
             raise Refused("snapshot-corrupt", "etcd's data on this member is corrupt", remedy)
         old, size = _deletable(host, status), status.db_size_bytes

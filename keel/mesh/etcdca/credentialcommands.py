@@ -40,14 +40,16 @@ class ListedProgram(Struct, frozen=True, kw_only=True):
     untried: str = ""  # why exported files could not be tried with etcd
 
 
-def listing(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
+def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
     """The programs of all members. Without the signer only this member's, and the reason."""
     notes = files.load_credentials(host)
     own = [name for name, note in notes.items() if not note.revoked]
     rows = [_local_row(host, node, name) for name in own]
     issued, why = _ask_list(host, node)
     others = [entry for entry in issued if entry.member != node.key or entry.name not in own]
-    programs = credentials.programs_of(host, node, {entry.member for entry in others} - {node.key})
+    programs = credentials.fetch_programs(
+        host, node, {entry.member for entry in others} - {node.key}
+    )
     for entry in others:
         program = programs.get(entry.member, {}).get(entry.name)
         row = ListedProgram(
@@ -78,7 +80,11 @@ def provide(
         directory, old_run = host.paths.laid_credential(name), credentials.load_command(host, name)
         run = old_run if run is None else run
         is_new, changes = note.certificate is None, (note.owner, old_run) != (owner, run)
-        waiting = localetcd.held_up(host, node, credentials.describe(name)) if is_new else None
+        waiting = (
+            localetcd.until_clock_trusted(host, node, credentials.describe(name))
+            if is_new
+            else None
+        )
         plan = Plan.of(
             (is_new, "sign", name, "a certificate for a year, renewed every month"),
             (changes, "write", str(directory), f"certificate, key and roots, for {owner} alone"),
@@ -103,7 +109,7 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
                 "choose another name for what is used elsewhere",
             )
         refuse_existing(host, to)
-        if waiting := localetcd.held_up(host, node, credentials.describe(name)):
+        if waiting := localetcd.until_clock_trusted(host, node, credentials.describe(name)):
             raise _not_now(waiting)
         what = "a new directory with certificate, key and roots, root's alone"
         plan = Plan.of(

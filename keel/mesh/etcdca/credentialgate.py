@@ -14,7 +14,7 @@ from keel.errors import Refused
 from keel.mesh.etcdca import credentials
 from keel.mesh.etcdca.credentialcommands import unknown_program
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.ledger import credentials_of
+from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.credentialnotes import CredentialNote
 from keel.mesh.etcdstate.signer import roots, signing_root
@@ -33,9 +33,9 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
     root = _remaining_root(record)
     target = certs.generation_of(root)
     leaving = set(map(certs.generation_of, roots(record))) - {target}
-    live = credentials_of(files.load_ledger(host), host.clock.now())
+    live = valid_credentials(files.load_ledger(host), host.clock.now())
     affected = {(line.ed25519, line.name or "") for line in live if line.generation in leaving}
-    reports = credentials.programs_of(host, node, {key for key, _ in affected})
+    reports = credentials.fetch_programs(host, node, {key for key, _ in affected})
     waiting = []
     for key, name in sorted(affected):
         lines = [line for line in live if (line.ed25519, line.name) == (key, name)]
@@ -91,7 +91,7 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> Credentia
             "`keel mesh etcd rotate-ca` on the signer shows where it stands",
         )
     certificate, number = note.leaf, certs.generation_of(root)
-    if certificate is None or not certs.issued(certificate, root):
+    if certificate is None or not certs.is_issued_by(certificate, root):
         raise Refused(
             "credential-old",
             f"{name} has no certificate of root g{number} yet",

@@ -29,7 +29,7 @@ from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdpki.profile import BACKDATED, Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.credentialnotes import CredentialNote
-from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_none
+from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node.store import Node
@@ -52,7 +52,7 @@ class ProgramCertificate(Struct, frozen=True, kw_only=True):
     elsewhere: bool  # exported, so only the operator renews it
 
 
-def issued(host: Host) -> tuple[ProgramCertificate, ...]:
+def list_certificates(host: Host) -> tuple[ProgramCertificate, ...]:
     return tuple(
         ProgramCertificate(name=name, not_after=leaf.not_valid_after_utc, elsewhere=not note.owner)
         for name, note in files.load_credentials(host).items()
@@ -60,7 +60,7 @@ def issued(host: Host) -> tuple[ProgramCertificate, ...]:
     )
 
 
-def keep(state: State) -> StepResult:
+def maintain(state: State) -> StepResult:
     """Reconcile every program, then run the pending commands. One failure stops no other."""
     host = state.host
     names = host.files.names(host.paths.credentials)
@@ -131,7 +131,7 @@ def request_certificate(
 ) -> x509.Certificate | Waiting:
     """Get and verify a certificate for a program, or without a name for etcd's client port."""
     what = describe(name)
-    if waiting := localetcd.held_up(host, node, what):
+    if waiting := localetcd.until_clock_trusted(host, node, what):
         return waiting
     request = etcdpki.new_request(key, node.address)
     body = messages.SignCredential(name=NodeName(name) if name else None, request=request)
@@ -159,7 +159,7 @@ def ask_signer(
     state = State(host, node)
     signer = signer_member(state)
     if signer is None:
-        return Waiting(what=what, waiting_for="a signer", why=why_none(state))
+        return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
     if f"{CREDENTIALS}.v1" not in signer.versions:
         why = "its keel is older and signs none: upgrade it there"
         return Waiting(what=what, waiting_for=signer.display, why=why)
@@ -187,7 +187,7 @@ def _revoke(host: Host, node: Node, name: str, note: CredentialNote) -> Waiting 
     return None
 
 
-def drop(host: Host) -> None:
+def remove_installed(host: Host) -> None:
     """Remove the installed files of all programs."""
     host.files.remove(host.paths.laid_credentials)
 
@@ -239,7 +239,7 @@ def require_user(host: Host, name: str, owner: str) -> None:
         )
 
 
-def programs_of(
+def fetch_programs(
     host: Host, node: Node, members: Container[SigningKey]
 ) -> Mapping[SigningKey, Mapping[str, Program]]:
     """Ask members for their programs, by name. Members that do not answer are left out."""
@@ -250,11 +250,11 @@ def programs_of(
     )
     by_key = {member.key: answer.programs for member, answer in answers.items()}
     if node.key in members:
-        by_key[node.key] = kept(host).programs
+        by_key[node.key] = report_programs(host).programs
     return {key: {program.name: program for program in by_key[key]} for key in by_key}
 
 
-def kept(host: Host) -> ProgramsAnswer:
+def report_programs(host: Host) -> ProgramsAnswer:
     """The programs of this member that have a certificate."""
     programs = []
     for name, note in files.load_credentials(host).items():

@@ -13,7 +13,13 @@ from keel.mesh.etcdmsg.credentialmessages import IssuedCredential, Program
 from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN
 from keel.mesh.etcdpki import certs, chain
 from keel.mesh.etcdpki.crls import Reason
-from keel.mesh.etcdpki.ledger import Event, credentials_of, line_of, live_grant, unended_credentials
+from keel.mesh.etcdpki.ledger import (
+    Event,
+    line_of,
+    live_grant,
+    unexpired_credentials,
+    valid_credentials,
+)
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member
@@ -24,7 +30,7 @@ from keel.ports import Host
 from keel.types import SigningKey
 
 MAX_NAMES = 8  # programs per member
-MAX_UNENDED = 128  # per member, revoked ones included: the CRL has room for about 1200
+MAX_UNEXPIRED = 128  # per member, revoked ones included: the CRL has room for about 1200
 RESEND_FOR = timedelta(days=25)  # less than the month between renewals
 
 
@@ -42,7 +48,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     if live_grant(ledger, member.key) is None:
         why = f"{member.display} has no intermediate that counts"
         raise Refused("credential-not-granted", why, "run `keel mesh etcd tend` there")
-    unexpired = unended_credentials(ledger, now, member.address)
+    unexpired = unexpired_credentials(ledger, now, member.address)
     valid = [line for line in unexpired if line.serial not in ledger.revoked]
     # A lost answer costs no certificate. Only the newest is resent: a rotation goes by that one.
     for line in [line for line in valid if line.name == name][-1:]:
@@ -64,7 +70,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
             else "nothing: etcd serves with the certificate that it has",
         )
     names = {line.name for line in valid if line.name}
-    if (name and len(names | {name}) > MAX_NAMES) or len(unexpired) >= MAX_UNENDED:
+    if (name and len(names | {name}) > MAX_NAMES) or len(unexpired) >= MAX_UNEXPIRED:
         raise Refused(
             "credential-too-many",
             f"{member.display} has certificates for {len(names)} programs, and {len(unexpired)}"
@@ -92,9 +98,11 @@ def revoke(host: Host, node: Node, member: Member, name: str, newest: bytes | No
     number. Hold the lock."""
     signing.require_signer(host)
     _recover_line(host, member, name, newest or b"")
-    for line in credentials_of(files.load_ledger(host), host.clock.now(), member.address):
+    for line in valid_credentials(files.load_ledger(host), host.clock.now(), member.address):
         if line.name == name:
-            revocation.note(host, member.address, member.key, Reason.CESSATION, line.serial)
+            revocation.append_revocation(
+                host, member.address, member.key, Reason.CESSATION, line.serial
+            )
     return revocation.publish(host, node)
 
 
@@ -104,13 +112,15 @@ def _list_newest(host: Host) -> tuple[IssuedCredential, ...]:
         (line.address, line.name): IssuedCredential(
             member=line.ed25519, name=line.name, serial=line.serial, not_after=line.not_after
         )
-        for line in credentials_of(files.load_ledger(host), host.clock.now())
+        for line in valid_credentials(files.load_ledger(host), host.clock.now())
         if line.name and line.serial and line.not_after
     }
     return tuple(newest.values())
 
 
-def take_back(host: Host, node: Node, reports: Mapping[SigningKey, Mapping[str, Program]]) -> None:
+def recover_ledger(
+    host: Host, node: Node, reports: Mapping[SigningKey, Mapping[str, Program]]
+) -> None:
     """Add the certificates that members report to a ledger that lost them. Takes the lock."""
     with store.locked(host, "the mesh"):
         for member in node.view.members:

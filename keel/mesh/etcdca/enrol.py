@@ -17,7 +17,7 @@ from keel.mesh.etcdca import signing
 from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservationfile
-from keel.mesh.etcdstate.signer import candidates, is_told, signer_member, why_none
+from keel.mesh.etcdstate.signer import candidates, is_published, signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invitestate import Claim
 from keel.mesh.membership import members
@@ -44,7 +44,7 @@ def get_certificate(state: State) -> StepResult:
         forget_request(state, Wanted.ENROL, node.key)
         return nothing(CREDENTIALS, "this node has its intermediate")
     forming = State(host).authority is not None and reservationfile.load(host) is not None
-    if forming and not is_told(host, node):
+    if forming and not is_published(host, node):
         why = "`keel mesh etcd form` was cut off: type it again"
         return waits(CREDENTIALS, Waiting(what=what, waiting_for="the operator", why=why))
     pending = enrol(host, node, what)
@@ -53,17 +53,17 @@ def get_certificate(state: State) -> StepResult:
         return done(CREDENTIALS, "the signer granted this node's intermediate certificate")
     if candidates(State(host, node)):
         pending = _queue_retry(host, Wanted.ENROL, node.key, pending)
-    return waits(CREDENTIALS, pending, is_open=is_open(State(host, node)))
+    return waits(CREDENTIALS, pending, is_open=retries_fast(State(host, node)))
 
 
 def enrol(host: Host, node: Node, what: str) -> Waiting | None:
     """Get and store an intermediate for this member's newest key."""
     state = State(host, node)
     if state.authority is not None:
-        grant_oneself(host, node)
+        grant_self(host, node)
         return None
     if not candidates(state):
-        return Waiting(what=what, waiting_for="a signer", why=why_none(state))
+        return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
 
     def save(signer: Member, grant: Grant) -> None:
         with store.locked(host, "the mesh"):
@@ -78,7 +78,7 @@ def enrolment(host: Host, node: Node) -> bytes:
     return savereceived.enrolment(host, node.mesh, node.identity.signing, key)
 
 
-def grant_oneself(host: Host, node: Node) -> None:
+def grant_self(host: Host, node: Node) -> None:
     with store.locked(host, "the mesh"):
         granted = signing.grant(host, node, enrolment(host, node))
         savereceived.store_grant(host, node, granted, trusted=True)
@@ -90,14 +90,14 @@ def relay(state: State) -> StepResult:
     if not entries:
         return nothing(RELAY, "nobody's request is to be relayed")
     if not candidates(state):
-        return nothing(RELAY, why_none(state))
+        return nothing(RELAY, why_no_signer(state))
     results = [_relay_one(state.host, state.node, entry) for entry in entries]
     if pending := [result for result in results if isinstance(result, Waiting)]:
-        return waits(RELAY, *pending, is_open=is_open(State(state.host, state.node)))
+        return waits(RELAY, *pending, is_open=retries_fast(State(state.host, state.node)))
     return done(RELAY, "; ".join(map(str, results)))
 
 
-def to_relay(host: Host, claim: Claim) -> None:
+def queue_relay(host: Host, claim: Claim) -> None:
     """Queue a joiner's enrolment, if it needs relaying, before its invite is spent. Hold the
     lock."""
     if claim.enrolment is None or claim.etcd.grant is not None or State(host).authority:
@@ -112,7 +112,7 @@ def to_relay(host: Host, claim: Claim) -> None:
     files.save_queue(host, etcdstate.enqueue(files.load_queue(host), entry))
 
 
-def waiting(state: State) -> tuple[Waiting, ...]:
+def pending_requests(state: State) -> tuple[Waiting, ...]:
     """The queued requests for grants. Empty while no signer is known."""
     entries = [entry for entry in state.queue.entries if entry.what in (Wanted.ENROL, Wanted.RELAY)]
     signer = signer_member(state) if entries else None
@@ -126,18 +126,18 @@ def waiting(state: State) -> tuple[Waiting, ...]:
     return tuple(pending)
 
 
-def is_open(state: State) -> bool:
+def retries_fast(state: State) -> bool:
     """Whether a queued request is recent enough for fast retries."""
     now = state.host.clock.now()
-    return any(item.since and now - item.since < FAST_RETRY_FOR for item in waiting(state))
+    return any(item.since and now - item.since < FAST_RETRY_FOR for item in pending_requests(state))
 
 
-def take(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
+def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
     """Store a grant that another member delivers, unless this node has one."""
     with store.locked(host, "the mesh"):
         if existing := files.load_intermediate(host):
             return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))
-        reserved = reservationfile.held(host)
+        reserved = reservationfile.in_force(host)
         if reserved is not None and reserved.by != sender and not files.load_roots(host):
             raise Refused(
                 "reserved-for-another",
@@ -149,7 +149,9 @@ def take(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantA
     return TakeGrantAnswer(intermediate=certs.serial_of(checked.intermediate))
 
 
-def ask(host: Host, node: Node, signer: Member, request: bytes, subject: SigningKey) -> Grant:
+def request_grant(
+    host: Host, node: Node, signer: Member, request: bytes, subject: SigningKey
+) -> Grant:
     body = Enroll(enrolment=request, admissions=members.chain(node.roster, subject))
     return rpc.call(host, node, signer, ENROLL, body, EnrollAnswer).body.grant
 
@@ -179,7 +181,7 @@ def _ask_candidates(
     errors, signers = [], candidates(state)
     for signer in signers:
         try:
-            deliver(signer, ask(state.host, state.node, signer, request, subject))
+            deliver(signer, request_grant(state.host, state.node, signer, request, subject))
             return []
         except PeerError as error:
             errors.append(error)

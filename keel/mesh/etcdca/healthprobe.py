@@ -29,7 +29,7 @@ def probe_capable(state: State) -> Answers:
 def probe(state: State, members: Collection[Member]) -> Answers:
     """The answers that arrive. The signer also checks them for signs that its disk is stale."""
     answers = rpc.bodies(ask(state.host, state.node, members))
-    stalesigner.notice(state, answers)
+    stalesigner.detect(state, answers)
     return answers
 
 

@@ -42,11 +42,11 @@ def renew(state: State) -> StepResult:
         due = min((term.due for term in view.terms if term.due), default=None)
         when = "never before its issuer ends" if due is None else codec.time_text(due)
         return nothing(RENEWAL, f"the next certificate is due {when}")
-    if waiting := localetcd.held_up(host, node, WHAT):
+    if waiting := localetcd.until_clock_trusted(host, node, WHAT):
         return _wait_or_fail(view, waiting, now)
     if intermediate:
         with state.locked() as current:
-            files.begin_next(host, "intermediate", algorithm(current))
+            files.next_key(host, "intermediate", algorithm(current))
         waiting = enrol.enrol(host, node, WHAT)
     # Leaves follow a new intermediate, and are renewed when due even if the signer is away.
     if waiting is None or view.needs_leaves(now):
@@ -110,7 +110,7 @@ def renew_client_port(state: State) -> StepResult:
             ends = codec.format_time(leaf.not_valid_after_utc)
             return nothing(CLIENT_PORT, f"the newest certificate ends {ends}")
     with state.locked() as current:
-        number, key = files.begin_next(host, "server", algorithm(current))
+        number, key = files.next_key(host, "server", algorithm(current))
     try:
         result = credentials.request_certificate(host, state.node, None, key)
     except Refused as error:

@@ -27,7 +27,7 @@ from keel.mesh.etcdpki.crls import CRL_LIFE, Crl, Reason, Revoked, unite
 from keel.mesh.etcdpki.ledger import Event, GrantLine, expired_serials, live_grant
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.bootstraps import cancel
-from keel.mesh.etcdstate.signer import signer_member, why_none
+from keel.mesh.etcdstate.signer import signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Phase, claimed_members, open_at
@@ -53,7 +53,7 @@ def revoke(host: Host, node: Node, key: SigningKey, reason: Reason) -> int:
     """Revoke all certificates of a member, and return the CRL's number. Hold the lock."""
     signing.require_signer(host)
     if live_grant(files.load_ledger(host), key) is not None:
-        note(host, node.roster.founding.address_of(key), key, reason)
+        append_revocation(host, node.roster.founding.address_of(key), key, reason)
     return publish(host, node)
 
 
@@ -63,11 +63,11 @@ def revoke_generation(host: Host, node: Node, generation: int) -> None:
     ledger = files.load_ledger(host)
     for line in ledger.lines:
         if line.generation == generation and line.serial not in ledger.revoked:
-            note(host, line.address, line.ed25519, Reason.SUPERSEDED, line.serial)
+            append_revocation(host, line.address, line.ed25519, Reason.SUPERSEDED, line.serial)
     publish(host, node)
 
 
-def take_ended(host: Host, node: Node) -> None:
+def recover_revocations(host: Host, node: Node) -> None:
     """Copy revocations of credentials from the CRL into a ledger that is older. Hold the lock."""
     ledger = files.load_ledger(host)
     known = _known_crls(State(host, node))
@@ -75,10 +75,10 @@ def take_ended(host: Host, node: Node) -> None:
     for line in ledger.lines:
         reason = revoked.get(line.serial) if line.serial else None
         if line.event is Event.CREDENTIAL and reason and line.serial not in ledger.revoked:
-            note(host, line.address, line.ed25519, reason, line.serial)
+            append_revocation(host, line.address, line.ed25519, reason, line.serial)
 
 
-def note(
+def append_revocation(
     host: Host, address: IPv6Address, key: SigningKey, reason: Reason, serial: Serial | None = None
 ) -> None:
     """Append a revocation to the ledger. Without `serial` it covers the whole member."""
@@ -161,14 +161,14 @@ def _known_crls(state: State) -> list[Crl]:
     return valid
 
 
-def obey(request: Request) -> RevokeAnswer:
+def handle_revoke(request: Request) -> RevokeAnswer:
     """Handle `revoke`. The envelope's signature is only for a signer of the last release: here the
     authority is the removal in the roster."""
     host, body = request.host, request.body
     key = dsse.reopen(Revocation, body.revocation).ed25519
     with store.locked(host, "the mesh"):
         signing.require_signer(host)
-        node, merged = store.merge_held(host, store.require(host), body.records)
+        node, merged = store.merge_locked(host, store.require(host), body.records)
         if key not in node.view.removed:
             raise Refused(
                 "revocation-not-yours",
@@ -189,7 +189,7 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
     state = State(host, node)
     signer = signer_member(state)
     if signer is None:
-        return Waiting(what=what, waiting_for="a signer", why=why_none(state))
+        return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
     body = Revocation(
         mesh=node.mesh,
         address=node.roster.founding.address_of(key),
@@ -255,7 +255,7 @@ def _unconfirmed_with_grant(state: State) -> list[SigningKey]:
     return [key for key in expired if key not in active and live_grant(ledger, key)]
 
 
-def spread_crl(state: State) -> StepResult:
+def refresh_crl(state: State) -> StepResult:
     """Store the newest known CRL. On the signer, also issue the next one when it is due."""
     host = state.host
     if not state.roots:
@@ -270,7 +270,7 @@ def spread_crl(state: State) -> StepResult:
     root = state.authority
     if root is None or not _is_due(host, crl, root.certificate):
         return result
-    if waiting := localetcd.held_up(host, state.node, "the next CRL"):
+    if waiting := localetcd.until_clock_trusted(host, state.node, "the next CRL"):
         return waits(CRL_NAME, waiting)
     with state.locked() as current:
         number = issue(host, current.node)

@@ -73,7 +73,7 @@ def last_export(host: Host) -> Exported | None:
     return last if last and root and last.root == certs.fingerprint(root.certificate) else None
 
 
-def is_missing(state: State) -> bool:
+def is_overdue(state: State) -> bool:
     """Whether this node is the signer and an export is overdue."""
     root = state.authority
     if root is None or last_export(state.host) is not None:
@@ -91,7 +91,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     with State(host).locked() as current:
         node = current.node
         raw = signerrecord.draft_takeover(host, node, state)
-        now, previous = host.clock.now(), signer.obeyed(current) or state.signer
+        now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
         files.save_restored(host, Restored(since=now, heard=(previous,)))  # not to be waited for
         signerstate.stage(host, structs.replace(state, time=now))
         files.save_signing_record(host, raw)
@@ -109,7 +109,7 @@ def _announce(host: Host) -> None:
 def _require_signer_gone(host: Host, node: Node) -> str:
     """Refuse unless another member is the signer and does not answer. Returns its name."""
     state = State(host, node)
-    key = signer.obeyed(state)
+    key = signer.verified_signer(state)
     if key is None or not state.roots:
         raise Refused(
             "no-certificate",
@@ -150,7 +150,9 @@ def begin_new_root(host: Host, node: Node) -> None:
         node = current.node
         old = signer.signing_root(current) or current.roots[0]
         number = signerrecord.next_epoch(host, node)  # above the number of any earlier root
-        stalesigner.ask_first(host)  # sign nothing until every running etcd has loaded the new root
+        stalesigner.suspend_signing(
+            host
+        )  # sign nothing until every running etcd has loaded the new root
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signerrecord.decide(host, node, signs=number, roots=(new.certificate, old))
     _announce(host)
@@ -161,10 +163,10 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     removed, and this node must be a trust root of each."""
     refuse_removed(host, node)
     state = State(host, node)
-    gone = signer.obeyed(state)
+    gone = signer.verified_signer(state)
     others = [member for member in healthprobe.capable_others(node) if member.key != gone]
     answers = healthprobe.probe(state, others)
-    epoch = signer.held_epoch(State(host))
+    epoch = signer.signer_epoch(State(host))
     if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
         raise Refused(
             "signer-newer",

@@ -60,7 +60,7 @@ class SignOn(Struct, frozen=True, kw_only=True):
 def move(host: Host, node: Node, to: Member) -> Waiting | None:
     """Move the signer to that member, or resume an interrupted move."""
     record = files.load_signing_envelope(host)
-    resumes = to.key == signer.obeyed(State(host)) != node.key
+    resumes = to.key == signer.verified_signer(State(host)) != node.key
     if not resumes:
         _check_move(host, node, to)
     has_keys = bool(host.files.names(host.paths.roots))
@@ -92,12 +92,12 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
     return None
 
 
-def take(request: Request) -> HandOverAnswer:
+def handle_hand_over(request: Request) -> HandOverAnswer:
     """Handle `hand-over`: store a piece. After the last, stage the files and draft the record."""
     host, node, body = request.host, request.node, request.body
     current = State(host, node)
-    lacks_keys = signer.obeyed(current) == node.key and current.authority is None
-    if signer.obeyed(current) != request.member.key and not lacks_keys:
+    lacks_keys = signer.verified_signer(current) == node.key and current.authority is None
+    if signer.verified_signer(current) != request.member.key and not lacks_keys:
         raise Refused(
             "handover-not-signer",
             f"{request.member.display} is not the signer that this node knows",
@@ -122,15 +122,15 @@ def take(request: Request) -> HandOverAnswer:
     return HandOverAnswer(record=raw)
 
 
-def sign_on(request: Request) -> RotationAnswer:
+def handle_sign_on(request: Request) -> RotationAnswer:
     """Handle `sign-on`: install the staged files and start signing."""
     host = request.host
     with store.locked(host, "the mesh"):
-        store.merge_held(host, store.require(host), (request.body.record,))
+        store.merge_locked(host, store.require(host), (request.body.record,))
     signerrecord.follow(host)
     signing.require_authority(host)
     kick_tend(host)  # to ask the members what was signed meanwhile
-    return RotationAnswer(epoch=signer.held_epoch(State(host)))
+    return RotationAnswer(epoch=signer.signer_epoch(State(host)))
 
 
 def _check_move(host: Host, node: Node, to: Member) -> None:
@@ -167,7 +167,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
         if signerrecord.find_newer(State(host, merged)) != raw:
             raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
         files.save_signing_record(host, raw)
-        store.merge_held(host, node, (raw,))
+        store.merge_locked(host, node, (raw,))
     return raw
 
 

@@ -71,7 +71,9 @@ def draft(
 
 
 def next_epoch(host: Host, node: Node) -> int:
-    return 1 + max([signer.held_epoch(State(host)), *(body.epoch for body, _ in _published(node))])
+    return 1 + max(
+        [signer.signer_epoch(State(host)), *(body.epoch for body, _ in _published(node))]
+    )
 
 
 def draft_takeover(host: Host, node: Node, state: SignerState) -> bytes:
@@ -142,7 +144,7 @@ def follow(host: Host) -> StepResult:
         if record.ed25519 == node.key:
             signerstate.install(host)
             envelopes.append(_update_statement(host, node, record))
-        published = bool(store.merge_held(host, node, envelopes)[1].added)
+        published = bool(store.merge_locked(host, node, envelopes)[1].added)
         roots, on_disk = signer.roots(record), files.load_roots(host)
         if on_disk and on_disk != roots:
             files.save_roots(host, roots)
@@ -153,7 +155,7 @@ def follow(host: Host) -> StepResult:
     return _unchanged(record)
 
 
-def newest_told(host: Host, node: Node) -> bytes | None:
+def newest_published(host: Host, node: Node) -> bytes | None:
     """The roster's newest record under a trusted root, to replace a damaged file."""
     trusted = bundle.fingerprints(files.load_roots(host))
     signed = [raw for body, raw in _published(node) if _verified_root(body, raw) in trusted]
@@ -177,7 +179,7 @@ def find_newer(state: State) -> bytes | None:
     a trusted root, or come from a trust root of this node after the signer was removed.
     """
     node, record = state.node, state.signing_record
-    epoch, signer_key = signer.held_epoch(state), signer.obeyed(state)
+    epoch, signer_key = signer.signer_epoch(state), signer.verified_signer(state)
     trusted, newest = bundle.fingerprints(state.roots), None
     for body, raw in _published(node):
         # A grant or a cluster record may have brought this epoch's statement ahead of its record.
@@ -201,7 +203,7 @@ def _verified_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
         return None
     envelope = dsse.decode(raw, max_bytes=len(raw))
     for root in roots:
-        named = certs.name_words(root.subject) == (body.mesh, body.signs)
+        named = certs.parse_root_name(root.subject) == (body.mesh, body.signs)
         if named and is_signed_by(envelope, root):
             return certs.fingerprint(root)
     return None

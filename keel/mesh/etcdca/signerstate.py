@@ -27,7 +27,7 @@ LOGS = ("grants.jsonl", "formation.json", "growth.json")
 KEYS = re.compile(r"roots/g([1-9][0-9]{0,5})/root\.(pem|key)")
 
 
-class KeptFile(Struct, frozen=True, kw_only=True):
+class SignerFile(Struct, frozen=True, kw_only=True):
     name: str  # relative to /var/lib/keel/etcd
     data: bytes
 
@@ -40,7 +40,7 @@ class SignerState(Struct, frozen=True, kw_only=True):
     mesh: MeshId
     signer: SigningKey  # the previous signer
     time: datetime
-    files: tuple[KeptFile, ...]
+    files: tuple[SignerFile, ...]
 
     def __repr__(self) -> str:  # without the keys
         return f"SignerState(mesh={self.mesh!r})"
@@ -52,7 +52,7 @@ def collect(host: Host, node: Node, directory: Path | None = None) -> SignerStat
     generations = host.files.names(directory / "roots")
     roots = [f"roots/{name}/{file}" for name in generations for file in ("root.pem", "root.key")]
     present = [
-        KeptFile(name=name, data=raw)
+        SignerFile(name=name, data=raw)
         for name in (*LOGS, *filter(KEYS.fullmatch, roots))
         if (raw := host.files.read(directory / name, max_bytes=files.MAX_LEDGER_BYTES)) is not None
     ]

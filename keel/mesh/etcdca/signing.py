@@ -42,7 +42,7 @@ def make_root(host: Host, node: Node) -> None:
 
 def check_first_key(state: State) -> None:
     """Refuse if this node is the signer and has lost the first root's key."""
-    if signer.obeyed(state) == state.node.key and state.authority is None:
+    if signer.verified_signer(state) == state.node.key and state.authority is None:
         raise key_missing(1)
 
 

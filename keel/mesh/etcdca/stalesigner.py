@@ -23,7 +23,7 @@ from keel.types import SigningKey
 
 TELL = "tell"
 TELL_SECONDS = 8.0
-DOUBTED_SECONDS = 3600.0
+IGNORED_SECONDS = 3600.0
 
 
 class UnprovenClaims(Struct, frozen=True, kw_only=True):
@@ -32,14 +32,14 @@ class UnprovenClaims(Struct, frozen=True, kw_only=True):
     since: Mapping[SigningKey, float]
 
 
-def notice(state: State, answers: Mapping[Member, ProbeAnswer]) -> None:
+def detect(state: State, answers: Mapping[Member, ProbeAnswer]) -> None:
     """Stop signing if a member claims to hold more than this signer. Takes the lock."""
     if not claimants(state, answers):
         return
     with state.locked() as current:  # it may have signed that since `state` was read
         doubted = load_claims(state.host)
         if any(member.key not in doubted for member in claimants(current, answers)):
-            ask_first(state.host)
+            suspend_signing(state.host)
 
 
 def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Member]:
@@ -59,7 +59,7 @@ def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Membe
     ]
 
 
-def ask_first(host: Host) -> None:
+def suspend_signing(host: Host) -> None:
     """Stop signing until the members were asked. Hold the lock."""
     if files.load_restored(host) is None:
         files.save_restored(host, Restored(since=host.clock.now()))
@@ -69,11 +69,11 @@ def load_claims(host: Host) -> dict[SigningKey, float]:
     """The members whose claims are ignored now, and since when."""
     hint, now = store.load_hint(host, UnprovenClaims, host.paths.doubted), host.clock.monotonic()
     since = hint.since if hint else {}
-    return {key: then for key, then in since.items() if 0 <= now - then < DOUBTED_SECONDS}
+    return {key: then for key, then in since.items() if 0 <= now - then < IGNORED_SECONDS}
 
 
-def doubt(host: Host, members: Iterable[Member]) -> None:
+def ignore_claims(host: Host, members: Iterable[Member]) -> None:
     """Ignore the claims of these members for an hour."""
     if claims := {member.key: host.clock.monotonic() for member in members}:
         hint = UnprovenClaims(since=load_claims(host) | claims)
-        store.keep_hint(host, host.paths.doubted, codec.dumps(hint))
+        store.save_hint(host, host.paths.doubted, codec.dumps(hint))

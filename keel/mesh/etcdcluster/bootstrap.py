@@ -23,12 +23,12 @@ from keel.mesh.etcdcluster.bootstrapplan import (
     NoBootstrap,
     StartBootstrap,
 )
-from keel.mesh.etcdconf.localetcdplan import until_clock, until_window
+from keel.mesh.etcdconf.localetcdplan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, TakeRecordAnswer, savereceived
 from keel.mesh.etcdpki.ledger import first_granted, live_grant
 from keel.mesh.etcdstate import RecordState, Stage, bootstraps, files
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapLog, BootstrapMember
-from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, why_none
+from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invitestate import Claim
 from keel.mesh.invite.messages import EtcdPart
@@ -47,7 +47,7 @@ CLUSTER = "cluster"
 GIVE_UP = "give-up"
 
 
-def give_etcd_part(host: Host, node: Node, claim: Claim) -> EtcdPart:
+def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
     """The etcd part of an admission: the grant and, for the third member, the first record."""
     if claim.enrolment is None:
         return EtcdPart(state=EtcdHint.NONE)
@@ -58,7 +58,7 @@ def give_etcd_part(host: Host, node: Node, claim: Claim) -> EtcdPart:
             return EtcdPart(state=EtcdHint.WAITING, holder=signer.key, note=note)
         if signer_of(state) is None and lost(state) is None:
             return EtcdPart(state=EtcdHint.NONE, note="this mesh has no etcd root yet")
-        return EtcdPart(state=EtcdHint.NONE, note=why_none(state))
+        return EtcdPart(state=EtcdHint.NONE, note=why_no_signer(state))
     formed = state.bootstrap_log.formed is not None
     answers = {} if formed else probe_capable(State(host, node))
     leader = formed or bool(memberlist.with_leader(host, node, answers))
@@ -70,7 +70,7 @@ def give_etcd_part(host: Host, node: Node, claim: Claim) -> EtcdPart:
         return replace(_bootstrap_at_admission(host, node, view), holder=node.key, grant=grant)
 
 
-def joined(host: Host, key: SigningKey) -> None:
+def confirm_join(host: Host, key: SigningKey) -> None:
     """A joiner has confirmed its join: the tend may start the attempt reserved for it."""
     if State(host).authority is not None:
         with store.locked(host, "the mesh"):
@@ -78,7 +78,7 @@ def joined(host: Host, key: SigningKey) -> None:
     kick_tend(host)
 
 
-def is_open(host: Host, removed: frozenset[SigningKey]) -> bool:
+def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
     """Whether this node's etcd is starting, or the signer has a bootstrap to begin."""
     starts = files.load_cluster(host).stage is Stage.STARTING
     return starts or _not_begun(host, files.load_bootstrap_log(host), removed) is not None
@@ -103,7 +103,7 @@ def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
     if clock_is_off(host):
         return waits(NAME, until_clock(bootstrapplan.BOOTSTRAP), is_open=True)
     if store.change_is_pending(host):
-        return waits(NAME, until_window(bootstrapplan.BOOTSTRAP), is_open=True)
+        return waits(NAME, until_change_confirmed(bootstrapplan.BOOTSTRAP), is_open=True)
     with store.locked(host, "the mesh"):
         log = _update_log(host, node)
         new = None if log.formed else _not_begun(host, log, frozenset(node.view.removed))

@@ -17,8 +17,8 @@ from keel.mesh.etcdstate.bootstraps import (
     BootstrapAttempt,
     BootstrapLog,
     BootstrapMember,
+    current_attempt,
     is_given_up,
-    standing_attempt,
     still_members,
 )
 from keel.outcome import Waiting
@@ -78,7 +78,7 @@ def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
             f"formation.json is an older copy: it lacks formation {', '.join(sorted(forgotten))},"
             " which was started here; whoever is in that cluster tells of it",
         )
-    attempt = standing_attempt(view.log, now)
+    attempt = current_attempt(view.log, now)
     if attempt is not None and not is_given_up(attempt, view.removed):
         return _go_on_with(attempt, view)
     if view.change_pending:

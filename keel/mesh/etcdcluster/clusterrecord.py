@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdca.healthprobe import Answers
-from keel.mesh.etcdcluster import bootstrap, memberlist, scaleplan
+from keel.mesh.etcdcluster import bootstrap, learnerplan, memberlist
 from keel.mesh.etcdcluster.memberlist import Members
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, savereceived
 from keel.mesh.etcdpki import certs
@@ -57,7 +57,7 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
 def sign(host: Host, node: Node, listed: Members, *, learner: SigningKey | None = None) -> bytes:
     """Hold the lock."""
     log = files.load_learner_log(host)
-    replaces = None if learner is None else scaleplan.former_id(log, learner)
+    replaces = None if learner is None else learnerplan.former_id(log, learner)
     members = memberlist.addresses(listed)
     return bootstrap.sign(host, node, RecordState.EXISTING, members=members, replaces=replaces)
 

@@ -16,8 +16,8 @@ from msgspec import Struct
 from keel.errors import EtcdError
 from keel.mesh.etcdca.healthprobe import Answers
 from keel.mesh.etcdcluster import quorumpolicy
+from keel.mesh.etcdcluster.learnerplan import ONE_AT_A_TIME
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
-from keel.mesh.etcdcluster.scaleplan import ONE_AT_A_TIME
 from keel.mesh.etcdconf import datahash, localstatus
 from keel.mesh.etcdconf.localetcdplan import BARRED
 from keel.mesh.etcdconf.localstatus import LIST_SECONDS
@@ -81,7 +81,7 @@ def read_list(host: Host, others: Iterable[IPv6Address] = ()) -> MemberList | No
     return _read(host, (LOCALHOST, *others))
 
 
-def known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]) -> MemberList:
+def best_known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]) -> MemberList:
     """The best list available, even without a quorum. `own` is this node's status; `voters` are
     other members known to serve."""
     if own is not None and own.members is not None:
@@ -208,7 +208,7 @@ def disarm_gone(host: Host, listed: MemberList) -> tuple[int, ...]:
     """Disarm the corruption alarms of former members, which would block all writes, and return
     their IDs. An alarm that names nobody is disarmed once all voters have the same data."""
     gone = sorted(listed.corrupt - {member.id for member in listed.members})
-    if NAMELESS in gone and not datahash.agree(datahash.ask(host, listed.members)):
+    if NAMELESS in gone and not datahash.agree(datahash.fetch_hashes(host, listed.members)):
         gone.remove(NAMELESS)
     disarmed = []
     for former in gone:

@@ -16,7 +16,7 @@ from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import enrol
-from keel.mesh.etcdcluster import scale
+from keel.mesh.etcdcluster import addlearners
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
@@ -70,7 +70,7 @@ def ask_position(state: State) -> StepResult:
     return waits(PLACE, Waiting(what=A_PLACE, waiting_for=signer.display, why=why))
 
 
-def own_wait(host: Host, key: SigningKey, signer: str) -> Waiting | None:
+def queue_wait(host: Host, key: SigningKey, signer: str) -> Waiting | None:
     """The signer's last answer to ask_position, for status."""
     entry = etcdstate.entry_of(files.load_queue(host), Wanted.LEARNER, key)
     if entry is None:
@@ -97,7 +97,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
                 "this node can't run etcd",
                 "install keel-overlay-etcd and set installation.mode: cloud_advanced in the spec",
             )
-        scale.refuse_replacing(host, serves=localstatus.serves(host))
+        addlearners.refuse_replacing(host, serves=localstatus.serves(host))
         refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
             answer = _ask_signer(host, node, dry_run=True)  # a refusal must leave no request behind
@@ -107,7 +107,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
         return _fetch_record(host, node)
 
 
-def go_on_replacing(state: State) -> StepResult:
+def resume_replacement(state: State) -> StepResult:
     """The tend's step: continue a replacement that was requested here."""
     host, node = state.host, state.node
     request = etcdstate.entry_of(state.queue, Wanted.REPLACE, node.key)
@@ -137,10 +137,10 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with store.locked(host, "the mesh"):
         # catch up with the disk age that peers remember, or the guard would call this disk restored
-        me, age = node.view.by_key(node.key), files.load_lived(host)
-        remembered = max(selfrecord.lived_by(node, answer.newest_of_you), me.lived if me else 0)
+        me, age = node.view.by_key(node.key), files.load_disk_age(host)
+        remembered = max(selfrecord.disk_age_in(node, answer.newest_of_you), me.lived if me else 0)
         if remembered > age.counter:
-            files.save_lived(host, replace(age, counter=remembered))
+            files.save_disk_age(host, replace(age, counter=remembered))
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)
         files.save_queue(host, etcdstate.dequeue(queue, Wanted.REPLACE, node.key))
@@ -160,7 +160,7 @@ def _ask_signer(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
             "run `keel mesh sync`, then this again",
         )
     if signer.key == node.key:
-        return scale.replace_member(host, node, signer, dry_run=dry_run)
+        return addlearners.replace_member(host, node, signer, dry_run=dry_run)
     host.console.waiting(f"asking {signer.display} for {NEW_PLACE}")
     question = AskReplace(dry_run=dry_run)
     try:

@@ -23,7 +23,7 @@ from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import NoQuorum, Source, endpoints
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, Override, QuorumImpact
-from keel.mesh.etcdconf import localetcd, localstatus, prestart
+from keel.mesh.etcdconf import localetcd, localstatus, startguard
 from keel.mesh.etcdconf.localetcdplan import DATA_LOST
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki.crls import Reason
@@ -211,9 +211,9 @@ def refuse_unlisted(host: Host, node: Node) -> None:
             record is not None
             and record.state is RecordState.EXISTING
             and host.overlay.data_state() is not DataState.PRESENT
-            and prestart.started_before(host, cluster)
+            and startguard.started_before(host, cluster)
             and not savereceived.wants_replacement(host, node.key)
-            and prestart.served(host.etcd_at, record, node.address)
+            and startguard.served_before(host.etcd_at, record, node.address)
         ):
             why = "this member served before, and its data is gone"
             raise Refused("etcd-data-missing", why, DATA_LOST)
@@ -324,7 +324,7 @@ def _members_before(host: Host, node: Node, subject: Member) -> list[ClusterMemb
 def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMember, ...]:
     """A cautious list for when no etcd gives one."""
     if _in_cluster(State(host)):
-        known = memberlist.known(host, localstatus.status(host), ())
+        known = memberlist.best_known(host, localstatus.status(host), ())
         members = memberlist.identify(node, known.members, {})  # none is healthy without a leader
         record = savereceived.current_record(State(host))
         if known.source is Source.RECORD and record and record.state is RecordState.EXISTING:

@@ -16,7 +16,7 @@ from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import salvage
-from keel.mesh.etcdbackup.salvage import BUMP, Salvaged
+from keel.mesh.etcdbackup.salvage import REVISION_BUMP, Salvaged
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, resetrecord
 from keel.mesh.etcdconf import localetcd, localstatus
@@ -184,7 +184,7 @@ def reset(host: Host, node: Node, dead: Sequence[str]) -> Reset:
     return begun
 
 
-def go_on(state: State) -> StepResult:
+def resume(state: State) -> StepResult:
     """The tend's step: complete a reset that was interrupted here, or obey one made elsewhere."""
     host = state.host
     begun = _in_progress(host, state.node)
@@ -235,7 +235,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
         cluster = files.load_cluster(host)
         if cluster.formation == record.formation:
             return
-        new_cluster = savereceived.begun_anew(cluster, signed.record)
+        new_cluster = savereceived.apply_reset(cluster, signed.record)
         if not etcdstate.matches(files.read_marker(host), new_cluster):
             host.units.stop(ETCD_UNIT)
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
@@ -260,7 +260,7 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
         raw = _ask_signer(host, node, formation)
         with store.locked(host, "the mesh"):
             savereceived.check_reset(host, node, raw)
-            begun = Reset(record=raw, revision=saved.revision + BUMP, keys=saved.keys)
+            begun = Reset(record=raw, revision=saved.revision + REVISION_BUMP, keys=saved.keys)
             files.save_reset(host, begun)
     except KeelError:
         if was_active:
@@ -318,7 +318,7 @@ def _read_logs(
     host.console.waiting("comparing what the members hold")
     requests = {member: Ask() for member in members if KNOWN in member.versions}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
-    logs: dict[Member, LogAnswer | None] = {me: salvage.look(host)}
+    logs: dict[Member, LogAnswer | None] = {me: salvage.inspect_data(host)}
     for member, reply in replies.items():
         if not isinstance(reply, KeelError):
             logs[member] = reply.body

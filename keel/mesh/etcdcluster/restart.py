@@ -15,7 +15,7 @@ from keel.errors import KeelError, PeerError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import healthprobe
-from keel.mesh.etcdconf import localstatus, prestart
+from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART
@@ -27,9 +27,9 @@ from keel.ports.etcd import EtcdStatus
 from keel.unitnames import ETCD_UNIT
 
 WHAT = "the restart of etcd here"
-GOOD_SECONDS = 30.0
+PERMISSION_SECONDS = 30.0
 """How long a permission is valid, counted from before the question."""
-ASKS_SECONDS = 60.0
+REQUEST_SECONDS = 60.0
 """How long a node that asked refuses all others, unless its etcd serves again earlier."""
 SERVES_SECONDS = 60.0
 """A follower serves again after 4 s at a round trip of 250 ms, a leader after 9 s."""
@@ -42,7 +42,7 @@ BACKOFF_SECONDS = 1.0
 NOT_SERVING = "its own etcd does not serve"
 
 
-class Asking(Struct, frozen=True, kw_only=True):
+class RestartRequest(Struct, frozen=True, kw_only=True):
     """/run/keel/restart.json: since when, by the monotonic clock, this node asks."""
 
     since: float
@@ -53,13 +53,13 @@ def restart(host: Host, node: Node) -> Waiting | None:
     stopped. Hold the tend's lock, and no other."""
     if host.dry_run:
         host.begin(preview(host, node))
-    prestart.refuse_next_start(host)
+    startguard.refuse_next_start(host)
     return in_turn(host, node, lambda: _restart(host))
 
 
 def restart_now(host: Host) -> Waiting | None:
     """Restart without permission, for when no member can serve until all have restarted."""
-    prestart.refuse_next_start(host)
+    startguard.refuse_next_start(host)
     return _until_served(host, lambda: _restart(host))
 
 
@@ -76,9 +76,9 @@ def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
         if own is None:  # it is no part of a quorum
             return _until_served(host, act)
         since = host.clock.monotonic()
-        store.keep_hint(host, host.paths.restart, codec.dumps(Asking(since=since)))
+        store.save_hint(host, host.paths.restart, codec.dumps(RestartRequest(since=since)))
         objection = _ask_voters(host, node, own)
-        if objection is None and host.clock.monotonic() - since < GOOD_SECONDS:
+        if objection is None and host.clock.monotonic() - since < PERMISSION_SECONDS:
             return _until_served(host, act)
         host.files.remove(host.paths.restart)
         slow = Waiting(what=WHAT, waiting_for="the other voters", why="they answer too slowly")
@@ -91,7 +91,7 @@ def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
 
 
 def preview(host: Host, node: Node) -> Plan:
-    prestart.refuse_next_start(host)
+    startguard.refuse_next_start(host)
     own = _voter_status(host, Deadline.after(host.clock, 0.0))
     objection = None if own is None else _ask_voters(host, node, own)
     if objection is not None:
@@ -102,8 +102,8 @@ def preview(host: Host, node: Node) -> Plan:
 def answer(request: Request) -> RestartAnswer:
     """Whether the sender may restart its etcd now."""
     host = request.host
-    asking = store.load_hint(host, Asking, host.paths.restart)
-    if asking is not None and 0 <= host.clock.monotonic() - asking.since < ASKS_SECONDS:
+    asking = store.load_hint(host, RestartRequest, host.paths.restart)
+    if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
         return RestartAnswer(why="it restarts its own etcd")
     return RestartAnswer(why=None if localstatus.serves(host) else NOT_SERVING)
 

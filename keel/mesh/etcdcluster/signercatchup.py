@@ -39,7 +39,7 @@ NEEDS_MAJORITY = (
 )
 
 
-def tell(request: Request) -> TellAnswer:
+def give_evidence(request: Request) -> TellAnswer:
     return _own_evidence(request.host)
 
 
@@ -64,11 +64,11 @@ def catch_up(state: State) -> StepResult:
     evidence = rpc.poll(host, node, others, Tell(), TELL, TellAnswer)
     # a signer with an imported copy of the CA has itself received things that the copy lacks
     evidence |= {m: _own_evidence(host) for m in node.view.members if m.key == node.key}
-    kept = credentials.programs_of(host, node, {m.key for m in evidence})
-    credentialsigning.take_back(host, node, kept)
+    kept = credentials.fetch_programs(host, node, {m.key for m in evidence})
+    credentialsigning.recover_ledger(host, node, kept)
     unready = _until_root_loaded(host, evidence)
     with store.locked(host, "the mesh"):
-        note = _take(host, store.require(host), evidence)
+        note = _merge_evidence(host, store.require(host), evidence)
         knows_all = note.giver in {m.key for m in evidence}
         silent = [] if knows_all else [m for m in others if m.key not in note.heard]
         if silent and len(silent) * 2 >= len(others):
@@ -78,7 +78,9 @@ def catch_up(state: State) -> StepResult:
         if unready is not None:
             return waits(NAME, unready, is_open=True)
         number = _resume_signing(host, node, note)
-    stalesigner.doubt(host, stalesigner.claimants(State(host), rpc.bodies(ask(host, node, others))))
+    stalesigner.ignore_claims(
+        host, stalesigner.claimants(State(host), rpc.bodies(ask(host, node, others)))
+    )
     return done(NAME, f"this disk was put back; what was signed since is known again: CRL {number}")
 
 
@@ -104,7 +106,7 @@ def _is_behind(state: State) -> bool:
     own, granted = state.intermediate, {line.serial for line in state.ledger.lines}
     if own is not None and certs.serial_of(own[1].certificate) not in granted:
         with store.locked(host, "the mesh"):
-            stalesigner.ask_first(host)
+            stalesigner.suspend_signing(host)
         return True
     if host.files.exists(host.paths.holder_compared):
         return False
@@ -112,7 +114,7 @@ def _is_behind(state: State) -> bool:
     if files.load_restored(host) is not None:
         return True
     if len(answers) * 2 > len(capable_others(state.node)):
-        store.keep_hint(host, host.paths.holder_compared, b"")
+        store.save_hint(host, host.paths.holder_compared, b"")
     return False
 
 
@@ -132,7 +134,7 @@ def _report_unproven(host: Host, node: Node) -> None:
         )
 
 
-def _take(host: Host, node: Node, evidence: Mapping[Member, TellAnswer]) -> Restored:
+def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer]) -> Restored:
     """Merge the members' evidence into ledger, CRL and bootstrap log, and note who has answered."""
     note = files.load_restored(host)
     assert note is not None  # noqa: S101  # the caller saw it
@@ -192,7 +194,7 @@ def _resume_signing(host: Host, node: Node, note: Restored) -> int:
     """Raise epoch and CRL number above all evidence. The note goes last, in case of a kill."""
     log = files.load_bootstrap_log(host)
     files.save_bootstrap_log(host, replace(log, epoch=max(log.epoch, note.epoch) + 1))
-    revocation.take_ended(host, node)
+    revocation.recover_revocations(host, node)
     number = revocation.issue(host, node, above=note.crl_number, restored=True)
     host.files.remove(host.paths.holder_restored)
     return number

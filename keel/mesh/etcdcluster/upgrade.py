@@ -15,8 +15,8 @@ from keel.errors import Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca.healthprobe import capable_others
-from keel.mesh.etcdcluster import leadership, restart, space
-from keel.mesh.etcdcluster.space import Database
+from keel.mesh.etcdcluster import defragmentation, leadership, restart
+from keel.mesh.etcdcluster.defragmentation import Database
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node.store import Node
@@ -29,7 +29,7 @@ Version = tuple[int, ...]
 PACKAGES = ("etcd-server", "etcd-client")
 BESIDE: dict[Version, Version] = {(3, 5): (3, 5, 0), (3, 6): (3, 5, 26)}
 """For each series, the oldest release that may run beside it."""
-LEARNERS = (
+COUNT_LEARNERS = (
     *("grep", "--count", "--text", "--extended-regexp"),
     r'"peerURLs":\["https://[^"]*:2380"\][^}]*"isLearner":true',
 )
@@ -70,10 +70,10 @@ class Upgrade(Struct, frozen=True, kw_only=True):
         return _older(self.members, self.own, version(self.gets))
 
 
-def look(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
+def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
     """What runs and is installed where, and what apt offers. Refused unless all members serve."""
     is_member = files.load_cluster(host).stage is Stage.FORMED
-    members = space.require_healthy(host, node) if is_member else ()
+    members = defragmentation.require_healthy(host, node) if is_member else ()
     own = next((db for db in members if db.address == node.address), None)
     if own is None:
         raise Refused(
@@ -163,7 +163,9 @@ def _refuse_learners(host: Host) -> None:
     """3.5.16 leaves a promoted learner marked as one in its database, which 3.6 goes by. A newer
     3.5 corrects that, on the last member to get it only once the others have restarted."""
     database = str(host.paths.etcd_data / "member/snap/db")
-    output = host.proc.run((*LEARNERS, database), timeout_seconds=GREP_SECONDS, check=False).stdout
+    output = host.proc.run(
+        (*COUNT_LEARNERS, database), timeout_seconds=GREP_SECONDS, check=False
+    ).stdout
     if output.strip(b"0\n"):
         raise Refused(
             "upgrade-learners",

@@ -16,7 +16,7 @@ HASH_SECONDS = 4.0
 """Enough to connect and to read 256 MiB."""
 
 
-def ask(host: Host, members: Iterable[EtcdMember]) -> Mapping[int, DataHash | None]:
+def fetch_hashes(host: Host, members: Iterable[EtcdMember]) -> Mapping[int, DataHash | None]:
     """Each voter's hash by member ID; None for a voter that does not answer."""
     hashes: dict[int, DataHash | None] = {}
     for member in members:

@@ -9,7 +9,7 @@ from cryptography import x509
 from keel import codec
 from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
-from keel.mesh.etcdconf import localetcdplan, localstatus, prestart
+from keel.mesh.etcdconf import localetcdplan, localstatus, startguard
 from keel.mesh.etcdconf.localetcdplan import Action, MemberView
 from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdmsg import savereceived
@@ -17,10 +17,10 @@ from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.files import Leaves
-from keel.mesh.etcdstate.numbered import whole_leaves
+from keel.mesh.etcdstate.numbered import newest_leaves
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import selfrecord, specfile, store
-from keel.mesh.node.clockcheck import clock_is_off, clock_is_unheard, refuse_wrong_clock
+from keel.mesh.node.clockcheck import clock_is_off, clock_is_unconfirmed, refuse_wrong_clock
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host, UnitState
@@ -54,7 +54,7 @@ def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
     cluster = state.cluster
     record = savereceived.current_record(state)
     leaves, granted = state.leaves, state.intermediate
-    wanted = prestart.files_to_install(state, node.address)
+    wanted = startguard.files_to_install(state, node.address)
     view = MemberView(
         address=node.address,
         capable=selfrecord.own_capability(host, spec) is Capability.ETCD,
@@ -82,8 +82,8 @@ def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
             ours=is_installed(host),
             crashing=unit.active == "failed" or unit.sub == "auto-restart",
             masked=unit.enabled in ("masked", "masked-runtime"),
-            guarded=prestart.was_guarded(host, unit),
-            foreign=None if unit.stale else etcdoverrides.foreign_runs(unit.runs),
+            guarded=startguard.was_guarded(host, unit),
+            foreign=None if unit.stale else etcdoverrides.find_unit_override(unit.runs),
         ),
         running=own.status,
         barred=own.barred,
@@ -124,8 +124,8 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
             host.files.write(host.paths.etcd_marker, codec.dumps(marker))
         case Action.WRITE_DROP_IN:
             host.overlay.write_drop_in(_drop_in(host, spec, node))
-        case Action.LAY_FILES:
-            host.overlay.lay(prestart.files_to_install(State(host), node.address))
+        case Action.INSTALL_FILES:
+            host.overlay.lay(startguard.files_to_install(State(host), node.address))
         case Action.START_ETCD:
             host.overlay.start()
         case Action.MARK_FORMED:
@@ -151,7 +151,7 @@ def issue_leaves(host: Host, node: Node) -> None:
         return Credential(leaf=leaf, chain=(issuer.certificate,), key=key)
 
     member, client = issue(etcdpki.member_leaf), issue(etcdpki.client_leaf)
-    number = whole_leaves(host) + 1  # reuses the number of a half-written pair
+    number = newest_leaves(host) + 1  # reuses the number of a half-written pair
     files.save_leaves(host, Leaves(number=number, member=member, client=client))
 
 
@@ -163,12 +163,12 @@ def is_superseded(state: State, intermediate: x509.Certificate) -> bool:
     )
 
 
-def held_up(host: Host, node: Node, what: str) -> Waiting | None:
+def until_clock_trusted(host: Host, node: Node, what: str) -> Waiting | None:
     """Why `what` cannot trust the clock yet, if so. After a boot a member or NTP has to confirm it:
     a node alone cannot tell a clock that is ahead from a long time without power."""
     if clock_is_off(host):
         return localetcdplan.until_clock(what)
-    if clock_is_unheard(host, node):
+    if clock_is_unconfirmed(host, node):
         why = "no member was heard since the boot, nor does NTP keep it: `keel mesh doctor`"
         return Waiting(what=what, waiting_for=localetcdplan.CLOCK, why=why)
     return None

@@ -49,7 +49,7 @@ MASKED = Waiting(
 )
 """keel never removes an operator's mask."""
 
-ENDS = Waiting(
+CRASHING = Waiting(
     what="etcd here",
     waiting_for="the operator",
     why="it ends whenever it is started: `journalctl -u etcd` says why",
@@ -62,7 +62,7 @@ UNGUARDED = Waiting(
 )
 """keel does not restart it: it may be serving while other voters are down."""
 
-UNGUARDED_UNLAID = replace(
+UNGUARDED_NO_DROP_IN = replace(
     UNGUARDED,
     why="it was started without keel's guard, and keel's settings are gone: `keel mesh etcd tend`",
 )
@@ -80,7 +80,7 @@ class Action(StrEnum):
     SET_DATA_ASIDE = "set-data-aside"
     MARK_DATA = "mark-data"
     WRITE_DROP_IN = "write-drop-in"
-    LAY_FILES = "lay-files"
+    INSTALL_FILES = "lay-files"
     START_ETCD = "start-etcd"
     MARK_FORMED = "mark-formed"
 
@@ -147,7 +147,7 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
     if view.barred:
         return (BARRED,)
     if view.running is None:
-        return (ENDS if view.unit.crashing and formed else _until_quorum(view),)
+        return (CRASHING if view.unit.crashing and formed else _until_quorum(view),)
     if view.running.cluster_id != view.cluster.cluster_id:
         raise Refused(
             "etcd-other-cluster",
@@ -162,7 +162,7 @@ def _unit_problem(view: MemberView) -> tuple[Waiting, ...]:
         why = f"its unit would start it with {how}; `systemctl cat etcd` shows where that stands"
         return (Waiting(what=UNIT_CHANGED, waiting_for="the operator", why=why),)
     if view.unit.active and not view.unit.guarded:
-        return (UNGUARDED if view.drop_in_current else UNGUARDED_UNLAID,)
+        return (UNGUARDED if view.drop_in_current else UNGUARDED_NO_DROP_IN,)
     return ()
 
 
@@ -170,7 +170,7 @@ def until_clock(what: str, *, since: datetime | None = None) -> Waiting:
     return Waiting(what=what, waiting_for=CLOCK, why=CLOCK_DIFFERS, since=since)
 
 
-def until_window(what: str) -> Waiting:
+def until_change_confirmed(what: str) -> Waiting:
     return Waiting(what=what, waiting_for=CHANGE, why=UNCONFIRMED)
 
 
@@ -234,7 +234,7 @@ def _install_steps(view: MemberView) -> list[Step]:
     if not foreign and not view.drop_in_current:
         steps.append(_step(Action.WRITE_DROP_IN, "the unit does not run with keel's settings"))
     if not idle and (leaf_due or (view.has_leaf and not view.files_current)):
-        steps.append(_step(Action.LAY_FILES, "what is laid differs from what keel knows"))
+        steps.append(_step(Action.INSTALL_FILES, "what is laid differs from what keel knows"))
     return steps
 
 
@@ -278,7 +278,7 @@ _SUBJECTS = {
     Action.SET_DATA_ASIDE: "/var/lib/keel-etcd/data",
     Action.MARK_DATA: "/var/lib/keel-etcd/marker.json",
     Action.WRITE_DROP_IN: "etcd.service.d/50-keel.conf",
-    Action.LAY_FILES: "/etc/etcd/keel",
+    Action.INSTALL_FILES: "/etc/etcd/keel",
     Action.START_ETCD: ETCD_UNIT,
     Action.MARK_FORMED: "cluster.json",
 }

@@ -9,7 +9,7 @@ from msgspec import Struct
 from keel.errors import EtcdError
 from keel.mesh.etcdconf import datahash
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
-from keel.mesh.etcdstate.numbered import whole_leaves
+from keel.mesh.etcdstate.numbered import newest_leaves
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
@@ -29,7 +29,7 @@ class LocalStatus(Struct, frozen=True, kw_only=True):
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
     """With `listing`, the status includes the member list, read linearizably."""
-    if not whole_leaves(host):
+    if not newest_leaves(host):
         return LocalStatus()
     etcd = host.etcd_at(LOCALHOST)
     try:
@@ -49,7 +49,7 @@ def health(host: Host) -> EtcdHealth | None:
     local = status(host)
     if local is None:
         return None
-    corrupt = local.member_id in corrupt_by(host, local)
+    corrupt = local.member_id in corrupt_ids(host, local)
     return EtcdHealth(
         member_id=EtcdMemberId(local.member_id),
         leader=EtcdMemberId(0 if corrupt else local.leader),
@@ -59,7 +59,7 @@ def health(host: Host) -> EtcdHealth | None:
     )
 
 
-def corrupt_by(host: Host, local: EtcdStatus) -> frozenset[int]:
+def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
     """The IDs of corrupt members: by etcd's alarms, or by hashes where an alarm names nobody."""
     named = corrupt_members(local.errors)
     if NAMELESS not in named:
@@ -68,7 +68,7 @@ def corrupt_by(host: Host, local: EtcdStatus) -> frozenset[int]:
         listed = host.etcd_at(LOCALHOST).listed(timeout_seconds=STATUS_SECONDS)
     except EtcdError:  # a learner, which has the leader's data
         return named
-    return named - {NAMELESS} | datahash.differing(datahash.ask(host, listed))
+    return named - {NAMELESS} | datahash.differing(datahash.fetch_hashes(host, listed))
 
 
 def serves(host: Host) -> bool:

@@ -34,8 +34,8 @@ from keel.mesh.etcdmsg.formmessages import (
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Stage, files, reservationfile
-from keel.mesh.etcdstate.bootstraps import standing_attempt
-from keel.mesh.etcdstate.signer import is_told, lost_refusal, signer_of
+from keel.mesh.etcdstate.bootstraps import current_attempt
+from keel.mesh.etcdstate.signer import is_published, lost_refusal, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find
 from keel.mesh.node import selfrecord, specfile, store
@@ -111,7 +111,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
         _make_root(host)
         note("etcd/root g1 created")
     if due[Action.GRANT_SELF]:
-        enrol.grant_oneself(host, store.require(host))
+        enrol.grant_self(host, store.require(host))
         note("this node has its own certificate")
     failed = _enrol(host, [by_name[name] for name in due[Action.ENROL]])
     if enrolled := [name for name in due[Action.ENROL] if name not in failed]:
@@ -195,7 +195,7 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
     for member, request in rpc.bodies(replies).items():
         try:
             with store.locked(host, "the mesh"):
-                current, _ = store.merge_held(host, store.require(host), (request.record,))
+                current, _ = store.merge_locked(host, store.require(host), (request.record,))
                 grants[member] = TakeGrant(grant=signing.grant(host, current, request.enrolment))
         except KeelError as error:
             failed[member.display] = error
@@ -256,9 +256,9 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
 
 def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey]) -> FormView:
     host, node, authority = state.host, state.node, state.authority
-    complete = files.load_crl(host) is not None and is_told(host, node)
+    complete = files.load_crl(host) is not None and is_published(host, node)
     root = certs.fingerprint(authority.certificate) if authority and complete else None
-    reservation, unexpired = reservationfile.load(host), reservationfile.held(host)
+    reservation, unexpired = reservationfile.load(host), reservationfile.in_force(host)
     provisional = reservation is not None and reservation.by == node.key
     shared = any(peer.answer and peer.answer.root == root for peer in peers)
     log, stage = state.bootstrap_log, state.cluster.stage
@@ -266,7 +266,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
     formed = stage is Stage.FORMED or (stage is Stage.STARTING and localstatus.sees_leader(host))
     listed = memberlist.MemberList()
     if formed:
-        listed = memberlist.known(host, localstatus.ask_local(host, listing=True).status, ())
+        listed = memberlist.best_known(host, localstatus.ask_local(host, listing=True).status, ())
     return FormView(
         name=node.name,
         key=node.key,
@@ -278,7 +278,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         established=root is not None and (shared or not provisional),
         granted=state.intermediate is not None,
         formations=frozenset(attempt.formation for attempt in log.formations),
-        begun=stage is not Stage.IDLE or standing_attempt(log, host.clock.now()) is not None,
+        begun=stage is not Stage.IDLE or current_attempt(log, host.clock.now()) is not None,
         formed=formed,
         peers=peers,
         listed=frozenset(memberlist.addresses(listed.members)),

@@ -37,7 +37,7 @@ class Action(StrEnum):
     MAKE_ROOT = "make-root"
     GRANT_SELF = "grant-self"
     ENROL = "enrol"
-    GIVE_BIRTH = "give-birth"
+    BOOTSTRAP = "give-birth"
 
 
 class Peer(Struct, frozen=True, kw_only=True):
@@ -109,7 +109,7 @@ def decide(view: FormView) -> Plan:
     by_grant = sorted(ready, key=lambda peer: (peer.granted_since or NEVER, peer.address))
     later = by_grant[BOOTSTRAP_SIZE - 1 :]
     first = _names((view, *(peer for peer in ready if peer not in later)))
-    start = Plan.of((True, Action.GIVE_BIRTH, first, "there is no cluster and three are ready"))
+    start = Plan.of((True, Action.BOOTSTRAP, first, "there is no cluster and three are ready"))
     return plan.then(start, _queue(later))
 
 

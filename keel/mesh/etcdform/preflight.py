@@ -84,7 +84,7 @@ def no_answer(name: str, why: str) -> Check:
     return _judge("answer", name, why, good=False, remedy=SILENT.format(name=name))
 
 
-def against(results: tuple[Check, ...]) -> tuple[Check, ...]:
+def failed_checks(results: tuple[Check, ...]) -> tuple[Check, ...]:
     return tuple(check for check in results if check.verdict is Verdict.NO_GO)
 
 

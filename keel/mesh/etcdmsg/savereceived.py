@@ -80,7 +80,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     formed = cluster.stage is Stage.FORMED
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
-    if checked.statement.epoch > signer.held_epoch(state):
+    if checked.statement.epoch > signer.signer_epoch(state):
         files.save_signer_statement(host, checked.record.holder)
     files.save_record(host, raw)
     # A member ID that has served is given up only at the operator's request.
@@ -94,7 +94,7 @@ def check_reset(host: Host, node: Node, raw: bytes) -> None:
     _check(State(host, node), _without_cluster(files.load_cluster(host)), raw)
 
 
-def begun_anew(cluster: Cluster, raw: bytes) -> Cluster:
+def apply_reset(cluster: Cluster, raw: bytes) -> Cluster:
     """cluster.json after a reset, whose record check_reset has accepted."""
     return _apply(_without_cluster(cluster), raw)
 

@@ -90,7 +90,7 @@ def load_key(key: Secret) -> PrivateKey:
     return _load_key(key.reveal())
 
 
-@secretcache.remembered
+@secretcache.cache_until_forgotten
 def _load_key(raw: bytes) -> PrivateKey:
     expected = "a key of keel's as PKCS #8 PEM"
     if len(raw) > MAX_KEY_BYTES:
@@ -192,7 +192,7 @@ def fingerprint(certificate: x509.Certificate) -> Fingerprint:
     return Fingerprint(hashlib.sha256(der(certificate)).hexdigest())
 
 
-def issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
     except (InvalidSignature, ValueError, TypeError):
@@ -237,14 +237,14 @@ def program_uri(mesh: MeshId, address: IPv6Address, name: str) -> str:
 
 
 def mesh_of(root: x509.Certificate) -> MeshId:
-    return name_words(root.subject)[0]
+    return parse_root_name(root.subject)[0]
 
 
 def generation_of(root: x509.Certificate) -> int:
-    return name_words(root.subject)[1]
+    return parse_root_name(root.subject)[1]
 
 
-def name_words(name: x509.Name) -> tuple[MeshId, int]:
+def parse_root_name(name: x509.Name) -> tuple[MeshId, int]:
     """The mesh and the generation in a root's name."""
     text = name.rfc4514_string()
     match = _ROOT_NAME.fullmatch(text)

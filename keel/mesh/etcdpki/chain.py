@@ -74,7 +74,7 @@ def check_program_name(
 
 def issuer_of(certificate: x509.Certificate, roots: Sequence[x509.Certificate]) -> x509.Certificate:
     for root in roots:
-        if certs.issued(certificate, root):
+        if certs.is_issued_by(certificate, root):
             return root
     issuer = certificate.issuer.rfc4514_string()
     raise PkiRejected("chain-root", got=issuer, expected="one of the trusted roots as issuer")

@@ -138,7 +138,7 @@ def parse_credential(raw: Secret) -> Credential:
     return _parse_credential(raw.reveal())
 
 
-@secretcache.remembered
+@secretcache.cache_until_forgotten
 def _parse_credential(raw: bytes) -> Credential:
     head, block, tail = raw.partition(b"-----BEGIN PRIVATE KEY-----\n")
     leaf, *chain = certs.parse_pem_certificates(head, most=1 + MAX_CHAIN)
@@ -162,7 +162,7 @@ def _issue(
     if not first <= now < last:
         raise PkiRejected("issuer-dates", got=f"{now:%F}", expected=f"{first:%F} to {last:%F}")
     certs.check_key(issuer.key, parent)
-    template = template_for(kind, *certs.name_words(parent.issuer), address, name)
+    template = template_for(kind, *certs.parse_root_name(parent.issuer), address, name)
     start = now - (SERVER_BACKDATED if kind is Kind.SERVER else BACKDATED)
     end = start + BACKDATED + (life or template.life)
     validity = max(start, first), min(end, last)

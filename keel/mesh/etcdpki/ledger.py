@@ -73,7 +73,7 @@ def line_of(
         ed25519=key,
         time=time,
         serial=certs.serial_of(certificate),
-        generation=certs.name_words(certificate.issuer)[1],
+        generation=certs.parse_root_name(certificate.issuer)[1],
         csr_key=certs.public_key_hash(certificate),
         not_after=certificate.not_valid_after_utc,
         intermediate=raw if event is Event.GRANTED else None,
@@ -116,7 +116,7 @@ def read_ledger(path: Path, raw: bytes | None) -> Ledger:
     return Ledger(lines=tuple(lines))
 
 
-def whole_lines(raw: bytes) -> bytes:
+def readable_lines(raw: bytes) -> bytes:
     """The readable lines of a damaged ledger."""
     readable = []
     for line in raw.split(b"\n"):
@@ -145,7 +145,7 @@ def first_granted(ledger: Ledger, key: SigningKey) -> datetime | None:
     return next((line.time for line in grants if line.serial not in ledger.withdrawn), None)
 
 
-def unended_credentials(
+def unexpired_credentials(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
     """Unexpired certificates of programs and client ports, revoked ones included."""
@@ -159,11 +159,11 @@ def unended_credentials(
     )
 
 
-def credentials_of(
+def valid_credentials(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
     """The certificates of programs that are neither expired nor revoked."""
-    unexpired = unended_credentials(ledger, now, address)
+    unexpired = unexpired_credentials(ledger, now, address)
     return tuple(line for line in unexpired if line.name and line.serial not in ledger.revoked)
 
 

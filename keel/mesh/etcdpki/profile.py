@@ -165,7 +165,7 @@ def _rules(
     if kind in (Kind.MEMBER, Kind.CLIENT) and address is not None:
         constraints = certs.find_extension(issuer, x509.NameConstraints)
         yield "issuer-constraints", constraints, _constraints(address)
-    yield "signature", certs.issued(certificate, issuer), True
+    yield "signature", certs.is_issued_by(certificate, issuer), True
 
 
 def _expected_template(
@@ -173,7 +173,7 @@ def _expected_template(
 ) -> Template:
     """The signer chooses the template's `name`, so it is read from the certificate."""
     if kind is Kind.ROOT:
-        return template_for(kind, *certs.name_words(certificate.subject))
+        return template_for(kind, *certs.parse_root_name(certificate.subject))
     if address is None:
         raise Internal(f"a certificate of kind {kind} is checked for an address")
     text_types = (x509.DNSName, x509.UniformResourceIdentifier)
@@ -187,7 +187,7 @@ def _expected_template(
         name = "".join(texts[1:2])  # after localhost
     elif kind is Kind.PROGRAM:
         name = "".join(texts[:1]).rpartition("/")[2]
-    return template_for(kind, *certs.name_words(issuer.issuer), address, name)
+    return template_for(kind, *certs.parse_root_name(issuer.issuer), address, name)
 
 
 def _describe(value: object) -> str:

@@ -41,7 +41,7 @@ class BootstrapLog(StateRecord, frozen=True, kw_only=True):
     formed: FormationId | None = None
 
 
-def standing_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:
+def current_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:
     """The newest attempt, if it is confirmed or its reservation has not expired."""
     newest = _newest(log)
     if newest is None or not (newest.confirmed or now < newest.expires):

@@ -25,7 +25,7 @@ from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Reset, 
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.etcdstate.credentialnotes import CredentialNote
 from keel.mesh.etcdstate.learnerlog import LearnerLog
-from keel.mesh.etcdstate.numbered import newest, newest_complete, whole_leaves
+from keel.mesh.etcdstate.numbered import newest, newest_complete, newest_leaves
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
@@ -145,7 +145,7 @@ def request_key(host: Host) -> tuple[int, Secret]:
     return number, make_key(host, host.paths.intermediate(number) / "key.pem")
 
 
-def begin_next(host: Host, kind: str, algorithm: Algorithm) -> tuple[int, Secret]:
+def next_key(host: Host, kind: str, algorithm: Algorithm) -> tuple[int, Secret]:
     """The number and key for the next `intermediate` or `server` certificate. They stay the same
     until it is granted, so an interrupted renewal resumes."""
     prepare(host)
@@ -202,7 +202,7 @@ def save_intermediate(host: Host, number: int, certificate: x509.Certificate) ->
 
 
 def load_leaves(host: Host) -> Leaves | None:
-    number = whole_leaves(host)
+    number = newest_leaves(host)
     if not number:
         return None
     return Leaves(
@@ -296,7 +296,7 @@ def save_failures(host: Host, failures: Failures) -> None:
     store.save_anyway(host, host.paths.etcd_failures, codec.dumps(failures))
 
 
-def load_lived(host: Host) -> Lived:
+def load_disk_age(host: Host) -> Lived:
     age = _load(host, Lived, host.paths.lived)
     if age is None and load_cluster(host).stage is Stage.FORMED:
         node = store.require(host)
@@ -306,7 +306,7 @@ def load_lived(host: Host) -> Lived:
     return age or Lived()
 
 
-def save_lived(host: Host, lived: Lived) -> None:
+def save_disk_age(host: Host, lived: Lived) -> None:
     host.files.write(host.paths.lived, codec.dumps(lived))
 
 

@@ -16,7 +16,7 @@ REQUIRED_FILES = {
 }
 
 
-def whole_leaves(host: Host) -> int:
+def newest_leaves(host: Host) -> int:
     return newest_complete(host, "leaf")
 
 

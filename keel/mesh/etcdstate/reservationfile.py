@@ -24,7 +24,7 @@ def load(host: Host) -> Reservation | None:
     return codec.read_state(Reservation, host.paths.forming, host.files.read(host.paths.forming))
 
 
-def held(host: Host) -> Reservation | None:
+def in_force(host: Host) -> Reservation | None:
     """The reservation in force. One that a fast clock made is ignored."""
     reservation, now = load(host), host.clock.now()
     if reservation is None or not now < reservation.until <= now + 2 * RESERVED_FOR:
@@ -59,7 +59,7 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
             "it knows of an etcd root already",
             "`keel mesh etcd status` names the signer: form on that node",
         )
-    existing, now = held(host), host.clock.now()
+    existing, now = in_force(host), host.clock.now()
     if existing is not None and existing.by != by:
         other = node.view.by_key(existing.by)
         raise Refused(

@@ -22,7 +22,7 @@ MAX_CANDIDATES = 8
 
 def signer_of(state: State) -> SigningKey | None:
     """The signer's key. Before this node's first grant it is only a hint from the roster."""
-    return obeyed(state) or next((member.key for member in candidates(state)), None)
+    return verified_signer(state) or next((member.key for member in candidates(state)), None)
 
 
 def lost(state: State) -> SigningKey | None:
@@ -30,14 +30,14 @@ def lost(state: State) -> SigningKey | None:
     node = state.node
     if node.is_removed:
         return None
-    accepted = obeyed(state)
+    accepted = verified_signer(state)
     keys = _claimants(node) if accepted is None else (accepted,)
     if any(node.view.by_key(key) is not None for key in keys):
         return None
     return next((key for key in keys if key in node.view.removed), None)
 
 
-def why_none(state: State) -> str:
+def why_no_signer(state: State) -> str:
     gone = lost(state)
     return (
         UNKNOWN
@@ -62,7 +62,7 @@ def candidates(state: State) -> tuple[Member, ...]:
     """The members to ask for a grant. Without a root this node cannot verify who claims to be the
     signer, so it tries them all."""
     node = state.node
-    accepted = obeyed(state)
+    accepted = verified_signer(state)
     # A statement of this node's that it does not obey is for a root that it has given up.
     keys = (accepted,) if accepted else [key for key in _claimants(node) if key != node.key]
     return tuple(filter(None, map(node.view.by_key, keys)))[:MAX_CANDIDATES]
@@ -74,25 +74,25 @@ def signer_member(state: State) -> Member | None:
     return None if key is None else state.node.view.by_key(key)
 
 
-def held_epoch(state: State) -> int:
+def signer_epoch(state: State) -> int:
     statement = current_statement(state)
     return 0 if statement is None else statement.epoch
 
 
-def obeyed(state: State) -> SigningKey | None:
+def verified_signer(state: State) -> SigningKey | None:
     """The signer's key according to a verified statement."""
     statement = current_statement(state)
     return None if statement is None else statement.ed25519
 
 
-def obeyed_root(state: State) -> Fingerprint | None:
+def newest_root(state: State) -> Fingerprint | None:
     statement = current_statement(state)
     return (
         None if statement is None else max(statement.generations, key=lambda root: root.number).root
     )
 
 
-def is_told(host: Host, node: Node) -> bool:
+def is_published(host: Host, node: Node) -> bool:
     """Whether the signer's statement is in the roster, which is the last step of making a root."""
     return files.load_signer_statement(host) in node.roster.raws.values()
 
@@ -147,7 +147,7 @@ def signing_issuer(
     """The certificate's root, unless that one no longer signs."""
     signs = signing_root(state, programs=programs)
     signing = state.roots if signs is None else (signs,)
-    return next((root for root in signing if certs.issued(certificate, root)), None)
+    return next((root for root in signing if certs.is_issued_by(certificate, root)), None)
 
 
 def algorithm(state: State, *, programs: bool = False) -> Algorithm:

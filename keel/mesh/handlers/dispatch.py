@@ -10,9 +10,9 @@ from msgspec import Struct, field
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import catchup, exchange, messages
-from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterAsk
+from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
 from keel.mesh.channel.handlertypes import Handler, Request
-from keel.mesh.channel.limits import ADMITS, QUICK, ConcurrencyLimits
+from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
 from keel.mesh.channel.messages import Message
 from keel.mesh.channel.refusals import plain, refusal_of
 from keel.mesh.etcdca import enrol
@@ -25,7 +25,7 @@ from keel.mesh.membership import roster
 from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import lastpass, selfrecord, store
 from keel.mesh.node.store import Node
-from keel.mesh.wireguard.tunnel import take_records
+from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import Capability, SigningKey
@@ -34,7 +34,7 @@ from keel.unitnames import SYNC_UNIT
 JOIN = "join"  # etcd's part of a join is limited like a kind of message
 
 
-class Doors(Struct, frozen=True, kw_only=True):
+class Handlers(Struct, frozen=True, kw_only=True):
     """The handlers of the messages about etcd, by kind, and the limits of all kinds."""
 
     etcd: Mapping[str, Handler]
@@ -42,7 +42,7 @@ class Doors(Struct, frozen=True, kw_only=True):
 
 
 def receive(
-    host: Host, spec: Spec, doors: Doors, path: str, source: IPv6Address, body: bytes
+    host: Host, spec: Spec, doors: Handlers, path: str, source: IPv6Address, body: bytes
 ) -> tuple[int, bytes]:
     """The HTTP status and body of the answer, which is signed if the sender is authenticated."""
     serves: dict[str, type]
@@ -52,7 +52,7 @@ def receive(
         case exchange.HELLO_PATH:
             serves = {exchange.HELLO: Hello}
         case exchange.ROSTER_PATH:
-            serves = {exchange.ROSTER: RosterAsk}
+            serves = {exchange.ROSTER: RosterRequest}
         case exchange.ETCD_PATH:
             serves = {kind: handler.body for kind, handler in doors.etcd.items()}
         case _:
@@ -86,19 +86,19 @@ def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKe
 
 
 def _handle(
-    host: Host, spec: Spec, doors: Doors, node: Node, message: Message, body: object
+    host: Host, spec: Spec, doors: Handlers, node: Node, message: Message, body: object
 ) -> object:
     kind, sender = message.kind, message.sender
     bound = doors.etcd[kind].bound if kind in doors.etcd else QUICK
     with doors.turns.taken(kind, sender, bound, host.clock.monotonic()):
         if isinstance(body, Hello):
             return _hello(host, spec, sender, body)
-        if isinstance(body, RosterAsk):
+        if isinstance(body, RosterRequest):
             if body.records:
-                node, _ = take_records(host, spec, body.records, sender)
+                node, _ = merge_records(host, spec, body.records, sender)
             return exchange.reply_to(node.roster, body)
         member = next(member for member in node.view.members if member.key == sender)
-        catchup.refuse(host, member.display)
+        catchup.refuse_while_behind(host, member.display)
         if node.is_removed:
             text = "it was removed from the mesh itself"
             raise Refused("node-removed", text, "`keel mesh sync`, then ask again")
@@ -106,19 +106,19 @@ def _handle(
         return doors.etcd[kind].act(request)
 
 
-def _etcd_part(doors: Doors, host: Host, node: Node, claim: Claim) -> EtcdPart:
+def _etcd_part(doors: Handlers, host: Host, node: Node, claim: Claim) -> EtcdPart:
     """A joiner that the limit refuses becomes a member anyway, and its tend asks for the rest."""
-    with doors.turns.taken(JOIN, claim.ed25519, ADMITS, host.clock.monotonic()):
-        return bootstrap.give_etcd_part(host, node, claim)
+    with doors.turns.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
+        return bootstrap.admit(host, node, claim)
 
 
 def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnswer:
     """A claimant's first hello confirms its join; a member's brings its newest self record."""
-    if inviter.confirm(host, spec, sender, body.record, enrol.to_relay):
-        bootstrap.joined(host, sender)
+    if inviter.confirm(host, spec, sender, body.record, enrol.queue_relay):
+        bootstrap.confirm_join(host, sender)
         host.units.start(SYNC_UNIT, block=False)
     elif body.record is not None:
-        take_records(host, spec, (body.record,), sender)
+        merge_records(host, spec, (body.record,), sender)
     capable = selfrecord.own_capability(host, spec) is Capability.ETCD
     return HelloAnswer(
         digest=roster.digest(store.require(host).roster),

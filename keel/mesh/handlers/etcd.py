@@ -8,7 +8,7 @@ from keel import codec
 from keel.errors import Refused
 from keel.mesh import etcdmsg
 from keel.mesh.channel.handlertypes import Handler, Request
-from keel.mesh.channel.limits import KICKS, LASTS
+from keel.mesh.channel.limits import SLOW, STARTS_PASS
 from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, WorkerRequest
 from keel.mesh.etcdca import (
     credentials,
@@ -20,11 +20,11 @@ from keel.mesh.etcdca import (
     stalesigner,
 )
 from keel.mesh.etcdcluster import (
+    addlearners,
     bootstrap,
     memberplace,
     resetrecord,
     restart,
-    scale,
     signercatchup,
 )
 from keel.mesh.etcdconf import localstatus
@@ -33,7 +33,7 @@ from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceive
 from keel.mesh.etcdmsg.resetmessages import LOG, AskReset, LogAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
-from keel.mesh.etcdstate.signer import held_epoch, signer_of
+from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART, ROTATION, TYPED
 from keel.mesh.membership.truststore import may_ask
@@ -42,7 +42,7 @@ from keel.mesh.node import selfrecord, store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
 from keel.mesh.rotation import member
-from keel.mesh.wireguard.tunnel import take_records
+from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.types import SigningKey
 from keel.unitnames import FAST_TIMER, SYNC_UNIT
@@ -52,33 +52,41 @@ def kinds() -> Mapping[str, Handler]:
     """The handler of each kind of message under /v1/etcd."""
     return {
         etcdmsg.PROBE: Handler(body=etcdmsg.Probe, act=_probe),
-        bootstrap.CLUSTER: Handler(body=etcdmsg.TakeRecord, act=_store_record, bound=KICKS),
-        enrol.ENROLL: Handler(body=etcdmsg.Enroll, act=_enroll, bound=KICKS),
-        enrol.GRANT: Handler(body=etcdmsg.TakeGrant, act=_store_grant, bound=KICKS),
-        bootstrap.GIVE_UP: Handler(body=etcdmsg.GiveUp, act=_give_up, bound=LASTS),
-        stalesigner.TELL: Handler(body=etcdmsg.Tell, act=signercatchup.tell),
+        bootstrap.CLUSTER: Handler(body=etcdmsg.TakeRecord, act=_store_record, bound=STARTS_PASS),
+        enrol.ENROLL: Handler(body=etcdmsg.Enroll, act=_enroll, bound=STARTS_PASS),
+        enrol.GRANT: Handler(body=etcdmsg.TakeGrant, act=_store_grant, bound=STARTS_PASS),
+        bootstrap.GIVE_UP: Handler(body=etcdmsg.GiveUp, act=_give_up, bound=SLOW),
+        stalesigner.TELL: Handler(body=etcdmsg.Tell, act=signercatchup.give_evidence),
         RESTART: Handler(body=Ask, act=restart.answer),
-        signermove.HAND_OVER: Handler(body=signermove.HandOver, act=signermove.take),
-        signermove.SIGN_ON: Handler(body=signermove.SignOn, act=signermove.sign_on, bound=KICKS),
+        signermove.HAND_OVER: Handler(body=signermove.HandOver, act=signermove.handle_hand_over),
+        signermove.SIGN_ON: Handler(
+            body=signermove.SignOn, act=signermove.handle_sign_on, bound=STARTS_PASS
+        ),
         credentialmessages.SIGN: Handler(
-            body=credentialmessages.SignCredential, act=_credentials, bound=KICKS
+            body=credentialmessages.SignCredential, act=_credentials, bound=STARTS_PASS
         ),
         credentialmessages.REVOKE: Handler(
-            body=credentialmessages.RevokeCredential, act=_credentials, bound=KICKS
+            body=credentialmessages.RevokeCredential, act=_credentials, bound=STARTS_PASS
         ),
         credentialmessages.LIST: Handler(body=Ask, act=_credentials),
-        credentialmessages.HELD: Handler(body=Ask, act=lambda req: credentials.kept(req.host)),
+        credentialmessages.HELD: Handler(
+            body=Ask, act=lambda req: credentials.report_programs(req.host)
+        ),
         ROTATION: Handler(body=Ask, act=member.answer),
-        revocation.REVOKE: Handler(body=etcdmsg.Revoke, act=revocation.obey, bound=KICKS),
+        revocation.REVOKE: Handler(
+            body=etcdmsg.Revoke, act=revocation.handle_revoke, bound=STARTS_PASS
+        ),
         formmessages.RESERVE: Handler(body=formmessages.Reserve, act=_reserve),
         formmessages.ENROLMENT: Handler(body=Ask, act=_enrolment),
-        formmessages.ENROLLED: Handler(body=etcdmsg.TakeGrant, act=_store_form_grant, bound=KICKS),
-        formmessages.REPORT: Handler(body=formmessages.Measure, act=measure.answer, bound=LASTS),
-        memberplace.PLACE: Handler(body=etcdmsg.AskPlace, act=_queue_position, bound=KICKS),
-        memberplace.REPLACE: Handler(body=etcdmsg.AskReplace, act=_replace, bound=LASTS),
-        LOG: Handler(body=Ask, act=_log, bound=LASTS),
+        formmessages.ENROLLED: Handler(
+            body=etcdmsg.TakeGrant, act=_store_form_grant, bound=STARTS_PASS
+        ),
+        formmessages.REPORT: Handler(body=formmessages.Measure, act=measure.answer, bound=SLOW),
+        memberplace.PLACE: Handler(body=etcdmsg.AskPlace, act=_queue_position, bound=STARTS_PASS),
+        memberplace.REPLACE: Handler(body=etcdmsg.AskReplace, act=_replace, bound=SLOW),
+        LOG: Handler(body=Ask, act=_log, bound=SLOW),
         TYPED: Handler(body=Ask, act=_typed),
-        resetrecord.NAME: Handler(body=AskReset, act=resetrecord.answer, bound=LASTS),
+        resetrecord.NAME: Handler(body=AskReset, act=resetrecord.answer, bound=SLOW),
     }
 
 
@@ -97,7 +105,7 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         window_open=store.change_is_pending(host),
         stage=cluster.stage,
         epoch=cluster.epoch if savereceived.record_is_newest(host, cluster) else 0,
-        holder_epoch=held_epoch(state),
+        holder_epoch=signer_epoch(state),
         crl_number=crl.number if crl else 0,
         sees_leader=health is not None and bool(health.leader),
         formation=cluster.formation,
@@ -116,7 +124,7 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
     """Store the signer's cluster record; the tend starts etcd with it."""
     host, body = request.host, request.body
     if body.introductions:
-        take_records(host, request.spec, body.introductions, request.member.key)
+        merge_records(host, request.spec, body.introductions, request.member.key)
     with store.locked(host, "the mesh"):
         checked = savereceived.store_record(host, request.node, body.record)
         cluster = files.load_cluster(host)
@@ -141,7 +149,7 @@ def _enroll(request: Request) -> etcdmsg.EnrollAnswer:
 
 def _store_grant(request: Request) -> etcdmsg.TakeGrantAnswer:
     """Store the grant that the inviter fetched from the signer."""
-    reply = enrol.take(request.host, request.node, request.body.grant, request.member.key)
+    reply = enrol.accept_grant(request.host, request.node, request.body.grant, request.member.key)
     kick_tend(request.host)
     return reply
 
@@ -155,7 +163,7 @@ def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
 def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
     """The sender's position in the learner queue. If it has none yet, a tend gives it one."""
     signing.require_authority(request.host)
-    position = scale.place(request.host, request.member.key)
+    position = addlearners.queue_position(request.host, request.member.key)
     if position.cluster and position.place is None:
         kick_tend(request.host)
     return position
@@ -177,7 +185,7 @@ def _typed(request: Request) -> TypedAnswer:
 
 def _replace(request: Request) -> etcdmsg.ReplaceAnswer:
     dry_run = request.body.dry_run
-    return scale.replace_member(request.host, request.node, request.member, dry_run=dry_run)
+    return addlearners.replace_member(request.host, request.node, request.member, dry_run=dry_run)
 
 
 def _reserve(request: Request) -> formmessages.ReserveAnswer:
@@ -220,7 +228,7 @@ def _authorize_form(host: Host, node: Node, sender: SigningKey) -> None:
             "the node that forms is no trust root of this member",
             "`keel mesh trust add --root` on this member, naming the node that forms",
         )
-    reservation = reservationfile.held(host)
+    reservation = reservationfile.in_force(host)
     if signer_of(State(host, node)) != sender and (reservation is None or reservation.by != sender):
         raise Refused(
             "form-not-reserved",

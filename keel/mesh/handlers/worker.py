@@ -36,7 +36,7 @@ def answer(host: Host, name: str) -> bytes:
             marker = files.read_marker(host)
             return b"" if marker is None else codec.dumps(marker)
         case WorkerRequest.LOG:
-            return codec.dumps(salvage.look(host))
+            return codec.dumps(salvage.inspect_data(host))
         case WorkerRequest.TYPED:
             return codec.dumps(commandlog.TypedAnswer(commands=commandlog.read(host)))
         case WorkerRequest.HALT:

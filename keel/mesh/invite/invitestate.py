@@ -76,7 +76,7 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)
 
 
-@secretcache.remembered
+@secretcache.cache_until_forgotten
 def parse_invite(raw: bytes) -> InviteState:
     return codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)
 

@@ -11,18 +11,18 @@ from keel.publicrecord import StateRecord
 from keel.types import InviteId, MeshId, SigningKey
 
 
-class Pending(StateRecord, frozen=True, kw_only=True):
+class PendingJoin(StateRecord, frozen=True, kw_only=True):
     invite: InviteId
     inviter: SigningKey
     admitted: Admitted | None = None
 
 
-def load(host: Host, mesh: MeshId) -> Pending | None:
+def load(host: Host, mesh: MeshId) -> PendingJoin | None:
     path = _file(host, mesh)
-    return codec.read_state(Pending, path, host.files.read(path))
+    return codec.read_state(PendingJoin, path, host.files.read(path))
 
 
-def save(host: Host, mesh: MeshId, pending: Pending) -> None:
+def save(host: Host, mesh: MeshId, pending: PendingJoin) -> None:
     host.files.write(_file(host, mesh), codec.dumps(pending))
 
 

@@ -90,6 +90,6 @@ def _found_mesh(host: Host, spec: Spec) -> Node:
         nonce=Nonce(host.random.bytes(16).hex()),
     )
     store.save_trust(host, TrustStore())
-    lastpass.note(host)
+    lastpass.note_tend(host)
     store.save_genesis(host, dsse.encode(dsse.seal(GENESIS, genesis, identity.signing)))
     return store.require(host)

@@ -49,7 +49,7 @@ GiveEtcdPart = Callable[[Host, Node, Claim], EtcdPart]
 RelayEnrolment = Callable[[Host, Claim], None]
 
 
-class EtcdWords(Struct, frozen=True, kw_only=True):
+class TokenEtcdInfo(Struct, frozen=True, kw_only=True):
     """What a token says about etcd. The joiner pins `root`; the rest are hints."""
 
     hint: EtcdHint = EtcdHint.NONE
@@ -62,7 +62,9 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
     token: Secret
 
 
-def make_invite(host: Host, spec: Spec, etcd: EtcdWords, *, life: timedelta) -> Done[MadeInvite]:
+def make_invite(
+    host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta
+) -> Done[MadeInvite]:
     refuse_wrong_clock(host)
     endpoints = selfrecord.own_endpoints(host, spec)
     if not endpoints:
@@ -184,7 +186,7 @@ def redeem_request(
             claim = _new_claim(node, request, now)
             save_invite(host, replace(state, phase=Phase.CLAIMED, claim=claim))
             host.units.start(PASSES_UNIT, block=False)  # the confirmation will need a pass
-        tunnel.follow(host, spec, node)
+        tunnel.update_peers(host, spec, node)
     admitted = Admitted(
         admission=claim.admission,
         genesis=node.roster.founding.raw,
@@ -205,13 +207,13 @@ def confirm(
             if claim is None or claim.ed25519 != key or not invitestate.open_at(state, now):
                 continue
             records = (claim.admission,) if record is None else (claim.admission, record)
-            node, _ = store.merge_held(host, node, records)
+            node, _ = store.merge_locked(host, node, records)
             try:
                 relay(host, claim)
             except KeelError as error:  # A3
                 host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
             save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
-            tunnel.follow(host, spec, node)
+            tunnel.update_peers(host, spec, node)
             return True
     return False
 

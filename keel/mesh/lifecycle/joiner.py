@@ -24,7 +24,7 @@ from keel.mesh.channel.exchange import HELLO, JOIN_PATH, Hello, HelloAnswer
 from keel.mesh.invite import messages, pendingjoin
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
-from keel.mesh.invite.pendingjoin import Pending
+from keel.mesh.invite.pendingjoin import PendingJoin
 from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, joinplan
 from keel.mesh.membership import members, roster
@@ -134,7 +134,9 @@ def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
     return Done(value=names, changed=tuple(f"pending-join/{name} discarded" for name in names))
 
 
-def _confirm_again(host: Host, node: Node, token: Token, pending: Pending | None) -> Joined | None:
+def _confirm_again(
+    host: Host, node: Node, token: Token, pending: PendingJoin | None
+) -> Joined | None:
     """For a node that is in the mesh already. None if it has to redeem the token all the same."""
     if pending is None and node.view.by_key(token.inviter) is None:
         return None
@@ -156,7 +158,7 @@ def _first_contact(
     with store.locked(host, "the mesh"):
         identity = _identity(host, token.mesh, before)
         if before is None:  # on a member this could overwrite an open confirmation
-            pending = Pending(invite=token.invite, inviter=token.inviter)
+            pending = PendingJoin(invite=token.invite, inviter=token.inviter)
             pendingjoin.save(host, token.mesh, pending)
         request = partial(
             JoinRequest,
@@ -182,7 +184,7 @@ def _first_contact(
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
     with store.locked(host, "the mesh"):
-        granted = Pending(invite=token.invite, inviter=token.inviter, admitted=admitted)
+        granted = PendingJoin(invite=token.invite, inviter=token.inviter, admitted=admitted)
         host.files.make_dir(host.paths.pending_join(token.mesh))
         pendingjoin.save(host, token.mesh, granted)
     return admitted
@@ -245,7 +247,7 @@ def _redeem(
 
 def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -> Node:
     try:
-        records = roster.founded(admitted.genesis, token.mesh)
+        records = roster.from_genesis(admitted.genesis, token.mesh)
     except (BadValue, BadSignature, Refused) as error:
         raise PeerError("the inviter", "wrong-genesis", error.summary()) from error
     records = roster.merge(records, (*admitted.roster, admitted.admission)).roster
@@ -265,7 +267,7 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
         store.save_trust(host, trust)
         store.save_roster(host, records)
         node = selfrecord.refresh(host, spec, node)
-        lastpass.note(host)
+        lastpass.note_tend(host)
         store.save_genesis(host, admitted.genesis)
         # The connection is from the temporary address. And a handshake with this node's own key
         # and the old preshared key would fail, and cost WireGuard five seconds.
@@ -296,7 +298,7 @@ def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> No
     if node.told_removed:
         removed.forget(host)
     if not clockcheck.judge_clock(host).heard:  # else a sync has the times of more members
-        clockcheck.keep_clocks(host, (reply.time,), asked=sent)
+        clockcheck.save_offsets(host, (reply.time,), asked=sent)
 
 
 def _try_seconds(host: Host, deadline: Deadline) -> float:

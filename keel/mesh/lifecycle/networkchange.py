@@ -31,19 +31,19 @@ def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
             return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
 
 
-def raise_all(host: Host, spec: Spec) -> None:
+def mesh_up(host: Host, spec: Spec) -> None:
     """`keel mesh up`. A change that lost its timer in a reboot is undone before any peer is set."""
     undone = commitconfirm.undo_abandoned(host, spec)
     if undone is not None:
         host.console.say(f"{undone} was undone")
     with store.locked(host, "the mesh"):
         if host.wireguard.show(spec.network.wireguard.interface) is None:
-            catchup.mark(host)
-        commitconfirm.put_right(host, spec)
+            catchup.mark_behind(host)
+        commitconfirm.apply_state(host, spec)
         lastpass.note_boot(host)
 
 
-def plan_raise(host: Host, spec: Spec) -> Plan:
+def plan_mesh_up(host: Host, spec: Spec) -> Plan:
     """If a change has to be undone, that is the whole plan: its file may be unreadable."""
     undone = commitconfirm.plan_undo_abandoned(host)
     if undone:

@@ -151,4 +151,4 @@ def open_as(cls: type[T], envelope: Envelope, kind: str, key: SigningKey) -> T:
 def reopen(cls: type[T], raw: bytes) -> T:
     """Parse an envelope that was verified before it was stored."""
     payload = decode(raw, max_bytes=len(raw)).payload
-    return codec.again(cls, payload, max_bytes=len(payload), strict=True)
+    return codec.loads_cached(cls, payload, max_bytes=len(payload), strict=True)

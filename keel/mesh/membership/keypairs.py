@@ -85,13 +85,13 @@ def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
     return True
 
 
-@secretcache.remembered
+@secretcache.cache_until_forgotten
 def _expand_seed(seed: bytes) -> tuple[SigningKey, nacl.signing.SigningKey]:
     signer = nacl.signing.SigningKey(seed)
     return SigningKey(signer.verify_key.encode().hex()), signer
 
 
-@secretcache.remembered
+@secretcache.cache_until_forgotten
 def _wg_public(scalar: bytes) -> WgKey:
     return WgKey(base64.b64encode(bytes(public.PrivateKey(scalar).public_key)).decode())
 

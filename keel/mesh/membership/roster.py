@@ -61,7 +61,7 @@ class Merged(Struct, frozen=True, kw_only=True):
     refused: Mapping[bytes, KeelError]
 
 
-def founded(genesis_raw: bytes, mesh: MeshId | None = None) -> Roster:
+def from_genesis(genesis_raw: bytes, mesh: MeshId | None = None) -> Roster:
     """The roster of a genesis alone, which has to be that of `mesh` if that is given."""
     founding = read_genesis(genesis_raw)
     if mesh is not None and founding.mesh != mesh:

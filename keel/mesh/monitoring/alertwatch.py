@@ -58,7 +58,7 @@ def _is_alert_due(host: Host, node: Node) -> bool:
 def report_silent_tend(host: Host) -> None:
     """If the tend no longer runs, replace its stale metrics with that warning."""
     if lastpass.silent_seconds(host) is not None:
-        write_textfile(host, lastpass.last(host), {"tend-silent"})
+        write_textfile(host, lastpass.last_tend(host), {"tend-silent"})
 
 
 def gauge(name: str, text: str, value: float, **labels: str) -> Gauge:

@@ -46,7 +46,7 @@ class TypedAnswer(Struct, frozen=True, kw_only=True):
     commands: tuple[TypedCommand, ...]
 
 
-def note(host: Host, command: str, user: str, status: Exit) -> None:
+def log_command(host: Host, command: str, user: str, status: Exit) -> None:
     """Log a finished command. A failure to log must not make it fail."""
     text = f"{user}: {command}: {OUTCOMES.get(status, f'exit status {status}')}"
     with contextlib.suppress(KeelError):

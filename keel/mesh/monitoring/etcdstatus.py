@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.etcdca import credentials, enrol, signerexport
-from keel.mesh.etcdcluster import memberlist, memberplace, quorumpolicy, stalemember
+from keel.mesh.etcdcluster import diskage, memberlist, memberplace, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
@@ -25,7 +25,7 @@ from keel.mesh.membership.members import Member, name_of
 from keel.mesh.monitoring import signerview
 from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node, others
-from keel.mesh.rotation import lastlook
+from keel.mesh.rotation import laststatus
 from keel.outcome import Waiting
 from keel.ports import Host, UnitState
 from keel.ports.etcd import EtcdStatus
@@ -75,7 +75,7 @@ class ListedMember(Struct, frozen=True, kw_only=True):
     """None when it did not answer the ping."""
 
 
-class EtcdSeen(Struct, frozen=True, kw_only=True):
+class EtcdReport(Struct, frozen=True, kw_only=True):
     phase: Phase
     roles: Roles
     waiting: tuple[Waiting, ...]
@@ -89,7 +89,7 @@ class EtcdSeen(Struct, frozen=True, kw_only=True):
     successor: str | None = None
     """The signer's name, on a former signer that still has the root's key."""
     root_unexported: bool = False
-    rotation: lastlook.LastLook | None = None
+    rotation: laststatus.RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[credentials.ProgramCertificate, ...] = ()
     crl_number: int = 0
@@ -155,7 +155,7 @@ def collect(
     local: LocalStatus,
     unit: UnitState,
     failures: Failures | None,
-) -> EtcdSeen:
+) -> EtcdReport:
     """A damaged state file is reported as a failure, not raised: status is there to show it.
     `failures`: those of the tend, if the caller has loaded them."""
     roles = {key: Role(reply) for key, reply in replies.items() if reply in set(Role)}
@@ -169,31 +169,36 @@ def collect(
             code=error.code, subject="status", text=text, remedy=remedy, since=now, last=now
         )
         entries = (*failures.entries, damage) if failures else (damage,)
-        return EtcdSeen(phase=Phase.WAITING, roles=roles, waiting=(wait,), failures=entries)
+        return EtcdReport(phase=Phase.WAITING, roles=roles, waiting=(wait,), failures=entries)
 
 
 def _collect(
     state: State, roles: Roles, local: LocalStatus, unit: UnitState, failures: Failures
-) -> EtcdSeen:
+) -> EtcdReport:
     host, node, stage, crl = state.host, state.node, state.cluster.stage, state.crl
     if crl is None and (raw := files.load_crl(host)):
         crl = crls.read_crl(raw, state.roots)  # raises what is wrong with it
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
-    known = MemberList() if stage is Stage.IDLE else memberlist.known(host, local.status, voters)
+    known = (
+        MemberList() if stage is Stage.IDLE else memberlist.best_known(host, local.status, voters)
+    )
     roles = {**roles, node.key: _role(stage, local.status)}
     capable = selfrecord.own_capability(host, state.spec) is Capability.ETCD
     phase = _phase(state, local.status, known, capable)
     signer = signer_member(state)
     signer_name = signer.display if signer else "a signer of the etcd root"
     lost = signerview.find_lost(state, [key for key in roles if roles[key] is not Role.NONE])
-    waiting = [*(_local_waits(state, local, unit) if capable else ()), *enrol.waiting(state)]
+    waiting = [
+        *(_local_waits(state, local, unit) if capable else ()),
+        *enrol.pending_requests(state),
+    ]
     if not (waiting or lost) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
     if known.leader:  # that a learner waits for its vote shows in its role
         over = (localetcdplan.A_LEADER, localetcdplan.A_VOTE)
         waiting = [wait for wait in waiting if wait.what not in over]
     moved = state.signing_record is not None and state.signing_record.ed25519 != node.key
-    return EtcdSeen(
+    return EtcdReport(
         phase=phase,
         roles=roles,
         waiting=() if phase is Phase.REMOVED else tuple(waiting),
@@ -205,17 +210,17 @@ def _collect(
         signer=signer.display if signer else None,
         lost_signer=lost,
         successor=signer_name if moved and host.files.names(host.paths.roots) else None,
-        root_unexported=stage is Stage.FORMED and signerexport.is_missing(state),
-        rotation=lastlook.load(host),
+        root_unexported=stage is Stage.FORMED and signerexport.is_overdue(state),
+        rotation=laststatus.load(host),
         certificates=tuple(certificates(state)),
-        programs=credentials.issued(host),
+        programs=credentials.list_certificates(host),
         crl_number=crl.number if crl else 0,
         crl_next_update=crl.next_update if crl else None,
         status=local.status,
         refuses_keel=local.barred,
         starting=stage is Stage.FORMED and unit.comes_up,
-        disk_restored=stage is not Stage.IDLE and stalemember.is_restored(host, node),
-        corrupt_ids=localstatus.corrupt_by(host, local.status) if local.status else frozenset(),
+        disk_restored=stage is not Stage.IDLE and diskage.is_restored(host, node),
+        corrupt_ids=localstatus.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=localetcd.settings_without_effect(host, unit) if capable else (),
     )
 
@@ -281,7 +286,7 @@ def _admission_wait(state: State, phase: Phase, roles: Roles, signer: str) -> Wa
         return Waiting(what="a place in the cluster", waiting_for=signer, why=why)
     if phase is not Phase.READY:
         return None
-    wait = memberplace.own_wait(state.host, state.node.key, signer)
+    wait = memberplace.queue_wait(state.host, state.node.key, signer)
     if wait is None and any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
         why = "others formed the cluster; this node is in the queue"
         return Waiting(what="a place in the cluster", waiting_for=signer, why=why)

@@ -16,13 +16,13 @@ from keel.mesh.etcdcluster.memberlist import Source
 from keel.mesh.etcdconf import localetcdplan
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
 from keel.mesh.monitoring import etcdstatus
-from keel.mesh.monitoring.etcdstatus import EtcdSeen, ListedMember, Phase, Role
+from keel.mesh.monitoring.etcdstatus import EtcdReport, ListedMember, Phase, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warningcatalog import ALARMS, Warning, of_failure, warn
 from keel.mesh.node import clockskew
 from keel.mesh.rotation import phases
-from keel.mesh.rotation.lastlook import LastLook
+from keel.mesh.rotation.laststatus import RotationSummary
 from keel.outcome import Waiting
 from keel.ports.etcderrors import NAMELESS, Alarm, alarm_in
 from keel.ports.etcdids import PEER_PORT, id_text
@@ -53,7 +53,7 @@ UNRENEWED = (
 
 
 def add_to(
-    mesh_warnings: Iterable[Warning], spec: Spec, mesh: MeshReport, etcd: EtcdSeen, now: datetime
+    mesh_warnings: Iterable[Warning], spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime
 ) -> tuple[Warning, ...]:
     """The mesh's warnings and then etcd's, each with its consequences for the cluster."""
     warnings, mode = list(mesh_warnings), spec.installation.mode
@@ -64,7 +64,7 @@ def add_to(
     return tuple(_with_effect_on_signing(warning, mesh, etcd) for warning in warnings)
 
 
-def _etcd_warnings(mesh: MeshReport, etcd: EtcdSeen, now: datetime) -> Iterator[Warning]:
+def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
     causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(etcd)]
     yield from causes
     if not causes and not (etcd.in_cluster and etcd.silent_voters):  # else those explain the waits
@@ -82,7 +82,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdSeen, now: datetime) -> Iterator[
         yield warn("crl-old", detail=codec.format_time(etcd.crl_next_update))
 
 
-def _availability(mesh: MeshReport, etcd: EtcdSeen) -> list[Warning]:
+def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:
     """What keeps the cluster or this member from serving, or would after one more failure."""
     if etcd.phase is Phase.REMOVED:
         return [warn("etcd-removed")]
@@ -109,24 +109,26 @@ def _availability(mesh: MeshReport, etcd: EtcdSeen) -> list[Warning]:
     return warnings
 
 
-def _unit_changes(etcd: EtcdSeen) -> Iterator[Warning]:
+def _unit_changes(etcd: EtcdReport) -> Iterator[Warning]:
     if localetcdplan.UNGUARDED in etcd.waiting:
         yield warn("etcd-unguarded")
-    if localetcdplan.UNGUARDED_UNLAID in etcd.waiting:  # a restart needs keel's drop-in back first
+    if (
+        localetcdplan.UNGUARDED_NO_DROP_IN in etcd.waiting
+    ):  # a restart needs keel's drop-in back first
         yield warn("etcd-unguarded", remedy="`keel mesh etcd tend`, then `systemctl restart etcd`")
     for wait in etcd.waiting:
         if wait.what == localetcdplan.UNIT_CHANGED:
             yield warn("etcd-unit-changed", detail=wait.why)
 
 
-def _is_down(mesh: MeshReport, etcd: EtcdSeen) -> bool:
+def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
     """Whether the local etcd does not serve, for another reason than a lost quorum."""
     if etcd.status is None:
         return etcd.roles.get(mesh.node.key) is not Role.STARTING
     return etcd.status.leader == 0 and etcd.known.leader != 0
 
 
-def _why_down(etcd: EtcdSeen) -> Warning:
+def _why_down(etcd: EtcdReport) -> Warning:
     detail, remedy = "no answer on [::1]:2379", ""
     if etcd.status is not None:
         detail = "it hears no leader, and the cluster has one"
@@ -137,7 +139,7 @@ def _why_down(etcd: EtcdSeen) -> Warning:
     elif localetcdplan.MASKED in etcd.waiting:
         detail = "its unit is masked, and keel takes no operator's mask off"
         remedy = "`systemctl unmask etcd`, then `keel mesh etcd tend`"
-    elif localetcdplan.ENDS in etcd.waiting:
+    elif localetcdplan.CRASHING in etcd.waiting:
         detail, remedy = "it ends whenever it is started", DAMAGED
     elif wait := next((wait for wait in etcd.waiting if wait.remedy), None):
         detail, remedy = wait.why, wait.remedy
@@ -146,7 +148,7 @@ def _why_down(etcd: EtcdSeen) -> Warning:
     return warn("etcd-down", detail=detail, remedy=remedy)
 
 
-def _alarms(etcd: EtcdSeen) -> Iterator[Warning]:
+def _alarms(etcd: EtcdReport) -> Iterator[Warning]:
     names = {member.id: member.name for member in etcd.members}
     alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors if etcd.status else ())))
     if (NAMELESS, Alarm.CORRUPT) in alarms:
@@ -164,7 +166,7 @@ def _alarms(etcd: EtcdSeen) -> Iterator[Warning]:
         yield warn(ALARMS[alarm], subject=subject, remedy=remedy)
 
 
-def _no_quorum(mesh: MeshReport, etcd: EtcdSeen, needed: str) -> Warning:
+def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> Warning:
     """Without a leader no voter serves, so blame only the unreachable ones if they explain it."""
     blamed = [voter for voter in etcd.silent_voters if voter.address != mesh.node.address]
     unreachable = [voter for voter in blamed if voter.role is None]
@@ -210,7 +212,7 @@ def _unknown_member_code(mesh: MeshReport) -> str:
     return "etcd-stranger" if mesh.rosters_agree else "etcd-unknown-here"
 
 
-def _membership(mesh: MeshReport, etcd: EtcdSeen) -> Iterator[Warning]:
+def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Warning]:
     # The signer's record lists only members that keel added, and may be newer than this roster.
     if etcd.known.source is not Source.RECORD:
         for entry in etcd.members:
@@ -224,7 +226,7 @@ def _membership(mesh: MeshReport, etcd: EtcdSeen) -> Iterator[Warning]:
         yield warn("restored")
 
 
-def _signer(etcd: EtcdSeen) -> Iterator[Warning]:
+def _signer(etcd: EtcdReport) -> Iterator[Warning]:
     if lost := etcd.lost_signer:
         detail = "when the first one ends no member says just now"
         if lost.first_expiry is not None:
@@ -244,7 +246,7 @@ def _waiting(wait: Waiting) -> Warning:
     return warn("etcd-waits", subject=wait.what, detail=detail, remedy=wait.remedy or wait.why)
 
 
-def _certificates(etcd: EtcdSeen, now: datetime) -> Iterator[Warning]:
+def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
     for kind, certificate in etcd.certificates:
         if kind == etcdstatus.ROOT:
             yield from _root(certificate, now)
@@ -275,7 +277,7 @@ def _root(root: x509.Certificate, now: datetime) -> Iterator[Warning]:
         yield warn("root-ends", detail=codec.format_time(end))
 
 
-def _rotation(rotation: LastLook, now: datetime) -> Iterator[Warning]:
+def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[Warning]:
     """Warn of a rotation that the operator forgot to finish, or that a member holds up."""
     since, age = codec.time_text(rotation.since), now - rotation.since
     if rotation.phase is phases.Phase.SWITCHED:
@@ -285,7 +287,7 @@ def _rotation(rotation: LastLook, now: datetime) -> Iterator[Warning]:
         yield warn("rotation-waits", subject=", ".join(rotation.waits_for), detail=since)
 
 
-def _effect_on_quorum(warning: Warning, mesh: MeshReport, etcd: EtcdSeen) -> str:
+def _effect_on_quorum(warning: Warning, mesh: MeshReport, etcd: EtcdReport) -> str:
     """The text to append if the warning explains a voter's silence."""
     if not etcd.in_cluster or etcd.refuses_keel or not etcd.known.leader:
         return ""
@@ -303,7 +305,7 @@ def _effect_on_quorum(warning: Warning, mesh: MeshReport, etcd: EtcdSeen) -> str
     return "; without it the cluster has no fault tolerance"
 
 
-def _with_effect_on_signing(warning: Warning, mesh: MeshReport, etcd: EtcdSeen) -> Warning:
+def _with_effect_on_signing(warning: Warning, mesh: MeshReport, etcd: EtcdReport) -> Warning:
     """If the signer is down or blocked, add what waits for it and how long the rest works."""
     if warning.subject != etcd.signer or warning.code not in ("member-down", "member-blocked"):
         return warning

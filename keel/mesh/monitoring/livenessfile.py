@@ -21,5 +21,5 @@ def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]
     """Sample the counters and save them. `answers`: each member's reply or error of just now."""
     answered = [member.wireguard for member in broadcast.answered(answers) if member.wireguard]
     samples = liveness.take(load(host), device, now=host.clock.monotonic(), answered=answered)
-    store.keep_hint(host, host.paths.liveness, codec.dumps(samples))
+    store.save_hint(host, host.paths.liveness, codec.dumps(samples))
     return samples

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 from keel import VERSION
 from keel.mesh.monitoring.alertwatch import Gauge, gauge
-from keel.mesh.monitoring.etcdstatus import EtcdSeen, Phase
+from keel.mesh.monitoring.etcdstatus import EtcdReport, Phase
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 
 
-def gauges(mesh: MeshReport, etcd: EtcdSeen) -> Iterator[Gauge]:
+def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
     yield gauge("keel_build_info", "The version of keel.", 1, version=VERSION)
     states = Counter(report.state for report in mesh.members)
     for state in Liveness:

@@ -29,9 +29,9 @@ from keel.spec.model import AlertChannel, CommandChannel, MailChannel, Spec, Web
 from keel.unitnames import ALERT_UNIT
 
 NAME = "alerts"
-LOOK_SECONDS = 60.0
+STATUS_INTERVAL_SECONDS = 60.0
 """The least time between two full statuses: each pings all members, and passes may come fast."""
-QUIET_SECONDS = 240.0
+QUIET_INTERVAL_SECONDS = 240.0
 """The same while no alert is open and no step fails: just below the slow timer's period."""
 SEND_SECONDS = 30.0
 REMEDY = "see monitor.channels in the spec; `keel mesh etcd alert --test` tries each"
@@ -39,7 +39,7 @@ REMEDY = "see monitor.channels in the spec; `keel mesh etcd alert --test` tries 
 
 def raise_alerts(state: State, failures: Failures) -> StepResult:
     """Take a full status; update alerts, journal and metrics; start the unit that delivers."""
-    host, channels = state.host, names(state.spec)
+    host, channels = state.host, channel_names(state.spec)
     if _is_status_recent(host, failures):
         return nothing(NAME, "looked a moment ago")
     now = host.clock.now()
@@ -57,7 +57,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     if any(alertstate.due(alerts, key, now) for key in channels):
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
-    store.keep_hint(host, host.paths.looked, f"{host.clock.monotonic():.0f}".encode())
+    store.save_hint(host, host.paths.looked, f"{host.clock.monotonic():.0f}".encode())
     # last: a textfile that cannot be written must stop no alert
     write_textfile(host, now, {warning.code for warning in warnings}, gauges)
     if unit_failed:
@@ -75,9 +75,9 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
 def _is_status_recent(host: Host, failures: Failures) -> bool:
     raw = host.files.read(host.paths.looked)
     age = host.clock.monotonic() - float(raw) if raw and raw.isdigit() else -1.0
-    if not 0 <= age < QUIET_SECONDS:
+    if not 0 <= age < QUIET_INTERVAL_SECONDS:
         return False
-    return not (load_alerts(host).open or failures.entries) or age < LOOK_SECONDS
+    return not (load_alerts(host).open or failures.entries) or age < STATUS_INTERVAL_SECONDS
 
 
 def _take_status(
@@ -99,7 +99,7 @@ def deliver(
     host: Host, spec: Spec, *, is_trial: bool = False
 ) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
     """Send each channel what is due, in parallel; return the names of those that accepted it."""
-    labels, alerts, now = names(spec), load_alerts(host), host.clock.now()
+    labels, alerts, now = channel_names(spec), load_alerts(host), host.clock.now()
     due = {key: notices for key in labels if (notices := alertstate.due(alerts, key, now))}
     if is_trial:
         text = "this is a trial; nothing is wrong"
@@ -132,7 +132,7 @@ def deliver(
     return Done(value=tuple(accepted), changed=tuple(f"told {label}" for label in accepted))
 
 
-def names(spec: Spec) -> dict[str, str]:
+def channel_names(spec: Spec) -> dict[str, str]:
     """Each channel's name for people, by its key in alerts.json."""
     channels = enumerate(map(_identify, spec.monitor.channels))
     return {key: f"monitor.channels[{index}], {label}" for index, (key, label) in channels}

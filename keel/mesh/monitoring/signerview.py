@@ -37,7 +37,7 @@ class SignerView(Struct, frozen=True, kw_only=True):
     exported: datetime | None
 
 
-def look(host: Host, node: Node) -> SignerView:
+def describe_signer(host: Host, node: Node) -> SignerView:
     state = State(host, node)
     key = signer.signer_of(state)
     if key is None:

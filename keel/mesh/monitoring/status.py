@@ -18,7 +18,7 @@ from keel.mesh.invite import pendingjoin
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import etcdstatus, liveness, livenessfile, permissions
-from keel.mesh.monitoring.etcdstatus import EtcdSeen
+from keel.mesh.monitoring.etcdstatus import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.warningcatalog import Warning, warn
 from keel.mesh.node import lastpass, pendingchange, selfrecord, setaside, store, units
@@ -67,11 +67,11 @@ class MeshReport(Struct, frozen=True, kw_only=True):
         return down == len(self.members) > 1
 
 
-def whole(host: Host, spec: Spec) -> tuple[MeshReport, EtcdSeen]:
+def collect_all(host: Host, spec: Spec) -> tuple[MeshReport, EtcdReport]:
     return collect_from(State(host, spec=spec))
 
 
-def collect_from(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdSeen]:
+def collect_from(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
     """Collect the status of the mesh and of etcd. The local etcd is asked during the ping."""
     host = state.host
     local: list[LocalStatus] = []
@@ -125,7 +125,7 @@ def collect(
         tcp_bound=host.machine.tcp_bound_now(),
         pending_change=change,
         etcd_roles={key: hello.etcd for key, hello in hellos.items()},
-        units=units.look(host),
+        units=units.inspect_units(host),
         local_warnings=tuple(_local_warnings(host, spec, node, change)),
         removed=refusal(host) if node.is_removed else None,
         tend_silent_since={
@@ -145,7 +145,7 @@ def _local_warnings(
 ) -> Iterator[Warning]:
     """The warnings that follow from this node's files alone."""
     yield from permissions.exposed(host)
-    for damaged in setaside.told(host):
+    for damaged in setaside.list_damaged(host):
         yield warn("state-damaged", subject=damaged.path, detail=damaged.became)
     if failure := lastpass.failed_sync(host):
         text, remedy = failure

@@ -13,7 +13,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.lifecycle import removalpolicy
 from keel.mesh.membership import roster
 from keel.mesh.monitoring import etcdwarnings
-from keel.mesh.monitoring.etcdstatus import ROOT, EtcdSeen, Role
+from keel.mesh.monitoring.etcdstatus import ROOT, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warningcatalog import Warning, warn
@@ -36,7 +36,7 @@ Document = dict[str, object]
 
 
 def document(
-    spec: Spec, mesh: MeshReport, etcd: EtcdSeen, capability: Capability, now: datetime
+    spec: Spec, mesh: MeshReport, etcd: EtcdReport, capability: Capability, now: datetime
 ) -> Document:
     node = mesh.node
     me = node.view.by_key(node.key)
@@ -101,7 +101,7 @@ def _pending_change(change: PendingChange) -> Document:
     }
 
 
-def _etcd(mesh: MeshReport, etcd: EtcdSeen) -> Document:
+def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
     listed = etcd.members
     return {
         "phase": etcd.phase,
@@ -152,7 +152,7 @@ def _without_implied(warnings: tuple[Warning, ...]) -> list[Warning]:
     return [w for w in warnings if not (w.code == "member-down" and "all-silent" in codes)]
 
 
-def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdSeen, now: datetime) -> tuple[Warning, ...]:
+def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Warning, ...]:
     """All current warnings, for status, alerts and metrics alike."""
     return etcdwarnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
 

@@ -31,13 +31,13 @@ class ClockReport(Struct, frozen=True, kw_only=True):
     remedy: str
 
 
-def look_at_clock(host: Host) -> ClockReport:
+def inspect_clock(host: Host) -> ClockReport:
     """Asks NTP. The members' times are those of the last sync."""
     node = store.require(host)
     highest = load_highest_time(host)
     verdict = judge_clock(host)
     why, remedy = verdict.why, verdict.remedy
-    if not why and clock_is_unheard(host, node):
+    if not why and clock_is_unconfirmed(host, node):
         why, remedy = UNCONFIRMED, ACCEPT
     return ClockReport(
         now=host.clock.now(),
@@ -51,24 +51,24 @@ def look_at_clock(host: Host) -> ClockReport:
 
 def accept_clock(host: Host) -> Done[ClockReport]:
     """Take the operator's word that the clock is right, unless most members contradict it."""
-    report = look_at_clock(host)
+    report = inspect_clock(host)
     if report.remedy == SET_RIGHT:
         raise Refused("clock-contradicted", report.why, SET_RIGHT)
     now = codec.time_text(report.now)
     host.begin(Plan.of((True, "accept-clock", now, "from here on no time before it is believed")))
     save_highest_time(host, report.now)
-    return Done(value=look_at_clock(host), changed=(f"clock {now} accepted",))
+    return Done(value=inspect_clock(host), changed=(f"clock {now} accepted",))
 
 
-def keep_clocks(host: Host, times: Iterable[datetime], *, asked: datetime) -> None:
+def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> None:
     """Store the offsets of the members' `times`. If nobody answered, the earlier ones stay."""
     now = host.clock.now()
     if ahead := tuple(clockskew.ahead_by(time, asked, now).total_seconds() for time in times):
         offsets = Offsets(ahead=ahead, now=now, monotonic=host.clock.monotonic())
-        store.keep_hint(host, host.paths.clocks, codec.dumps(offsets))
+        store.save_hint(host, host.paths.clocks, codec.dumps(offsets))
 
 
-def keep_time(host: Host) -> None:
+def advance_highest_time(host: Host) -> None:
     """Advance the highest time seen, if the members or NTP confirm the clock."""
     highest = load_highest_time(host)
     now, verdict = host.clock.now(), judge_clock(host)
@@ -102,7 +102,7 @@ def clock_is_off(host: Host) -> bool:
     return judge_clock(host).off
 
 
-def clock_is_unheard(host: Host, node: Node) -> bool:
+def clock_is_unconfirmed(host: Host, node: Node) -> bool:
     """Whether neither a member, NTP nor the operator has confirmed the clock since the boot. False
     on a node that is alone."""
     if not others(node) or judge_clock(host).heard:

@@ -14,18 +14,18 @@ TENDED = "keel_tend_last_success_timestamp_seconds"
 WARNING = "keel_warning"
 
 
-def note(host: Host) -> None:
+def note_tend(host: Host) -> None:
     """Record a tend, or a moment from which the next is awaited."""
-    store.keep_hint(host, host.paths.tended, codec.dumps(host.clock.monotonic()))
+    store.save_hint(host, host.paths.tended, codec.dumps(host.clock.monotonic()))
 
 
 def note_boot(host: Host) -> None:
     """A boot counts as a tend, since a container's monotonic clock does not start at zero."""
     if _stamp(host) is None:
-        note(host)
+        note_tend(host)
 
 
-def last(host: Host) -> datetime:
+def last_tend(host: Host) -> datetime:
     return host.clock.now() - timedelta(seconds=_age(host))
 
 
@@ -47,7 +47,7 @@ def _stamp(host: Host) -> float | None:
 def note_failed_sync(host: Host, error: KeelError) -> None:
     if not isinstance(error, LockHeld):  # another command at work is no failure
         text = f"{error.summary()}\n{error.remedy()}"
-        store.keep_hint(host, host.paths.sync_failed, text.encode())
+        store.save_hint(host, host.paths.sync_failed, text.encode())
 
 
 def note_sync(host: Host) -> None:

@@ -58,7 +58,7 @@ def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
     return store.merge_into(host, node, (record,))[0]
 
 
-def lived_by(node: Node, raw: bytes | None) -> int:
+def disk_age_in(node: Node, raw: bytes | None) -> int:
     """The disk age in a self record that another member returns; 0 unless this node signed it."""
     try:
         envelope = dsse.decode(raw or b"", max_bytes=KINDS[SELF].max_bytes)

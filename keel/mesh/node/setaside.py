@@ -43,7 +43,7 @@ def readable(host: Host, path: Path) -> bytes | None:
         return None
 
 
-def told(host: Host) -> tuple[SetAside, ...]:
+def list_damaged(host: Host) -> tuple[SetAside, ...]:
     notes = [name for name in host.files.names(host.paths.damaged) if name.endswith(NOTE)]
     return tuple(_read_note(host, host.paths.damaged / name) for name in notes)
 

@@ -30,13 +30,13 @@ class CachedSpec(Struct, frozen=True, kw_only=True):
 
 def load(host: Host) -> Spec:
     """The spec in force: the operator's, with the network settings that were last applied."""
-    return netsettings.in_force(host, held(host))
+    return netsettings.in_force(host, read_or_recover(host))
 
 
-def held(host: Host) -> Spec:
+def read_or_recover(host: Host) -> Spec:
     """Like `wanted`, but a member keeps running on a broken spec; `unread` then has the error."""
     try:
-        return wanted(host)
+        return read_strict(host)
     except SpecError as error:
         return _from_state(host, error)
 
@@ -54,13 +54,13 @@ def _from_state(host: Host, error: SpecError) -> Spec:
         node=model.Node(name=me.name),
         network=Network(tcp_bound=TcpBound.OFF),  # leaves the host as it is
         overlays=Overlays(etcd=Overlay.ENABLED if capable else Overlay.DISABLED),
-        monitor=known_monitor(host),  # so that the error is alerted
+        monitor=cached_monitor(host),  # so that the error is alerted
         unread=error.summary(),
     )
     return netsettings.with_settings(spec, settings)
 
 
-def wanted(host: Host, path: Path | None = None, *, needed: bool = False) -> Spec:
+def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -> Spec:
     """The operator's spec. A missing file means the defaults, unless it is `needed`."""
     file = path or host.paths.spec
     raw = _read(host, file)
@@ -73,27 +73,27 @@ def wanted(host: Host, path: Path | None = None, *, needed: bool = False) -> Spe
     return spec
 
 
-def keep_known(host: Host) -> None:
+def update_cache(host: Host) -> None:
     """Update the cache. A broken spec leaves the last good one in it."""
     with contextlib.suppress(SpecError):
         raw = _read(host, host.paths.spec)
         if raw is not None and _load_cached(host, raw) is not None:
             return
-        wanted(host)
+        read_strict(host)
         if raw is None:
-            return forget_known(host)
+            return delete_cache(host)
         from keel.spec import yamltext  # slow to load
 
         cached = CachedSpec(hash=_hash(raw), values=yamltext.load(raw))
-        store.keep_hint(host, host.paths.known_spec, codec.dumps(cached))
+        store.save_hint(host, host.paths.known_spec, codec.dumps(cached))
 
 
-def forget_known(host: Host) -> None:
+def delete_cache(host: Host) -> None:
     """Delete the cache, which may have a secret that the spec no longer has."""
     host.files.remove(host.paths.known_spec)
 
 
-def known_monitor(host: Host) -> Monitor:
+def cached_monitor(host: Host) -> Monitor:
     return (_load_cached(host) or Spec()).monitor
 
 

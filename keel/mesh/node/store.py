@@ -211,10 +211,10 @@ def merge_into(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Mer
     on_disk = load(host)
     if on_disk is not None and on_disk.roster is not node.roster:
         node = with_roster(node, on_disk.roster)
-    return merge_held(host, node, raws)
+    return merge_locked(host, node, raws)
 
 
-def merge_held(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Merged]:
+def merge_locked(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Merged]:
     """Like `merge_into`, for a node that was loaded under the lock."""
     merged = roster.merge(node.roster, raws)
     if merged.roster is node.roster:
@@ -236,7 +236,7 @@ def sign(
     return merge_into(host, node, (raw,))[0], (raw,)
 
 
-def keep_hint(host: Host, path: Path, raw: bytes) -> None:
+def save_hint(host: Host, path: Path, raw: bytes) -> None:
     """Write a file that keel can do without. A full disk is only logged."""
     try:
         host.files.make_dir(host.paths.run)
@@ -249,7 +249,7 @@ def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
     """A damaged hint counts as missing."""
     raw = host.files.read(path)
     try:
-        return None if raw is None else codec.again(cls, raw, max_bytes=len(raw))
+        return None if raw is None else codec.loads_cached(cls, raw, max_bytes=len(raw))
     except BadValue:
         return None
 
@@ -261,7 +261,7 @@ def save_anyway(host: Host, path: Path, raw: bytes) -> None:
         host.files.make_dir(path.parent)
         host.files.write(path, raw)
     except DiskTrouble:
-        keep_hint(host, spare, raw)
+        save_hint(host, spare, raw)
     else:
         host.files.remove(spare)
 
@@ -313,7 +313,7 @@ def read_all(host: Host, directory: Path) -> NamedFiles:
 @functools.lru_cache(maxsize=4)  # the channel loads the node for every request
 def _parse_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
     try:
-        empty = roster.founded(genesis)
+        empty = roster.from_genesis(genesis)
     except (BadValue, BadSignature) as error:
         raise StateCorrupt(_RELATIVE.genesis, error.summary()) from error
     merged = roster.merge(empty, [raw for _, raw in files])

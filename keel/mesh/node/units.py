@@ -15,9 +15,9 @@ from keel.mesh.node.store import Node
 from keel.ports import CHANNEL_PORT, Host, UnitState
 from keel.unitnames import (
     CHANNEL_SOCKET,
+    ENABLED_UNITS,
     ETCD_UNIT,
     FAST_TIMER,
-    LASTING,
     MESH_UNIT,
     PASSES,
     PULLED_IN,
@@ -26,7 +26,7 @@ from keel.unitnames import (
 )
 
 
-def lay_channel(host: Host, address: IPv6Address) -> None:
+def install_channel_address(host: Host, address: IPv6Address) -> None:
     """Bind the channel's socket to the overlay address alone."""
     text = drop_in(address)
     if host.files.read(host.paths.channel_drop_in) == text:
@@ -57,8 +57,8 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
     etcd: UnitState
 
 
-def look(host: Host) -> OwnUnits:
-    names = (*LASTING, *PASSES)
+def inspect_units(host: Host) -> OwnUnits:
+    names = (*ENABLED_UNITS, *PASSES)
     etcd, *own = host.units.states(ETCD_UNIT, *names)
     states = dict(zip(names, own, strict=True))
     faults = {unit: _fault(unit, state) for unit, state in states.items()}
@@ -73,7 +73,7 @@ def _fault(unit: str, state: UnitState) -> str:
     """keel-mesh.service need not be active: every sync does its work."""
     if state.active == "failed" and unit != CHANNEL_SOCKET:
         return "failed"
-    if unit in LASTING and state.enabled != "enabled":
+    if unit in ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled: no boot starts it"
     return "does not run" if unit in TIMERS and state.active == "inactive" else ""
 
@@ -101,8 +101,8 @@ def _start_channel(host: Host) -> None:
 def start_units(host: Host) -> None:
     # An interrupted run may have written the drop-in. Check first: enabling makes all units stale.
     _reload_if_stale(host)
-    host.units.enable(*LASTING)
-    lastpass.note(host)
+    host.units.enable(*ENABLED_UNITS)
+    lastpass.note_tend(host)
     _start_channel(host)
     host.units.start(*TIMERS, MESH_UNIT, block=False)
 

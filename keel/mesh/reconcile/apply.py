@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from keel.errors import Refused
 from keel.mesh.etcdca import renew
 from keel.mesh.etcdcluster import restart
-from keel.mesh.etcdconf import localetcd, localetcdplan, prestart
+from keel.mesh.etcdconf import localetcd, localetcdplan, startguard
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
@@ -16,7 +16,7 @@ from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import netsettings, selfrecord, specfile, store
 from keel.mesh.node.pendingchange import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
-from keel.mesh.node.units import lay_channel, start_units
+from keel.mesh.node.units import install_channel_address, start_units
 from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commitconfirm, tunnel
@@ -24,7 +24,7 @@ from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
-from keel.unitnames import ETCD_UNIT, LASTING
+from keel.unitnames import ENABLED_UNITS, ETCD_UNIT
 
 INTERFACE = "network.wireguard.interface"
 
@@ -40,7 +40,7 @@ class Applied(Struct, frozen=True, kw_only=True):
 
 def differences(host: Host) -> tuple[Difference, ...]:
     """Where this node differs from its spec; changes nothing."""
-    spec, node = specfile.wanted(host), store.load(host)
+    spec, node = specfile.read_strict(host), store.load(host)
     if node is None:
         return ()
     interface = specfile.load(host).network.wireguard.interface  # `fixed` reports another one
@@ -57,7 +57,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
     )
 
 
-def fixed(host: Host, spec: Spec) -> tuple[Difference, ...]:
+def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
     """The differences in settings that a member cannot change. Apply leaves them alone."""
     node = store.load(host)
     me = node.view.by_key(node.key) if node else None
@@ -78,7 +78,7 @@ def fixed(host: Host, spec: Spec) -> tuple[Difference, ...]:
 
 def refuse_interface(host: Host, spec: Spec) -> None:
     """Refuse a spec that renames a member's interface: only half of the node would follow."""
-    for item in fixed(host, spec):
+    for item in fixed_differences(host, spec):
         if item.name == INTERFACE:
             raise Refused(
                 "interface-fixed",
@@ -91,14 +91,14 @@ def refuse_interface(host: Host, spec: Spec) -> None:
 def _plan(host: Host, spec: Spec, node: Node) -> Plan:
     etcd = _etcd_plan(host, spec, node)
     writes = any(step.action == localetcdplan.Action.WRITE_DROP_IN for step in etcd.steps)
-    due = spec.etcd_enabled and prestart.restart_due(host, written_anew=writes)
+    due = spec.etcd_enabled and startguard.restart_due(host, written_anew=writes)
     restarts = Plan.of((due, "restart", ETCD_UNIT, "once no other voter objects: newer settings"))
     return diff.decide(spec, _observe(host, spec, node)).then(etcd, restarts)
 
 
 def apply(host: Host) -> Done[Applied]:
     """A change to the network goes first, and the rest only once that is confirmed."""
-    spec, node = specfile.wanted(host), store.load(host)
+    spec, node = specfile.read_strict(host), store.load(host)
     if node is None:
         return Done(value=Applied())
     refuse_interface(host, spec)
@@ -113,13 +113,13 @@ def apply(host: Host) -> Done[Applied]:
         before = _etcd_plan(host, spec, node)
         left = localetcd.reconcile(host, node)
         changed += [_describe(step) for step in before.steps]
-        if prestart.restart_due(host):
+        if startguard.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting is None:
                 changed.append("restart etcd.service: it ran with older settings")
             else:
                 left = replace(left, waiting=(*left.waiting, waiting))
-    due = prestart.restart_due(host)
+    due = startguard.restart_due(host)
     return Done(value=Applied(left=left, restart_due=due), changed=tuple(changed))
 
 
@@ -136,9 +136,9 @@ def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[Pend
             return ()
         if not others(node):
             netsettings.save(host, settings_of(spec))
-            commitconfirm.put_right(host, spec)
+            commitconfirm.apply_state(host, spec)
             return changed
-    return commitconfirm.reset(host, spec) or changed
+    return commitconfirm.change_settings(host, spec) or changed
 
 
 def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
@@ -147,7 +147,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         due = {step.action for step in steps}
         if Action.WRITE_CHANNEL in due:
-            lay_channel(host, node.address)
+            install_channel_address(host, node.address)
         if Action.RAISE in due:
             tunnel.bring_up(host, spec, node, load_invites(host))
         if Action.BOUND_TCP in due:
@@ -155,7 +155,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
         if Action.UNBOUND_TCP in due:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
-            specfile.keep_known(host)
+            specfile.update_cache(host)
     if Action.ENABLE in due:  # outside the lock, which the started units take
         start_units(host)
     return tuple(_describe(step) for step in steps)
@@ -167,10 +167,10 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
         device=host.wireguard.show(spec.network.wireguard.interface),
         tcp_bound=host.machine.tcp_bound_now(),
         capability=selfrecord.own_capability(host, spec),
-        units=dict(zip(LASTING, host.units.states(*LASTING), strict=True)),
+        units=dict(zip(ENABLED_UNITS, host.units.states(*ENABLED_UNITS), strict=True)),
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
         in_force=netsettings.load(host),
-        channels_kept=bool(spec.unread) or specfile.known_monitor(host) == spec.monitor,
+        channels_kept=bool(spec.unread) or specfile.cached_monitor(host) == spec.monitor,
     )
 
 

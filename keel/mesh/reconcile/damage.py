@@ -12,7 +12,7 @@ from keel.ports import Host
 T = TypeVar("T")
 
 
-def mended(host: Host, run: Callable[[], T]) -> T:
+def run_with_repair(host: Host, run: Callable[[], T]) -> T:
     """Return `run()`. Raises StateCorrupt for a file that cannot be replaced."""
     tried: set[Path] = set()
     while True:

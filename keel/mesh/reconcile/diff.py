@@ -130,7 +130,7 @@ _ETCD: Mapping[localetcdplan.Action, tuple[str, str]] = {
     localetcdplan.Action.SET_DATA_ASIDE: ("etcd.data", "moved aside"),
     localetcdplan.Action.MARK_DATA: ("etcd.marker", "as keel knows it"),
     localetcdplan.Action.WRITE_DROP_IN: ("etcd.unit", "with keel's drop-in"),
-    localetcdplan.Action.LAY_FILES: ("etcd.files", "as keel knows them"),
+    localetcdplan.Action.INSTALL_FILES: ("etcd.files", "as keel knows them"),
     localetcdplan.Action.START_ETCD: (ETCD_UNIT, "runs"),
     localetcdplan.Action.MARK_FORMED: ("etcd.cluster", "noted as formed"),
 }

@@ -63,16 +63,16 @@ def _from_copy(host: Host, damage: StateCorrupt) -> bytes:
 
 def _catch_up(host: Host, _found: StateCorrupt) -> None:
     """The lost record may be a removal, so obey nobody until rosters were exchanged."""
-    catchup.mark(host)
+    catchup.mark_behind(host)
 
 
 def _pause_signing(host: Host, _found: StateCorrupt) -> None:
-    stalesigner.ask_first(host)
+    stalesigner.suspend_signing(host)
 
 
 def _whole_lines(host: Host, damage: StateCorrupt) -> bytes:
     _pause_signing(host, damage)
-    return ledger.whole_lines(setaside.readable(host, damage.path) or b"")
+    return ledger.readable_lines(setaside.readable(host, damage.path) or b"")
 
 
 def _restart_catch_up(host: Host, _found: StateCorrupt) -> bytes:
@@ -91,7 +91,7 @@ def _statement(host: Host, _found: StateCorrupt) -> bytes | None:
 
 def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
     """The roster's copy. If the record never got there, the signer must not guess it."""
-    raw = signerrecord.newest_told(host, store.require(host))
+    raw = signerrecord.newest_published(host, store.require(host))
     if raw is None:
         raise damage
     return raw
@@ -100,7 +100,7 @@ def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
 def _pin_root(host: Host, _found: StateCorrupt) -> None:
     """Accept only the statement's root with the next grant. Without one the token's pin stays."""
     with contextlib.suppress(StateCorrupt):
-        root = signer.obeyed_root(State(host))
+        root = signer.newest_root(State(host))
         if root is not None:
             host.files.write(host.paths.etcd_pinned, root.encode())
 

@@ -23,7 +23,7 @@ from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.monitoring import alertwatch, livenessfile
 from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import lastpass, netsettings, removed, selfrecord, specfile, store
-from keel.mesh.node.clockcheck import keep_clocks, keep_time
+from keel.mesh.node.clockcheck import advance_highest_time, save_offsets
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listen, listens
 from keel.mesh.wireguard import commitconfirm, tunnel
@@ -75,7 +75,7 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     was_away = host.files.exists(host.paths.behind)
     node, learned, errors = _exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
-    catchup.heard(host, answered=len(reached), asked=len(reached) + len(errors))
+    catchup.record_sync(host, answered=len(reached), asked=len(reached) + len(errors))
     if reached and node.told_removed:
         removed.forget(host)
         kick_tend(host)
@@ -83,7 +83,7 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
         _announce_self(host, spec, reached)
         if reached:
             kick_tend(host)  # its steps have waited for this node to catch up
-    keep_time(host)
+    advance_highest_time(host)
     alertwatch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     return synced, tuple(errors[name].summary() for name in sorted(errors))
@@ -117,7 +117,7 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
     with store.locked(host, "the mesh"):
         node = store.require(host)
         store.keep_copies(host)
-        specfile.keep_known(host)
+        specfile.update_cache(host)
         invites = inviter.forget_ended(host, node)
         node = selfrecord.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
@@ -204,7 +204,7 @@ def _exchange_rosters(
     """Exchange with all members in parallel. Returns the updated node and, by member name, the
     numbers of new records and the errors."""
     known = set(node.roster.entries)
-    requests = dict.fromkeys(others(node), exchange.opening(node.roster))
+    requests = dict.fromkeys(others(node), exchange.first_request(node.roster))
     learned, errors = Counter[str](), dict[str, KeelError]()
     deadline = Deadline.after(host.clock, ROUNDS_SECONDS)
     for number in range(ROUNDS):
@@ -216,7 +216,7 @@ def _exchange_rosters(
             device = host.wireguard.show(spec.network.wireguard.interface)
             livenessfile.update(host, device, answers)
             times = [answer.time for answer in answers.values() if isinstance(answer, Answered)]
-            keep_clocks(host, times, asked=asked)
+            save_offsets(host, times, asked=asked)
         requests = {}
         for member, answer in answers.items():
             if isinstance(answer, KeelError):
@@ -224,10 +224,10 @@ def _exchange_rosters(
                 continue
             new: tuple[RecordHash, ...] = ()
             if answer.body.records:
-                node, new = tunnel.take_records(host, spec, answer.body.records)
+                node, new = tunnel.merge_records(host, spec, answer.body.records)
             known.update(new)
             learned[member.display] += len(new)
-            if request := exchange.next_ask(node.roster, answer.body):
+            if request := exchange.next_request(node.roster, answer.body):
                 requests[member] = request
         # Also spread what was signed here meanwhile: systemd starts no second sync beside this one.
         if not requests and not known.issuperset(host.files.names(host.paths.roster)):
@@ -235,5 +235,5 @@ def _exchange_rosters(
             if not known.issuperset(node.roster.entries):
                 known.update(node.roster.entries)
                 reachable = [member for member in others(node) if member.display not in errors]
-                requests = dict.fromkeys(reachable, exchange.opening(node.roster))
+                requests = dict.fromkeys(reachable, exchange.first_request(node.roster))
     return node, learned, errors

@@ -16,15 +16,15 @@ from keel.mesh import etcdstate
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import credentials, enrol, renew, revocation, signerrecord
 from keel.mesh.etcdcluster import (
+    addlearners,
     bootstrap,
+    defragmentation,
+    diskage,
     memberplace,
     memberremoval,
     reset,
     resetrecord,
-    scale,
     signercatchup,
-    space,
-    stalemember,
 )
 from keel.mesh.etcdconf import localetcd, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
@@ -33,7 +33,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
 from keel.mesh.node import lastpass, selfrecord
 from keel.mesh.node.store import Node
-from keel.mesh.reconcile.damage import mended
+from keel.mesh.reconcile.damage import run_with_repair
 from keel.mesh.rotation import member, signer
 from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
@@ -53,7 +53,7 @@ STATE_SECONDS = 5.0
 
 REMOVED = "removed"
 """The step of a node that knows of its own removal."""
-BESIDE_ANOTHER = "a pass of the timer is at work just now and goes on with it"
+ALREADY_RUNNING = "a pass of the timer is at work just now and goes on with it"
 """Printed by a command that would end with a pass, and finds one running."""
 
 
@@ -72,7 +72,7 @@ class Pass:
     def run(self, name: str) -> StepResult:
         """Run one step. Its failure stays in failures.json until it succeeds."""
         try:
-            result = mended(self.host, lambda: self._call(name))
+            result = run_with_repair(self.host, lambda: self._call(name))
         except KeelError as error:
             # the signer refuses so while it catches up, and that step reports what it waits for
             if _code(error) != "holder-restored":
@@ -135,7 +135,7 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
             results = (unable, this.run(enrol.RELAY), this.run(notify.NAME))
         else:
             results = _run_all(this)
-        lastpass.note(host)
+        lastpass.note_tend(host)
         _switch_fast_timer(host, node, results)
     return results
 
@@ -195,7 +195,7 @@ def _reconcile_etcd(this: Pass) -> StepResult:
 
 def _stop_removed(state: State) -> StepResult:
     """Nothing of a removed member may serve or be used any more."""
-    credentials.drop(state.host)
+    credentials.remove_installed(state.host)
     memberremoval.stop_removed(state.host, state.node)
 
 
@@ -217,7 +217,7 @@ def _is_open(host: Host, node: Node) -> bool:
     """Reads the disk again: a message may have opened something while this pass ran."""
     removed = frozenset(node.view.removed)
     try:
-        return bootstrap.is_open(host, removed) or enrol.is_open(State(host, node))
+        return bootstrap.is_under_way(host, removed) or enrol.retries_fast(State(host, node))
     except KeelError:
         return False  # the steps report the same error, and fast retries would not mend it
 
@@ -230,26 +230,28 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     renew.RENEWAL: lambda this: renew.renew(this.state),
     renew.CLIENT_PORT: lambda this: renew.renew_client_port(this.state),
     revocation.NAME: lambda this: revocation.revoke_removed(this.state),
-    revocation.CRL_NAME: lambda this: revocation.spread_crl(this.state),
-    resetrecord.NAME: lambda this: reset.go_on(this.state),
+    revocation.CRL_NAME: lambda this: revocation.refresh_crl(this.state),
+    resetrecord.NAME: lambda this: reset.resume(this.state),
     bootstrap.NAME: lambda this: bootstrap.bootstrap(this.state, lambda: this.run("etcd")),
     "etcd": _reconcile_etcd,
     member.NAME: lambda this: member.follow(this.state),
     signer.NAME: lambda this: signer.advance(this.state),
     renew.SERVED: lambda this: renew.check_served(this.state),
     enrol.RELAY: lambda this: enrol.relay(this.state),
-    credentials.NAME: lambda this: credentials.keep(this.state),
+    credentials.NAME: lambda this: credentials.maintain(this.state),
     memberremoval.NAME: lambda this: memberremoval.take_out_removed(this.state),
-    scale.NAME: lambda this: scale.scale(this.state),
-    memberplace.NAME: lambda this: memberplace.go_on_replacing(this.state),
+    addlearners.NAME: lambda this: addlearners.add_and_promote(this.state),
+    memberplace.NAME: lambda this: memberplace.resume_replacement(this.state),
     memberplace.PLACE: lambda this: memberplace.ask_position(this.state),
-    space.NAME: lambda this: space.tend(this.host, this.state.node, this.local_status.status),
-    stalemember.NAME: lambda this: stalemember.count_disk_age(this.state),
+    defragmentation.NAME: lambda this: defragmentation.defragment_own(
+        this.host, this.state.node, this.local_status.status
+    ),
+    diskage.NAME: lambda this: diskage.count_disk_age(this.state),
     daily.NAME: lambda this: daily.snapshot_daily(this.state),
     notify.NAME: lambda this: notify.raise_alerts(this.state, this.failures),
 }
 """The steps of a pass in their order: a later one may depend on an earlier one."""
 
 SIGNER_STEPS = frozenset(
-    {signercatchup.NAME, revocation.CLAIMS, revocation.NAME, bootstrap.NAME, scale.NAME}
+    {signercatchup.NAME, revocation.CLAIMS, revocation.NAME, bootstrap.NAME, addlearners.NAME}
 )

@@ -28,7 +28,7 @@ from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
-from keel.mesh.rotation import lastlook
+from keel.mesh.rotation import laststatus
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
 
@@ -49,7 +49,7 @@ def follow(state: State) -> StepResult:
     waiting = _step(host, node, record)
     why = f"it waits for {waiting.waiting_for}: {waiting.why}" if waiting else None
     report = RotationAnswer(epoch=record.epoch, why=why)
-    store.keep_hint(host, host.paths.rotation, codec.dumps(report))
+    store.save_hint(host, host.paths.rotation, codec.dumps(report))
     if waiting:
         return waits(NAME, waiting, is_open=True)
     signer = signer_member(State(host, node))
@@ -75,7 +75,7 @@ def progress(host: Host) -> RotationAnswer:
 
 def answer(request: Request) -> RotationAnswer:
     """Handle `rotation`."""
-    if lastlook.load(request.host) is not None:  # on the signer, during a rotation
+    if laststatus.load(request.host) is not None:  # on the signer, during a rotation
         kick_tend(request.host)
     return verify_progress(request.host, request.node)
 
@@ -148,9 +148,9 @@ def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None
 def _stale_on_disk(state: State, root: x509.Certificate) -> str | None:
     """Name a stored certificate that is not under this root."""
     granted, leaves, server = state.intermediate, state.leaves, state.server
-    if granted is None or not certs.issued(granted[1].certificate, root):
+    if granted is None or not certs.is_issued_by(granted[1].certificate, root):
         return "this member's certificate"
-    if server is not None and not certs.issued(server[1].leaf, root):
+    if server is not None and not certs.is_issued_by(server[1].leaf, root):
         return "the certificate of etcd's client port"
     if leaves is None or leaves.member.chain[0] != granted[1].certificate:
         return "etcd's certificate"

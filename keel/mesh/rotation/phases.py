@@ -30,7 +30,7 @@ class Action(StrEnum):
     DESTROY = "destroy"  # the retired root's key is removed
 
 
-class Standing(Struct, frozen=True, kw_only=True):
+class RotationStatus(Struct, frozen=True, kw_only=True):
     phase: Phase
     record: SigningRecord | None = None  # None before the first rotation
     action: Action | None = None  # the signer's next step, if it is due
@@ -43,12 +43,12 @@ def assess(
     switched: bool,
     members: tuple[Waiting, ...],
     programs: tuple[Waiting, ...],
-) -> Standing:
+) -> RotationStatus:
     """`switched`: the newest root signs. `members` and `programs` are those that lag behind."""
 
-    def step(phase: Phase, action: Action | None, waiting: tuple[Waiting, ...]) -> Standing:
+    def step(phase: Phase, action: Action | None, waiting: tuple[Waiting, ...]) -> RotationStatus:
         due = None if waiting else action
-        return Standing(phase=phase, record=record, action=due, waiting=waiting)
+        return RotationStatus(phase=phase, record=record, action=due, waiting=waiting)
 
     if record.direction is Direction.BACK:
         if len(record.roots) == 1:

@@ -28,8 +28,8 @@ from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
-from keel.mesh.rotation import generations, lastlook, member, phases
-from keel.mesh.rotation.phases import Action, Phase, Standing
+from keel.mesh.rotation import generations, laststatus, member, phases
+from keel.mesh.rotation.phases import Action, Phase, RotationStatus
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.types import Capability
@@ -61,12 +61,12 @@ ENDS = {
 }
 
 
-def look(host: Host, node: Node) -> Standing:
+def fetch_status(host: Host, node: Node) -> RotationStatus:
     """The rotation's status. While one is open, this asks every member."""
     signing.require_authority(host)
     record = files.load_signing_record(host)
     if record is None or not _is_open(host, record):
-        return Standing(phase=Phase.IDLE, record=record)
+        return RotationStatus(phase=Phase.IDLE, record=record)
     return phases.assess(
         record,
         switched=record.signs == generation_of(roots(record)[0]),
@@ -77,10 +77,10 @@ def look(host: Host, node: Node) -> Standing:
 
 def _is_open(host: Host, record: SigningRecord) -> bool:
     both_trusted = len(record.roots) > 1
-    return bool(both_trusted or generations.retired_keys(host, record) or lastlook.load(host))
+    return bool(both_trusted or generations.retired_keys(host, record) or laststatus.load(host))
 
 
-def rests(status: Standing) -> bool:
+def is_at_rest(status: RotationStatus) -> bool:
     """Whether the rotation is over, or waits only for the operator."""
     manual = bool(status.waiting) and all(waiting.remedy for waiting in status.waiting)
     return manual or status.phase in (Phase.IDLE, Phase.SWITCHED)
@@ -90,14 +90,14 @@ def advance(state: State) -> StepResult:
     """The tend's step: take the next automatic step, if it is due."""
     host = state.host
     if state.authority is None:
-        lastlook.forget(host)  # this node may have been the signer before
+        laststatus.forget(host)  # this node may have been the signer before
         return nothing(NAME, "this node is not the signer")
     if state.signing_record is None or not _is_open(host, state.signing_record):
         return nothing(NAME, Phase.IDLE.value)
-    status = look(host, state.node)
+    status = fetch_status(host, state.node)
     record = status.record
     if record is not None:
-        lastlook.save(host, status, record.time)
+        laststatus.save(host, status, record.time)
     if record is None or status.phase in (Phase.IDLE, Phase.SWITCHED):
         return nothing(NAME, status.phase.value)
     if status.action is None:
@@ -139,7 +139,7 @@ def start(
 def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     """The plan of a rotation. Refuses whatever would stop it halfway."""
     _require_signer(State(host, node))
-    phase = look(host, node).phase
+    phase = fetch_status(host, node).phase
     if phase is not Phase.IDLE:
         raise Refused(
             "rotation-open",
@@ -256,9 +256,9 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
             decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
 
 
-def _require_open(host: Host, node: Node) -> Standing:
+def _require_open(host: Host, node: Node) -> RotationStatus:
     _require_signer(State(host, node))
-    status = look(host, node)
+    status = fetch_status(host, node)
     if status.phase is Phase.IDLE:
         raise Refused(
             "rotation-none",
@@ -311,7 +311,7 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
         case Action.DESTROY:
             for key in generations.retired_keys(host, record):
                 host.files.remove(key)
-            lastlook.forget(host)
+            laststatus.forget(host)
             return "the root that went has no key here any more"
 
 

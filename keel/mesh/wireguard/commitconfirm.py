@@ -100,7 +100,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
         host.units.schedule(UNDO_UNIT, seconds=pendingchange.WINDOW_SECONDS)
         store.save_pending_change(host, pending)
         try:
-            put_right(host, spec)
+            apply_state(host, spec)
         except KeelError:
             with contextlib.suppress(KeelError):  # the timer tries until it can
                 _undo(host, spec)
@@ -179,7 +179,7 @@ def undo_abandoned(host: Host, spec: Spec) -> str | None:
         return _undo(host, spec) if _is_abandoned(host) else None
 
 
-def put_right(host: Host, spec: Spec) -> Node:
+def apply_state(host: Host, spec: Spec) -> Node:
     """Apply the state, with any pending change, to the machine and the self record. Hold the
     lock."""
     node = store.require(host)
@@ -187,7 +187,7 @@ def put_right(host: Host, spec: Spec) -> Node:
     return selfrecord.refresh(host, netsettings.in_force(host, spec), node)
 
 
-def reset(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
+def change_settings(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
     """Change to the spec's port, MTU and endpoints. Incomplete if the operator has to confirm."""
     before, after = settings_of(netsettings.in_force(host, spec)), settings_of(spec)
     pending = change(host, spec, lambda _: SettingsChange(before=before, after=after))
@@ -207,7 +207,7 @@ def _undo(host: Host, spec: Spec) -> str | None:
 
 def _end(host: Host, spec: Spec) -> None:
     host.files.remove(host.paths.window)
-    put_right(host, spec)
+    apply_state(host, spec)
     host.units.unschedule(UNDO_UNIT)
 
 

@@ -13,7 +13,9 @@ from ipaddress import IPv6Address, IPv6Network
 from keel.errors import Internal
 from keel.ports import CHANNEL_PORT
 
-GONE = "table inet keel\ndelete table inet keel\n"  # deletes the table, whether it exists or not
+DELETE_TABLE = (
+    "table inet keel\ndelete table inet keel\n"  # deletes the table, whether it exists or not
+)
 
 _INTERFACE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
@@ -52,7 +54,7 @@ def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str
     """The input for `nft -f -` that replaces the table in one transaction."""
     if not _INTERFACE.fullmatch(interface):
         raise Internal(f"{interface!r} is no interface's name")
-    return GONE + _RULES.format(
+    return DELETE_TABLE + _RULES.format(
         interface=interface,
         prefix=prefix.compressed,
         invites=invite_range(prefix).compressed,

@@ -15,7 +15,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.node import netsettings, selfrecord, store
 from keel.mesh.node.pendingchange import settings_of
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import drop_in, lay_channel, wake_tend
+from keel.mesh.node.units import drop_in, install_channel_address, wake_tend
 from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
 from keel.ports import Host, WgDevice, WgPeer
@@ -40,7 +40,7 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState])
     _change_peers(host, device, wanted_peers(spec, node, tuple(invites), host.clock.now()))
     if _wants_tcp_bound(host, spec):
         host.machine.bound_tcp()
-    lay_channel(host, node.address)
+    install_channel_address(host, node.address)
     return device
 
 
@@ -93,7 +93,7 @@ def _describe(change: wgconf.Change, names: Mapping[WgKey, str]) -> tuple[str, s
     return "remove-peer", names.get(change, change), "no record has it as it is"
 
 
-def follow(host: Host, spec: Spec, node: Node) -> None:
+def update_peers(host: Host, spec: Spec, node: Node) -> None:
     """Update the peers after new records or invites, if the interface exists. Hold the lock."""
     device = host.wireguard.show(spec.network.wireguard.interface)
     if device is not None:
@@ -161,16 +161,16 @@ def _wants_tcp_bound(host: Host, spec: Spec) -> bool:
     return capable and spec.network.tcp_bound is TcpBound.HOST
 
 
-def take_records(
+def merge_records(
     host: Host, spec: Spec, records: tuple[bytes, ...], sender: SigningKey | None = None
 ) -> tuple[Node, tuple[RecordHash, ...]]:
     """Merge received records and update the peers. Return the node and the new records' hashes."""
     with store.locked(host, "the mesh"):
-        node, merged = store.merge_held(host, store.require(host), records)
+        node, merged = store.merge_locked(host, store.require(host), records)
         if merged.added and sender in node.view.removed:
             # The sender is leaving, and needs its peer for this answer. The sync removes it.
             host.units.start(SYNC_UNIT, block=False)
         elif merged.added:
-            follow(host, spec, node)
+            update_peers(host, spec, node)
     wake_tend(host, node, merged)
     return node, merged.added

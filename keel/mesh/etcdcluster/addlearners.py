@@ -15,10 +15,11 @@ from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import (
     bootstrap,
     clusterrecord,
+    learnerplan,
     learnerpromotion,
     memberlist,
-    scaleplan,
 )
+from keel.mesh.etcdcluster.learnerplan import AddLearner, Change, Promote, ScaleView, TakeOut
 from keel.mesh.etcdcluster.memberlist import MemberList, Members, NoQuorum, endpoints
 from keel.mesh.etcdcluster.quorumpolicy import (
     ClusterMember,
@@ -26,8 +27,7 @@ from keel.mesh.etcdcluster.quorumpolicy import (
     impact_of,
     unhealthy_voters,
 )
-from keel.mesh.etcdcluster.scaleplan import AddLearner, Change, Promote, ScaleView, TakeOut
-from keel.mesh.etcdconf.localetcdplan import until_clock, until_window
+from keel.mesh.etcdconf.localetcdplan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Wanted, files
@@ -76,20 +76,20 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
         ready = bootstrap.candidates(State(host, node), answers)  # a grant may be revoked by now
         queued = [candidate for candidate in ready if candidate.member.address not in listed]
     log = _update_log(host, members)
-    view = ScaleView(members=members, line=scaleplan.in_order(queued, log), log=log)
+    view = ScaleView(members=members, line=learnerplan.in_order(queued, log), log=log)
     return ClusterSnapshot(etcd=etcd, answers=answers, view=view)
 
 
 def _update_log(host: Host, members: Sequence[ClusterMember]) -> LearnerLog:
     with store.locked(host, "the mesh"):
         before = files.load_learner_log(host)
-        log = scaleplan.update_log(before, members, host.clock.now())
+        log = learnerplan.update_log(before, members, host.clock.now())
         if log != before:
             files.save_learner_log(host, log)
     return log
 
 
-def scale(state: State) -> StepResult:
+def add_and_promote(state: State) -> StepResult:
     """The tend's step: one change at a time, each on a new snapshot, until one has to wait."""
     host = state.host
     if state.bootstrap_log.formed is None:
@@ -97,7 +97,7 @@ def scale(state: State) -> StepResult:
     if state.clock_is_off:
         return waits(NAME, until_clock(SCALING))
     if store.change_is_pending(host):
-        return waits(NAME, until_window(SCALING))
+        return waits(NAME, until_change_confirmed(SCALING))
     notes: list[str] = []
     while True:
         snapshot = take_snapshot(state)
@@ -105,7 +105,7 @@ def scale(state: State) -> StepResult:
             return waits(NAME, snapshot)
         notes += _maintain(state, snapshot)
         now = host.clock.now()
-        change = scaleplan.plan_change(snapshot.view, now)
+        change = learnerplan.plan_change(snapshot.view, now)
         result = _execute(host, state.node, change, snapshot)
         if isinstance(result, str):
             notes.append(result)
@@ -128,7 +128,7 @@ def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
     for gone in memberlist.disarm_gone(state.host, snapshot.etcd):
         why = "all voters have the same" if gone == NAMELESS else f"member {id_text(gone)} is gone"
         notes.append(f"took back the alarm that data is corrupt: {why}")
-    if silent := scaleplan.silent_learner(snapshot.view, state.host.clock.now()):
+    if silent := learnerplan.silent_learner(snapshot.view, state.host.clock.now()):
         raise Refused(
             "learner-silent",
             f"the learner {silent.name} is silent a day after it was added, and others wait",
@@ -161,7 +161,7 @@ def _learner_advances(view: ScaleView, now: datetime) -> bool:
     return view.learner.health is not None or now - view.log.open.since < STARTS_SOON
 
 
-def place(host: Host, key: SigningKey) -> PlaceAnswer:
+def queue_position(host: Host, key: SigningKey) -> PlaceAnswer:
     """A node's position in the learner queue as of the last tend."""
     if files.load_bootstrap_log(host).formed is None:
         return PlaceAnswer(cluster=False, of=0, why="there is no cluster yet")
@@ -224,7 +224,7 @@ def _readd(
             return result
         if old.learner:  # or the new one would inherit its time, and go as one that never started
             _update_log(host, [member for member in snapshot.view.members if member is not old])
-    elif scaleplan.former_id(files.load_learner_log(host), asker.key) is None:
+    elif learnerplan.former_id(files.load_learner_log(host), asker.key) is None:
         # removed by hand, so its old ID is unknown; any ID tells it to give up its data
         _retire(host, asker.key, EtcdMemberId(int.from_bytes(host.random.bytes(8))))
     return snapshot.etcd.members if is_fresh else _add(host, asker.address, asker.display, snapshot)
@@ -270,7 +270,7 @@ def _add(
 ) -> Members | Waiting:
     down, what = unhealthy_voters(snapshot.view.members, but=address), f"{name} as a learner"
     if down:
-        return Waiting(what=what, waiting_for=down, why=scaleplan.VOTER_DOWN)
+        return Waiting(what=what, waiting_for=down, why=learnerplan.VOTER_DOWN)
     return memberlist.add(host, address, endpoints(snapshot.answers), what)
 
 
@@ -302,7 +302,7 @@ def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> s
 
 def _retire(host: Host, key: SigningKey, member_id: EtcdMemberId) -> None:
     with store.locked(host, "the mesh"):
-        log = scaleplan.retire(files.load_learner_log(host), key, member_id)
+        log = learnerplan.retire(files.load_learner_log(host), key, member_id)
         files.save_learner_log(host, log)
 
 
@@ -323,13 +323,13 @@ def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple
     """Save why each queued node waits, for `place`. Returns the blocker and all that wait on it."""
     first = blocker.text if blocker else NEXT_TEND
     reasons = {
-        node.member.key: scaleplan.ONE_AT_A_TIME if position else first
+        node.member.key: learnerplan.ONE_AT_A_TIME if position else first
         for position, node in enumerate(view.line)
     }
     now = state.host.clock.now()
-    if scaleplan.queue_of(state.queue, reasons, now) != state.queue:
+    if learnerplan.queue_of(state.queue, reasons, now) != state.queue:
         with state.locked() as current:
-            files.save_queue(state.host, scaleplan.queue_of(current.queue, reasons, now))
+            files.save_queue(state.host, learnerplan.queue_of(current.queue, reasons, now))
     if blocker is None:
         return ()
     behind = (

@@ -62,9 +62,11 @@ def guard(
 ) -> Allowed:
     """Let etcd start, or raise Refused. `environment` is what systemd starts it with."""
     view, env = _observe(host), host.overlay.laid(ENV_FILE)
-    foreign = etcdoverrides.foreign(environment or {}, env.reveal() if env else b"")
+    foreign = etcdoverrides.find_override(environment or {}, env.reveal() if env else b"")
     unit = host.units.state(ETCD_UNIT) if foreign is None else None
-    view = replace(view, foreign=foreign if unit is None else etcdoverrides.foreign_runs(unit.runs))
+    view = replace(
+        view, foreign=foreign if unit is None else etcdoverrides.find_unit_override(unit.runs)
+    )
     if view.cluster.stage is not Stage.IDLE and view.foreign is None:  # else refused anyway
         deadline = Deadline.after(host.clock, address_seconds)
         while not host.overlay.address_usable(view.address) and not deadline.passed(host.clock):
@@ -81,7 +83,7 @@ def guard(
     if not invocation or (unit is not None and unit.main_pid):
         return allowed  # run ahead of the start or by hand: no etcd loads these settings now
     host.files.make_dir(host.paths.run)
-    host.files.write(host.paths.etcd_loaded, loading(host, invocation))
+    host.files.write(host.paths.etcd_loaded, encode_loaded(host, invocation))
     return allowed
 
 
@@ -90,18 +92,18 @@ def refuse_next_start(host: Host) -> None:
     view = _observe(host)
     view = replace(
         view,
-        foreign=etcdoverrides.foreign_runs(host.units.state(ETCD_UNIT).runs),
+        foreign=etcdoverrides.find_unit_override(host.units.state(ETCD_UNIT).runs),
         address_present=host.overlay.address_usable(view.address),
     )
     judge_start(view, host.clock.now())
 
 
-def loading(host: Host, invocation: str) -> bytes:
+def encode_loaded(host: Host, invocation: str) -> bytes:
     """The content of etcd-loaded.json for a start with the settings that are installed now."""
     return codec.dumps(Loaded(settings=_settings_hash(host), invocation=invocation))
 
 
-def awaits(
+def is_awaited(
     at: EtcdAt, leaders: Sequence[IPv6Address], record: ClusterRecord, me: IPv6Address
 ) -> bool:
     """Whether the running cluster has exactly the record's members, and `me` has never started."""
@@ -117,7 +119,7 @@ def started_before(host: Host, cluster: Cluster) -> bool:
     return matches(marker, cluster) or host.files.exists(host.paths.etcd_loaded)
 
 
-def served(at: EtcdAt, record: ClusterRecord, me: IPv6Address) -> bool:
+def served_before(at: EtcdAt, record: ClusterRecord, me: IPv6Address) -> bool:
     """Whether the record's cluster lists `me` as a member that has started."""
     listed = _read_members(at, [member for member in record.members if member != me], record)
     return any(member.address == me and member.client_urls for member in listed)
@@ -181,11 +183,11 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
         return view
     if record.state is RecordState.NEW:
         leaders = peers.leaders([member for member in record.members if member != view.address])
-        awaited = awaits(host.etcd_at, leaders, record, view.address)
+        awaited = is_awaited(host.etcd_at, leaders, record, view.address)
         return replace(view, leaders=leaders, awaited=awaited)
     # a member that has served and lost its data would panic at every start
     if started_before(host, view.cluster):
-        return replace(view, served=served(host.etcd_at, record, view.address))
+        return replace(view, served=served_before(host.etcd_at, record, view.address))
     return view
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdcluster import resetrecord
-from keel.mesh.etcdconf import localstatus, prestart
+from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
@@ -32,20 +32,20 @@ PAUSE_SECONDS = 2.0
 def count_disk_age(state: State) -> StepResult:
     """The tend's step. It counts only while etcd serves, that is, after the guard has compared."""
     host, node = state.host, state.node
-    start = prestart.last_invocation(host)
+    start = startguard.last_invocation(host)
     counted = _counted_lately(host, start)
     if counted and _is_published(host, node):
         return nothing(NAME, "counted within the hour")
     if not localstatus.sees_leader(host):
         return nothing(NAME, "etcd has no leader here")
     with store.locked(host, "the mesh"):
-        age = files.load_lived(host)
+        age = files.load_disk_age(host)
         if not counted:
             age = replace(age, counter=age.counter + 1)
-            files.save_lived(host, age)
+            files.save_disk_age(host, age)
             # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
-            store.keep_hint(host, host.paths.lived_counted, stamp)
+            store.save_hint(host, host.paths.lived_counted, stamp)
         node = selfrecord.refresh(host, state.spec, store.require(host), lived=age.counter)
     if not _is_published(host, node):
         text = f"counted {age.counter}; told once the others were asked what is new"
@@ -56,10 +56,10 @@ def count_disk_age(state: State) -> StepResult:
 def is_restored(host: Host, node: Node) -> bool:
     """Whether the roster has brought back a self record with a higher age than this disk's."""
     me = node.view.by_key(node.key)
-    return me is not None and me.lived > files.load_lived(host).counter
+    return me is not None and me.lived > files.load_disk_age(host).counter
 
 
-def highest_lived(host: Host, *, patient: bool = True) -> int | None:
+def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
     """The guard's PeerChecks.highest_lived. Refused if a reset has replaced this node's cluster."""
     node = store.require(host)
     peers = others(node)
@@ -72,7 +72,9 @@ def highest_lived(host: Host, *, patient: bool = True) -> int | None:
                 with contextlib.suppress(KeelError):
                     host.units.start(SYNC_UNIT)
             _refuse_ended(State(host), answers.values())
-            return max(selfrecord.lived_by(node, peer.newest_of_you) for peer in answers.values())
+            return max(
+                selfrecord.disk_age_in(node, peer.newest_of_you) for peer in answers.values()
+            )
         if not patient:
             break
         host.clock.sleep(PAUSE_SECONDS)
@@ -95,7 +97,7 @@ def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
 def _is_published(host: Host, node: Node) -> bool:
     """Whether the self record has the count. A node that is catching up signs none."""
     me = node.view.by_key(node.key)
-    return me is None or me.lived >= files.load_lived(host).counter
+    return me is None or me.lived >= files.load_disk_age(host).counter
 
 
 def _counted_lately(host: Host, start: str) -> bool:

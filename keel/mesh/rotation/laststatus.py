@@ -11,11 +11,11 @@ from msgspec import Struct
 
 from keel import codec
 from keel.mesh.node import store
-from keel.mesh.rotation.phases import Phase, Standing
+from keel.mesh.rotation.phases import Phase, RotationStatus
 from keel.ports import Host
 
 
-class LastLook(Struct, frozen=True, kw_only=True):
+class RotationSummary(Struct, frozen=True, kw_only=True):
     """/run/keel/rotation-seen.json. `since` is the time of the signing record."""
 
     phase: Phase
@@ -23,19 +23,19 @@ class LastLook(Struct, frozen=True, kw_only=True):
     waits_for: tuple[str, ...] = ()
 
 
-def save(host: Host, status: Standing, since: datetime) -> None:
+def save(host: Host, status: RotationStatus, since: datetime) -> None:
     if status.phase is Phase.IDLE:
         forget(host)
         return
     names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
-    seen = LastLook(phase=status.phase, since=since, waits_for=names)
+    seen = RotationSummary(phase=status.phase, since=since, waits_for=names)
     if seen != load(host):
-        store.keep_hint(host, host.paths.rotation_seen, codec.dumps(seen))
+        store.save_hint(host, host.paths.rotation_seen, codec.dumps(seen))
 
 
 def forget(host: Host) -> None:
     host.files.remove(host.paths.rotation_seen)
 
 
-def load(host: Host) -> LastLook | None:
-    return store.load_hint(host, LastLook, host.paths.rotation_seen)
+def load(host: Host) -> RotationSummary | None:
+    return store.load_hint(host, RotationSummary, host.paths.rotation_seen)

@@ -96,7 +96,7 @@ def defragment(host: Host, spec: Spec, node: Node) -> Freed:
     )
 
 
-def tend(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:
+def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:
     """The tend's step: defragment this member if that is worth it and the other voters agree."""
     if own is None or not own.leader or own.learner or not _is_fragmented(own):
         return nothing(NAME, "little of this member's database is free")

@@ -11,7 +11,7 @@ import pytest
 from keel import codec
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdconf import state_of_env
-from keel.mesh.etcdconf.prestart import awaits, guard, restart_due, served, was_guarded
+from keel.mesh.etcdconf.startguard import guard, is_awaited, restart_due, served_before, was_guarded
 from keel.mesh.etcdstate import Lived, Marker, RecordState, Stage
 from keel.ports import UnitRuns
 from keel.ports.etcd import EtcdApi, EtcdMember
@@ -34,7 +34,7 @@ MINE = Marker(formation=F1, attempt=1)
 
 @dataclass
 class Answers:
-    """keel.mesh.etcdconf.prestart.PeerChecks with the answers written down, and what was asked."""
+    """keel.mesh.etcdconf.startguard.PeerChecks with the answers written down, and what was asked."""
 
     led: tuple[IPv6Address, ...] = ()
     lived: int | None = None
@@ -355,5 +355,5 @@ def test_what_the_record_s_cluster_says_of_a_member_that_has_no_data(case):
         return cast(EtcdApi, by_address.get(address, BROKEN))
 
     me = make.address("c")
-    assert awaits(at, tuple(by_address), make.record(), me) is waits_for_it
-    assert served(at, make.record(), me) is has_served
+    assert is_awaited(at, tuple(by_address), make.record(), me) is waits_for_it
+    assert served_before(at, make.record(), me) is has_served
