@@ -159,7 +159,7 @@ class PkiRejected(KeelError):
 class PeerError(KeelError):
     """A member answered wrongly, refused, or did not answer.
 
-    `said_at` is the time in a signed refusal, which proves the member alive. `shut` means that the
+    `signed_at` is the time in a signed refusal, which proves the member alive. `shut` means that the
     TCP connection timed out, as it does behind a firewall.
     """
 
@@ -174,14 +174,14 @@ class PeerError(KeelError):
         text: str,
         *,
         remedy: str = "",
-        said_at: datetime | None = None,
+        signed_at: datetime | None = None,
         shut: bool = False,
     ) -> None:
         super().__init__(
             f"{member}: {text}",
             remedy or f"look at `keel mesh status` on {member}, then run this again",
         )
-        self.said_at = said_at
+        self.signed_at = signed_at
         self.shut = shut
         self.member = member
         self.reason = reason

@@ -80,7 +80,7 @@ class Paths:
         """For whom this node is reserved while the cluster is formed by hand."""
         self.credentials = self.etcd / "credentials"
         """Certificates of programs on this member, a directory each."""
-        self.laid_credentials = root / "etc/keel/credentials"
+        self.installed_credentials = root / "etc/keel/credentials"
         """The installed copies, which the programs read."""
         self.alerts = self.etcd / "alerts.json"
         """The open alerts, and which channels were notified."""
@@ -93,7 +93,7 @@ class Paths:
         """The record that says who signs and which roots are trusted, once there was a second."""
         self.reservation = self.etcd / "formation.json"
         """The signer's open formation, and the request that reserved it."""
-        self.growth = self.etcd / "growth.json"
+        self.learner_log = self.etcd / "growth.json"
         """The signer's open admission of a learner, and the IDs that are gone for good."""
         self.signer_state = self.etcd / "signer-state.json"
         """State handed over by the old signer, kept here until the record names this node."""
@@ -105,7 +105,7 @@ class Paths:
         """The signer's disk was restored from a backup: nothing is signed while this exists."""
 
         # what keel installs for etcd, and etcd's own
-        self.laid = root / "etc/etcd/keel"
+        self.etcd_config = root / "etc/etcd/keel"
         """Owner etcd, 0700, files 0600; empty before cluster.json exists."""
         self.etcd_data = root / "var/lib/keel-etcd/data"
         self.etcd_next_data = root / "var/lib/keel-etcd/next"
@@ -157,7 +157,7 @@ class Paths:
         """What the signer last saw of an open rotation."""
         self.restart = self.run / "restart.json"
         """Since when this node asks whether it may restart its etcd."""
-        self.lived_counted = self.run / "lived-counted"
+        self.disk_age_counted = self.run / "lived-counted"
         """When the disk age (`lived`) was last raised, and for which start of etcd."""
 
     def invite(self, invite: InviteId) -> Path:
@@ -200,8 +200,8 @@ class Paths:
         kind = "" if algorithm == "p256" else f"-{algorithm}"
         return self.credentials / name / f"key{kind}.pem"
 
-    def laid_credential(self, name: str) -> Path:
-        return self.laid_credentials / name
+    def installed_credential(self, name: str) -> Path:
+        return self.installed_credentials / name
 
     def generation(self, number: int) -> Path:
         return self.roots / f"g{number}"

@@ -28,7 +28,7 @@ def run(paths: Paths | None = None) -> int:
     """Raises Refused when etcd may not start."""
     paths = paths or Paths()
     files = DurableFiles()
-    env = files.read(paths.laid / etcdoverrides.ENV_FILE) or b""
+    env = files.read(paths.etcd_config / etcdoverrides.ENV_FILE) or b""
     unchanged = etcdoverrides.find_override(os.environ, env) is None
     boot, now = this_boot(files, paths), SystemClock().monotonic()
     invocation = os.environ.get("INVOCATION_ID", "")
@@ -76,7 +76,7 @@ def consume(files: DurableFiles, paths: Paths, *, boot: str, now: float, invocat
 def _hash_inputs(files: DurableFiles, paths: Paths) -> str:
     """A hash of all files that the start check depends on."""
     total = hashlib.sha256()
-    installed = [paths.laid / name for name in files.names(paths.laid)]
+    installed = [paths.etcd_config / name for name in files.names(paths.etcd_config)]
     state = (paths.etcd_cluster, paths.etcd_record, paths.etcd_trust, paths.etcd_marker)
     for path in (*installed, *state, paths.lived, paths.etcd_drop_in, paths.etcd_condition):
         content = files.read(path)

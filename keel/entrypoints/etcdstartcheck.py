@@ -31,7 +31,7 @@ class Peers(Struct, frozen=True):
     def leaders(self, members: Sequence[IPv6Address]) -> tuple[IPv6Address, ...]:
         return those_with_leader(self.host.etcd_at, members, timeout_seconds=LEADER_SECONDS)
 
-    def highest_lived(self, *, patient: bool) -> int | None:
+    def remembered_age(self, *, patient: bool) -> int | None:
         return ask_remembered_age(self.host, patient=patient)
 
 

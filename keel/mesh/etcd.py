@@ -50,7 +50,7 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     if genesis.capability is not Capability.ETCD and len(node.view.members) > 1:
         return ()  # it became capable later: the others have to agree, by `keel mesh etcd form`
     before = state.intermediate
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         signing.make_root(host, node)
         statement = files.load_signer_statement(host) or b""
         node, _ = store.merge_locked(host, store.require(host), (statement,))
@@ -144,7 +144,7 @@ def _store_answer(host: Host, joined: Joined) -> None:
     if part.grant is None:
         return
     _store_grant(host, joined.node, part.grant)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         # The signer may have sent a newer record of the same bootstrap meanwhile.
         idle = files.load_cluster(host).stage is Stage.IDLE
         if part.cluster_record is not None and idle:
@@ -153,5 +153,5 @@ def _store_answer(host: Host, joined: Joined) -> None:
 
 def _store_grant(host: Host, node: Node, raw: bytes) -> None:
     grant = codec.loads(Grant, raw, max_bytes=files.MAX_CRL_BYTES)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         savereceived.store_grant(host, node, grant, trusted=True)

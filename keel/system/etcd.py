@@ -23,7 +23,7 @@ from keel.unitnames import ETCD_UNIT
 
 OWNER = "etcd"
 MASK_SECONDS = 20.0
-MAX_LAID_BYTES = 1 << 20
+MAX_FILE_BYTES = 1 << 20
 
 
 class EtcdUnit:
@@ -52,7 +52,7 @@ class EtcdUnit:
     def lay(self, files: Mapping[str, Secret]) -> tuple[str, ...]:
         """Install exactly these files in /etc/etcd/keel, each atomically; the names that
         changed."""
-        directory = self._paths.laid
+        directory = self._paths.etcd_config
         self._files.make_dir(directory, mode=0o700, owner=OWNER)
         changed = [name for name in self._files.names(directory) if name not in files]
         for name in changed:
@@ -65,7 +65,7 @@ class EtcdUnit:
 
     def laid(self, name: str) -> Secret | None:
         """The content of an installed file."""
-        data = self._files.read(self._paths.laid / name, max_bytes=MAX_LAID_BYTES)
+        data = self._files.read(self._paths.etcd_config / name, max_bytes=MAX_FILE_BYTES)
         return None if data is None else Secret(data)
 
     def write_drop_in(self, text: bytes) -> bool:

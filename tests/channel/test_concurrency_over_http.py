@@ -128,7 +128,7 @@ def world(tmp_path_factory):
 def door(world, held, limits=None):
     """A channel's process of its own each time; what is held ends with it."""
     host = replace(world.host(SERVER), locks=Flocks(SystemClock(), RecordingConsole()))
-    kinds = {name: replace(kind, body=AskPlace, act=held) for name, kind in KINDS.items()}
+    kinds = {name: replace(kind, body=AskPlace, handle=held) for name, kind in KINDS.items()}
     doors: Handlers = replace(etcd.doors(), etcd=kinds)
     addresses: Mapping[IPv6Address, IPv6Address] = {
         IPv6Address(f"::ffff:{source}"): world.loaded(name).address

@@ -129,7 +129,7 @@ def test_a_no_comes_back_with_its_reason(desk):
         assert (caught.value.rule, caught.value.summary()) == ("formation-alive", "it lives")
         assert say(WorkerRequest.TEND) == b""
         desk.act = lambda _: b"yes"
-        assert workerapi.open_answer(say(WorkerRequest.GROUND)) == b"yes"
+        assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"yes"
 
 
 def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
@@ -142,18 +142,18 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
     desk.act = wait
     desk.listening.listen(32)  # as the unit has it
     with running(desk) as say, ThreadPoolExecutor(MAX_ANSWERING) as pool:
-        asked = [pool.submit(say, WorkerRequest.GROUND) for _ in range(MAX_ANSWERING)]
+        asked = [pool.submit(say, WorkerRequest.DISK_CHECK) for _ in range(MAX_ANSWERING)]
         for _ in asked:
             desk.until_heard()
         with pytest.raises(Refused) as caught:
-            workerapi.open_answer(say(WorkerRequest.GROUND))
+            workerapi.open_answer(say(WorkerRequest.DISK_CHECK))
         say(WorkerRequest.SYNC)
         desk.until_heard()
         over.set()
         assert {workerapi.open_answer(one.result()) for one in asked} == {b"done"}
-        assert workerapi.open_answer(say(WorkerRequest.GROUND)) == b"done"
+        assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"done"
     assert caught.value.rule == "channel-busy"
-    assert desk.said[-2:] == [WorkerRequest.SYNC, WorkerRequest.GROUND]
+    assert desk.said[-2:] == [WorkerRequest.SYNC, WorkerRequest.DISK_CHECK]
 
 
 @pytest.mark.parametrize(
@@ -164,15 +164,15 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
 def test_what_is_no_word_is_dropped(desk, raw):
     with running(desk) as say:
         assert send(desk, raw) == b""
-        assert workerapi.open_answer(say(WorkerRequest.GROUND)) == b"of ground"
-    assert desk.said == [WorkerRequest.GROUND]
+        assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
+    assert desk.said == [WorkerRequest.DISK_CHECK]
 
 
 def test_one_that_knocks_and_says_nothing_keeps_nobody_waiting(desk):
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as silent:
         silent.connect(str(desk.path))
         with running(desk) as say:
-            assert workerapi.open_answer(say(WorkerRequest.GROUND)) == b"of ground"
+            assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
 
 
 def test_it_ends_when_nobody_asked_for_a_while_and_nothing_needs_it(desk):
@@ -198,13 +198,13 @@ def test_where_nobody_listens_a_kick_is_lost_and_a_question_fails(tmp_path, capl
     assert say(WorkerRequest.TEND) == b""
     assert "the timer's pass comes" in caplog.text
     with pytest.raises(ProcFailed):
-        say(WorkerRequest.GROUND)
+        say(WorkerRequest.DISK_CHECK)
 
 
 def test_where_nobody_takes_it_a_kick_is_lost_and_a_question_ends_in_time(desk, caplog):
     say = WorkerClient(desk.path, answer_seconds=0.05)
     with pytest.raises(DeadlinePassed):
-        say(WorkerRequest.GROUND)
+        say(WorkerRequest.DISK_CHECK)
     for _ in range(4):  # until the backlog is full
         assert say(WorkerRequest.TEND) == b""
     assert "the timer's pass comes" in caplog.text

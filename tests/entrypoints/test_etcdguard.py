@@ -12,8 +12,8 @@ from keel.system.files import DurableFiles
 def test_a_permit_lets_start_only_with_keel_s_settings(tmp_path, monkeypatch):
     """Whoever judged the birth did not see the unit's environment."""
     paths, files = Paths(tmp_path), DurableFiles()
-    files.make_dir(paths.laid)
-    files.write(paths.laid / "etcd.env", b"ETCD_NAME=c\nETCD_PEER_CLIENT_CERT_AUTH=true\n")
+    files.make_dir(paths.etcd_config)
+    files.write(paths.etcd_config / "etcd.env", b"ETCD_NAME=c\nETCD_PEER_CLIENT_CERT_AUTH=true\n")
 
     def started():
         boot, now = etcdguard.this_boot(files, paths), SystemClock().monotonic()

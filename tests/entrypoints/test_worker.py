@@ -93,7 +93,7 @@ def test_the_channel_reads_and_writes_keels_own_state_and_nothing_of_etcds(tmp_p
     world = three_voters(tmp_path)
     host = fence.narrowed(world.net.nodes["b"])
     assert host.files.read(host.paths.genesis)
-    for path in (host.paths.laid / "member.pem", host.paths.etcd_marker):
+    for path in (host.paths.etcd_config / "member.pem", host.paths.etcd_marker):
         with pytest.raises(DiskTrouble):
             host.files.read(path)
     with pytest.raises(DiskTrouble):

@@ -34,7 +34,7 @@ MINE = Marker(formation=F1, attempt=1)
 
 @dataclass
 class Answers:
-    """keel.mesh.etcdconf.startguard.PeerChecks with the answers written down, and what was asked."""
+    """PeerChecks with fixed answers; records what was asked."""
 
     led: tuple[IPv6Address, ...] = ()
     lived: int | None = None
@@ -44,7 +44,7 @@ class Answers:
         self.asked.append(tuple(members))
         return self.led
 
-    def highest_lived(self, *, patient):
+    def remembered_age(self, *, patient):
         self.asked.append("lived")
         return self.lived
 
@@ -53,7 +53,7 @@ def install(node, *, cluster=None, record=None):
     """What a member has on disk after it took a record and laid its files."""
     node.clock.wrong_by = pki.NOW - node.clock.world.now()
     paths, record = node.paths, record or make.record()
-    for directory in (paths.leaf(1), paths.laid, paths.etcd_marker.parent):
+    for directory in (paths.leaf(1), paths.etcd_config, paths.etcd_marker.parent):
         directory.mkdir(parents=True)
     paths.etcd_cluster.write_bytes(codec.dumps(cluster or make.cluster()))
     paths.etcd_record.write_bytes(make.sealed(record))
@@ -61,7 +61,7 @@ def install(node, *, cluster=None, record=None):
     paths.etcd_crl.write_bytes(make.crl())
     for path in (paths.member_credential(1), paths.client_credential(1)):
         path.write_bytes(make.credential("c").reveal())
-    (paths.laid / "etcd.env").write_bytes(ENV)
+    (paths.etcd_config / "etcd.env").write_bytes(ENV)
     return node
 
 
@@ -181,7 +181,7 @@ def test_a_restart_is_due_when_the_settings_are_others_than_those_loaded(node):
     assert not restart_due(node.host)  # it does not run
     node.units.start(ETCD_UNIT)
     assert not restart_due(node.host)
-    env = node.paths.laid / "etcd.env"
+    env = node.paths.etcd_config / "etcd.env"
     born = env.read_bytes()
     env.write_bytes(born.replace(b'"new"', b'"existing"').replace(b"=new", b"=existing"))
     assert not restart_due(node.host)  # only a first start reads that
@@ -198,7 +198,7 @@ def test_a_bootstrap_beside_a_leader_that_waits_for_it_joins_instead(node):
     peers = Answers(led=(make.address("a"),))
     assert run(install(node), peers).state is RecordState.EXISTING
     assert marker_of(node) == {"attempt": 1, "formation": F1}
-    env = (node.paths.laid / "etcd.env").read_bytes()
+    env = (node.paths.etcd_config / "etcd.env").read_bytes()
     assert state_of_env(env) is RecordState.EXISTING
 
 
@@ -235,15 +235,15 @@ def test_without_roots_or_a_crl_nothing_starts(node, lost):
     assert rule_of(node) == "start-not-laid"
     getattr(install(node).paths, lost).unlink()
     assert rule_of(node) == "start-no-trust"
-    (node.paths.laid / "etcd.env").write_bytes(b"ETCD_NAME=x\n")
+    (node.paths.etcd_config / "etcd.env").write_bytes(b"ETCD_NAME=x\n")
     assert rule_of(node) == "start-not-laid"
 
 
 def test_what_a_start_loads_is_installed_again(node):
     """Whatever was changed or lost there. The client port has no certificate of its own yet."""
-    (install(node).paths.laid / "crl.der").write_bytes(b"x")
+    (install(node).paths.etcd_config / "crl.der").write_bytes(b"x")
     run(node)
-    laid = {path.name: path.read_bytes() for path in node.paths.laid.iterdir()}
+    laid = {path.name: path.read_bytes() for path in node.paths.etcd_config.iterdir()}
     assert state_of_env(laid.pop("etcd.env")) is RecordState.NEW
     own = make.credential("c").reveal()
     assert laid == {
@@ -257,7 +257,7 @@ def test_what_a_start_loads_is_installed_again(node):
 def test_without_its_record_a_member_starts_with_what_was_laid(node):
     with_data(install(node, cluster=make.cluster(Stage.FORMED))).paths.etcd_record.unlink()
     run(node)
-    assert (node.paths.laid / "etcd.env").read_bytes() == ENV
+    assert (node.paths.etcd_config / "etcd.env").read_bytes() == ENV
 
 
 @pytest.mark.parametrize("name", ["cluster.json", "record", "trust.pem", "lived"])

@@ -69,9 +69,9 @@ CHANGES = {
         *("etcd_drop_in", "etcd_condition", "etcd_permit"),
     )
 } | {
-    "laid": lambda node: (node.paths.laid / "member.pem").write_bytes(b"other"),
-    "laid-gone": lambda node: (node.paths.laid / "crl.der").unlink(),
-    "laid-more": lambda node: (node.paths.laid / "more").touch(),
+    "laid": lambda node: (node.paths.etcd_config / "member.pem").write_bytes(b"other"),
+    "laid-gone": lambda node: (node.paths.etcd_config / "crl.der").unlink(),
+    "laid-more": lambda node: (node.paths.etcd_config / "more").touch(),
     "data": with_data,
 }
 

@@ -17,7 +17,7 @@ from tests.raises import raises
 
 def reserve(world, at, by):
     host = world.host(at)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         return reservationfile.reserve(host, world.spec(at), world.loaded(at), world.loaded(by).key)
 
 

@@ -136,7 +136,7 @@ class Process:
     seen: tuple[tuple[int, int], bytes] | None = None
 
     def __post_init__(self) -> None:
-        self.shows = self.node.paths.laid / "member.pem"
+        self.shows = self.node.paths.etcd_config / "member.pem"
 
     def knows(self, other: Process) -> bool:
         """Whether it accepts the other's certificate."""
@@ -318,7 +318,7 @@ class FakeEtcd:
     # starting and stopping
 
     def _start(self, node: FakeNode) -> bool | None:
-        if not (node.paths.laid / "member.pem").exists():
+        if not (node.paths.etcd_config / "member.pem").exists():
             return None
         if not self.guards.get(node.name, lambda: True)():
             self.log.append(f"{node.name}: the guard refused")
@@ -417,7 +417,7 @@ class FakeEtcd:
         now = self.net.clock.monotonic()
         process = Process(node, address, cluster, member, env["ETCD_NAME"], now)
         process.version = node.machine.etcd or ""
-        trust = node.paths.laid / "trust.pem"
+        trust = node.paths.etcd_config / "trust.pem"
         if trust.exists():
             roots = parse_bundle(trust.read_bytes())
             process.accepts = frozenset(root.subject.public_bytes() for root in roots)
@@ -743,7 +743,7 @@ class FakeGateway:
         node = self._serving(timeout_seconds).node
         env, shown = _environment(node), []
         for side in ("ETCD", "ETCD_PEER"):
-            place = node.paths.laid / Path(env[f"{side}_CERT_FILE"]).name
+            place = node.paths.etcd_config / Path(env[f"{side}_CERT_FILE"]).name
             installed = parse_credential(Secret(place.read_bytes()))
             shown.append(self._world.stuck.get(node.name, der(installed.leaf)))
         return shown[0], shown[1]
@@ -855,7 +855,7 @@ def _unspoiled(raw: bytes) -> bytes:
 
 
 def _environment(node: FakeNode) -> dict[str, str]:
-    lines = (node.paths.laid / "etcd.env").read_text().splitlines()
+    lines = (node.paths.etcd_config / "etcd.env").read_text().splitlines()
     pairs = itertools.filterfalse(lambda line: line.startswith("#") or "=" not in line, lines)
     return dict(line.split("=", 1) for line in pairs)
 

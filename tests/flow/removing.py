@@ -22,7 +22,7 @@ def before(world: World, by: str, name: str, consent: Override | None = None) ->
 def sign(world: World, by: str, name: str) -> None:
     """The record, and this node's own peer; the window is not these tests' matter."""
     host, node, subject = world.host(by), world.loaded(by), world.loaded(name)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         after, _ = store.sign(host, node, recordbuilder.new_removal, subject.key)
         tunnel.update_peers(host, world.spec(by), after)
 

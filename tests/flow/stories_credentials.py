@@ -53,7 +53,7 @@ def revoke_again(world: World) -> None:
 def it_has_its_files(world: World) -> None:
     """The newest that the signer signed, with the one key."""
     host, now = world.host("b"), world.host("a").clock.now()
-    place = host.paths.laid_credential("patroni")
+    place = host.paths.installed_credential("patroni")
     issued = valid_credentials(files.load_ledger(world.host("a")), now, world.loaded("b").address)
     assert len({one.csr_key for one in issued}) == 1
     (leaf,) = certs.parse_pem_certificates((place / "cert.pem").read_bytes(), most=1)
@@ -77,7 +77,7 @@ def it_is_gone(world: World) -> None:
     assert valid_credentials(ledger, world.host("a").clock.now()) == ()
     assert len(crl(world).revoked) == 1
     assert host.files.names(host.paths.credentials) == ()
-    assert host.files.names(host.paths.laid_credentials) == ()
+    assert host.files.names(host.paths.installed_credentials) == ()
 
 
 STORIES = {

@@ -32,7 +32,7 @@ def put_back(scratch: Path) -> World:
     kept = scratch / "copy"
     shutil.copytree(state, kept)
     host, key = world.host("a"), world.loaded("c").key
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         revocation.revoke(host, world.loaded("a"), key, Reason.KEY_COMPROMISE)
     world.timers()
     shutil.rmtree(state)

@@ -211,7 +211,7 @@ def remove(world, name):
         now=world.net.clock.now(),
         nonce=Nonce(world.host(name).random.bytes(16).hex()),
     )
-    with store.locked(world.host("a"), "the mesh"):
+    with store.locked(world.host("a")):
         store.merge_into(world.host("a"), world.loaded("a"), (dsse.encode(removal),))
     world.net.nodes[name].power_off()
 

@@ -150,12 +150,12 @@ def test_the_same_key_gets_the_same_certificate(world):
 def test_what_the_signer_refuses_stops_nothing(world):
     """A disk that was put back: its next key was signed, and that certificate revoked."""
     host, before = world.host("b"), signed(world, "b")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         _, key = files.next_key(host, "server", Algorithm.P256)
     given = ask(world, etcdpki.new_request(key, world.loaded("b").address))
     a, node = world.host("a"), world.loaded("b")
     serial = certs.serial_of(certs.parse_certificate(given))
-    with store.locked(a, "the mesh"):
+    with store.locked(a):
         revocation.append_revocation(a, node.address, node.key, Reason.KEY_COMPROMISE, serial)
     days(world, 270)
     world.sync("b")
@@ -168,7 +168,7 @@ def test_what_the_signer_refuses_stops_nothing(world):
 def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     """A signer that was cut off asks again with the same key; this one answers with c's."""
     host, before = world.host("b"), signed(world, "b")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         number, key = files.next_key(host, "server", Algorithm.P256)
     days(world, 270)
     now = host.clock.now()

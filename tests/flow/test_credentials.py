@@ -46,7 +46,7 @@ def provide(world, at, name="patroni", run=RELOAD):
 def laid(world, at, name="patroni"):
     """As the program reads it, checked; and that nobody else can."""
     host, node = world.host(at), world.loaded(at)
-    place = host.paths.laid_credential(name)
+    place = host.paths.installed_credential(name)
     assert set(host.files.names(place)) - {"command"} == set(FILES)
     for file in FILES:
         access = host.files.access(place / file)
@@ -129,7 +129,7 @@ def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(wor
     assert typed(world, "b", f"{MADE} --run true")[0] == 0
     before = laid(world, "b")
     status, out, _ = typed(world, "b", MADE)
-    place = world.host("b").paths.laid_credential("patroni")
+    place = world.host("b").paths.installed_credential("patroni")
     assert (status, out.splitlines()) == (
         0,
         [f"{place}/cert.pem", f"{place}/key.pem", f"{place}/ca.pem"],
@@ -143,7 +143,7 @@ def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(wor
 
 def test_whatever_is_not_as_it_has_to_be_is_laid_anew(world):
     provide(world, "b")
-    before, place = laid(world, "b"), world.host("b").paths.laid_credential("patroni")
+    before, place = laid(world, "b"), world.host("b").paths.installed_credential("patroni")
     (place / "key.pem").unlink()
     (place / "cert.pem").unlink()
     (place / "cert.pem").symlink_to("/etc/hostname")
@@ -227,7 +227,7 @@ def test_while_the_signer_is_away_the_timer_goes_on_with_it(world):
     status, out, _ = typed(world, "b", MADE)
     assert status == 0
     assert out.startswith("the certificate of patroni waits for a: ")
-    assert not world.host("b").paths.laid_credentials.exists()
+    assert not world.host("b").paths.installed_credentials.exists()
     assert kept(world, "b").result is Result.WAITING
     world.net.heal()
     kept(world, "b")
@@ -380,7 +380,7 @@ def test_revoked_it_is_in_the_crl_and_its_files_are_gone(world, at):
     kept(world, at)
     serials.add(certs.serial_of(laid(world, at).leaf))
     assert len(serials) == 2
-    place = world.host(at).paths.laid_credential("patroni")
+    place = world.host(at).paths.installed_credential("patroni")
     status, out, _ = typed(world, at, "mesh etcd credentials patroni --revoke --dry-run")
     assert (status, out.splitlines()[1].split(":")[0]) == (0, f"remove {place}")
     assert typed(world, at, "mesh etcd credentials patroni --revoke")[1] == "patroni revoked"
@@ -403,7 +403,7 @@ def test_while_the_signer_is_away_its_files_go_and_the_rest_follows(world):
     status, out, _ = typed(world, "b", "mesh etcd credentials patroni --revoke")
     assert status == 0
     assert out.startswith("the revocation of patroni's certificate waits for a: ")
-    assert not world.host("b").paths.laid_credential("patroni").exists()
+    assert not world.host("b").paths.installed_credential("patroni").exists()
     assert rule_of(lambda: provide(world, "b")) == "credential-not-now"
     assert "unreachable" not in typed(world, "b", "mesh etcd credentials")[1]
     kept(world, "b")
@@ -443,13 +443,13 @@ def test_they_go_with_their_member(world):
     assert serial in revoked(world)
     removed.note(world.host("c"))  # as a member tells it that it meets
     world.tend("c")
-    assert not world.host("c").paths.laid_credentials.exists()
+    assert not world.host("c").paths.installed_credentials.exists()
 
 
 def test_a_node_that_leaves_takes_none_along(world):
     provide(world, "b")
     world.leave("b")
-    assert not world.host("b").paths.laid_credentials.exists()
+    assert not world.host("b").paths.installed_credentials.exists()
 
 
 # --- the list
@@ -550,7 +550,7 @@ def test_revoked_ones_count_until_they_end(world):
     host, node = world.host("a"), world.loaded("a")
     me = node.view.by_key(node.key)
     assert me is not None
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         for number in range(credentialsigning.MAX_UNEXPIRED - 1):  # and its client port's
             request = etcdpki.new_request(pki.key(f"{number}"), node.address)
             credentialsigning.sign(host, me, "p", request)

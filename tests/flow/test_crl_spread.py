@@ -30,7 +30,7 @@ world = given(three_in_a_cluster)
 
 def issue(world, *, above=0):
     host = world.host("a")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         return revocation.issue(host, store.require(host), above=above)
 
 
@@ -66,7 +66,7 @@ def test_a_lower_one_and_a_strangers_are_not_taken(world):
     host, node = world.host("b"), world.loaded("b")
     older = next(e.raw for e in node.roster.entries.values() if e.kind == CRL)
     forged = strangers_record(world, "b", number + 9)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.save_roster(host, roster.merge(node.roster, (older, forged)).roster)
     assert world.duty("b", "crl").result is Result.NOTHING
     assert crl(world, "b").number == number
@@ -82,7 +82,7 @@ def strangers_record(world, name, number):
 
 def test_a_member_that_tells_of_a_higher_number_keeps_no_crl_of_the_holder_back(world):
     host = world.host("a")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, world.loaded("a"), (strangers_record(world, "b", OLD),))
     number = issue(world)
     assert number < OLD
@@ -101,7 +101,7 @@ def test_a_grant_brings_its_crl_unless_a_newer_one_is_held(world, late):
         newer = issue(world)
         world.settle()
     assert (crl(world, "b").number == newer) is late
-    with store.locked(b, "the mesh"):
+    with store.locked(b):
         taken = savereceived.store_grant(b, world.loaded("b"), grant, trusted=True)
     assert (taken.crl_number < newer) is late
     found = files.load_intermediate(b)
@@ -114,7 +114,7 @@ def test_a_copy_that_is_damaged_or_gone_is_made_good_from_another(world, damage)
     number = issue(world)
     world.settle()
     host = world.host("b")
-    for path in (host.paths.etcd_crl, host.paths.laid / "crl.der"):
+    for path in (host.paths.etcd_crl, host.paths.etcd_config / "crl.der"):
         path.unlink()
         if damage is not None:
             path.write_bytes(damage)
@@ -134,7 +134,7 @@ def test_before_any_record_tells_of_one_the_copy_that_etcd_reads_makes_it_good(w
 def test_without_any_copy_the_failure_is_told(world):
     host = world.host("b")
     host.paths.etcd_crl.unlink()
-    (host.paths.laid / "crl.der").unlink()
+    (host.paths.etcd_config / "crl.der").unlink()
     assert world.duty("b", "crl").result is Result.FAILED
     assert "crl-missing" in failed(world, "b")
 

@@ -298,7 +298,7 @@ def test_who_joins_while_the_holder_grants_to_enough_others_is_a_member_and_gran
     token = world.invite("a")
     with ExitStack() as others:
         for one in range(JOINS.at_once or 0):
-            others.enter_context(doors.turns.taken(dispatch.JOIN, one, JOINS, clock.monotonic()))
+            others.enter_context(doors.limits.taken(dispatch.JOIN, one, JOINS, clock.monotonic()))
         joined = world.join("c", token)
     assert joined.etcd.grant is None
     assert "as many join messages as may be" in (joined.etcd.note or "")

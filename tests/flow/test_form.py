@@ -200,7 +200,7 @@ def silent(world):
 
 def reserved_for_b(world):
     all_trust(world, "abc")
-    with store.locked(world.host("a"), "the mesh"):
+    with store.locked(world.host("a")):
         reservationfile.reserve(
             world.host("a"), world.spec("a"), world.loaded("a"), world.loaded("b").key
         )
@@ -209,7 +209,7 @@ def reserved_for_b(world):
 
 def c_is_reserved_for_b(world):
     all_trust(world, "abc")
-    with store.locked(world.host("c"), "the mesh"):
+    with store.locked(world.host("c")):
         reservationfile.reserve(
             world.host("c"), world.spec("c"), world.loaded("c"), world.loaded("b").key
         )

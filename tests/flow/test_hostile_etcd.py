@@ -49,7 +49,7 @@ def lies(world, name, **twists):
     doors = etcd.doors()
     kinds = dict(doors.etcd)
     for kind, twist in twists.items():
-        kinds[kind] = replace(kinds[kind], act=_twisted(kinds[kind].act, twist))
+        kinds[kind] = replace(kinds[kind], handle=_twisted(kinds[kind].handle, twist))
     twisted = replace(doors, etcd=kinds)
     node.handler = lambda path, source, body: dispatch.receive(
         node.host, world.spec(name), twisted, path, source, body
@@ -184,7 +184,7 @@ def test_enrolments_in_a_loop_end_and_the_ledger_stays_small(world):
 
 def revoke_b(world):
     host, key = world.host("a"), world.loaded("b").key
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         return revocation.revoke(host, world.loaded("a"), key, Reason.KEY_COMPROMISE)
 
 
@@ -200,7 +200,7 @@ def test_who_calls_itself_the_holder_keeps_no_joiner_from_its_grant(fresh):
     )
     envelope = dsse.seal(HOLDER, body, node.identity.signing)
     fake = dsse.with_signature(envelope, dsse.root_key_id(Fingerprint("ab" * 32)), bytes(70))
-    with store.locked(fresh.host("b"), "the mesh"):
+    with store.locked(fresh.host("b")):
         _, merged = store.merge_into(fresh.host("b"), node, (dsse.encode(fake),))
     assert merged.added
     fresh.timers()

@@ -210,7 +210,7 @@ def test_an_unconfirmed_member_whose_inviter_left_is_told_to_begin_anew(world):
     unconfirmed(world, world.invite("b"))
     world.leave("b")
     host, node = world.host("d"), world.loaded("d")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, node, world.loaded("a").roster.raws.values())
     with raises(Refused, "inviter-removed"):
         world.sync("d")

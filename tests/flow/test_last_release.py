@@ -84,7 +84,7 @@ def give_data(world):
     world.etcd.clusters.append(cluster)
     for number, name in enumerate(MEMBERS, 1):
         node = world.net.nodes[name]
-        lines = (node.paths.laid / "etcd.env").read_text().splitlines()
+        lines = (node.paths.etcd_config / "etcd.env").read_text().splitlines()
         env = dict(line.split("=", 1) for line in lines if "=" in line)
         cluster.members[number] = Member(
             number,

@@ -18,8 +18,8 @@ def stopped(tmp_path):
     world.cluster("abc")
     host = world.host("c")
     host.units.stop(ETCD_UNIT)
-    for name in host.files.names(host.paths.laid):
-        host.files.remove(host.paths.laid / name)
+    for name in host.files.names(host.paths.etcd_config):
+        host.files.remove(host.paths.etcd_config / name)
     return world
 
 
@@ -77,7 +77,12 @@ def left_behind(world):
     host, node = world.host("c"), world.net.nodes["c"]
     found = [
         str(path.relative_to(node.root))
-        for place in (host.paths.mesh, host.paths.etcd, host.paths.laid, host.paths.etcd_data)
+        for place in (
+            host.paths.mesh,
+            host.paths.etcd,
+            host.paths.etcd_config,
+            host.paths.etcd_data,
+        )
         for path in sorted(place.rglob("*"))
         if path.is_file()
     ]

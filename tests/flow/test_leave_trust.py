@@ -72,7 +72,7 @@ def test_a_voter_leaves_and_the_others_take_it_out_of_their_list(tmp_path):
     assert world.host("c").units.state("etcd.service").enabled == "masked"
     assert not paths.etcd_data.exists()
     assert list(paths.etcd_data.parent.glob("data.left-*"))
-    assert list(paths.laid.iterdir()) == []
+    assert list(paths.etcd_config.iterdir()) == []
     node = world.net.nodes["c"]
     keels = (*TIMERS, FAST_TIMER, CHANNEL_SOCKET, *PULLED_IN, MESH_UNIT)
     assert [name for name in keels if node.units.unit(name).active] == []

@@ -280,7 +280,7 @@ def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_
     vote = recordbuilder.new_vote(
         liar.roster, liar.identity.signing, world.loaded("b").key, now=end, nonce=Nonce("ab" * 16)
     )
-    with store.locked(world.host("a"), "the mesh"):
+    with store.locked(world.host("a")):
         store.merge_into(world.host("a"), world.loaded("a"), (dsse.encode(vote),))
     for minutes, soon in ((0, True), (9, True), (2, False)):
         world.net.clock.sleep(60.0 * minutes)
@@ -344,7 +344,7 @@ def test_a_removed_node_that_hears_of_it_stops_its_etcd_and_says_what_to_do(worl
     host = world.host("c")
     sign(world, "a", "c")
     raws = [world.loaded("a").roster.raws[r] for r in _removals(world, "a", "c")]
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, world.loaded("c"), raws)
     found, _ = world.tend("c")
     assert (found.name, found.result) == ("removed", Result.FAILED)
@@ -358,7 +358,7 @@ def test_a_removed_node_that_comes_back_with_its_old_data_starts_no_etcd(world):
     host = world.host("c")
     remove(world, "a", "c")
     raws = [world.loaded("a").roster.raws[r] for r in _removals(world, "a", "c")]
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, world.loaded("c"), raws)
     world.refused.clear()
     world.boot("c")

@@ -168,7 +168,7 @@ def renewed(world, name):
     before = _own_intermediate(world, name)
     files.next_key(host, "intermediate", Algorithm.P256)
     world.timers(*BORN, seconds=10.0)
-    with store.locked(signer, "the mesh"):
+    with store.locked(signer):
         why, serial = Reason.SUPERSEDED, serial_of(before)
         revocation.append_revocation(signer, node.address, node.key, why, serial)
         revocation.publish(signer, world.loaded("a"))

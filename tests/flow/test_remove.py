@@ -36,7 +36,7 @@ def lets_in(world, name, whom):
 
 
 def signs(world, name, make, whom):
-    with store.locked(world.host(name), "the mesh"):
+    with store.locked(world.host(name)):
         store.sign(world.host(name), world.loaded(name), make, world.loaded(whom).key)
 
 

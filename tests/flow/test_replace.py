@@ -367,7 +367,7 @@ def test_where_no_holder_is_known_it_is_refused(fresh):
 
 def test_another_refusal_of_the_holders_is_told_as_it_is(world):
     lose(world, "b")
-    world.host("a").files.write(world.host("a").paths.growth, b"not json")
+    world.host("a").files.write(world.host("a").paths.learner_log, b"not json")
     with pytest.raises(KeelError) as caught:
         recover(world, "b")
     assert not isinstance(caught.value, Refused)

@@ -186,7 +186,7 @@ def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
     said = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, signer.public)
     older = tuple(one for one in said.versions if one != "reset.v1")
     record = dsse.seal(SELF, replace(said, versions=older, counter=said.counter + 1), signer)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, node, (dsse.encode(record),))
     with pytest.raises(Refused, match="the keel on a is too old") as caught:
         reset(world, "c", "d", at="b")
@@ -376,7 +376,7 @@ def test_nobody_gives_a_cluster_up_by_a_word_that_the_root_did_not_sign(world):
     )
     envelope = dsse.seal(RESET_RECORD, body, node.identity.signing)
     forged = dsse.with_signature(envelope, dsse.root_key_id(Fingerprint("0" * 64)), bytes(64))
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, node, (dsse.encode(forged),))
     assert resetrecord.follow(State(host, world.loaded("b"))).result is Result.NOTHING
     assert files.load_cluster(host).stage is Stage.FORMED

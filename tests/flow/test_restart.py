@@ -142,7 +142,7 @@ def test_a_voter_of_the_last_release_has_to_serve(world):
     said = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, b.key)
     older = tuple(one for one in VERSIONS if not one.startswith(RESTART))
     newer = replace(said, versions=older, counter=said.counter + 1)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         record = dsse.encode(dsse.seal(SELF, newer, b.identity.signing))
         node, _ = store.merge_into(host, node, (record,))
     assert restart.restart(host, node) is None

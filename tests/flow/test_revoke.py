@@ -56,7 +56,7 @@ def chain(world, name):
 
 def revoke(world, name):
     host, node = world.host("a"), world.loaded("a")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         return etcdrevoke.revoke(host, node, world.loaded(name).key, Reason.KEY_COMPROMISE)
 
 
@@ -66,7 +66,7 @@ def remove(world, by, name):
     removal = recordbuilder.new_removal(
         node.roster, node.identity.signing, subject.key, now=host.clock.now(), nonce=NONCE
     )
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, node, (dsse.encode(removal),))
 
 
@@ -113,7 +113,7 @@ def test_what_has_ended_long_ago_by_a_time_that_was_vouched_for_is_left_out(worl
     kept = {first.serial, late.serial, *ports}
     assert {one.serial for one in crl(world).revoked} == {past.serial, *kept}
     save_highest_time(host, now)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         assert etcdrevoke.publish(host, node) == 2
         assert etcdrevoke.issue(host, node) == 3
         assert etcdrevoke.publish(host, node) == 3
@@ -156,14 +156,14 @@ def test_the_roster_s_copy_counts_when_it_is_newer_and_the_root_s_own(world):
     node = world.loaded("a")
     newer = crls.new_crl(found, (), number=7, now=host.clock.now())
     body = CrlRecord(mesh=node.mesh, ed25519=node.key, generation=1, number=7, der=newer)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node, merged = store.merge_into(
             host, node, (dsse.encode(dsse.seal(CRL, body, node.identity.signing)),)
         )
     assert merged.added
     known = etcdrevoke.newest_known(State(host, node))
     assert known.number == 7
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         assert etcdrevoke.issue(host, node) == 8
         assert etcdrevoke.issue(host, node, above=20) == 21
 
@@ -173,7 +173,7 @@ def test_with_no_crl_left_a_new_one_has_all_that_the_ledger_revoked(world):
     host = world.host("a")
     host.paths.etcd_crl.unlink()
     world.net.nodes["a"].overlay.lay({})
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         assert etcdrevoke.publish(host, world.loaded("a")) == 1
     assert chain(world, "c")
 

@@ -33,7 +33,7 @@ def test_a_record_that_came_before_its_kind_was_known_is_read_under_its_old_name
 def test_what_came_since_a_node_was_read_stays_when_something_else_is_merged(world):
     """A message is answered with the node as it was before the lock was there."""
     host, stale = world.host("a"), world.loaded("a")
-    with store.locked(host, "a test"):
+    with store.locked(host):
         for name in "bc":
             store.sign(host, stale, recordbuilder.new_removal, world.loaded(name).key)
     assert len(world.loaded("a").view.removed) == 2
@@ -47,7 +47,7 @@ def test_what_is_signed_while_a_sync_runs_goes_with_it(world):
     def and_a_signs(path, source, body):
         said, b.handler = answer(path, source, body), answer
         host, vote = world.host("a"), recordbuilder.new_vote
-        with store.locked(host, "a test"):
+        with store.locked(host):
             store.sign(host, world.loaded("a"), vote, world.loaded("c").key)
         return said
 

@@ -96,7 +96,7 @@ def kinds(world, name):
         files.load_leaves(host),
         files.load_server(host),
     )
-    program = host.paths.laid_credential("patroni")
+    program = host.paths.installed_credential("patroni")
     held = [granted[1].certificate, leaves.member.leaf, leaves.client.leaf, server[1].leaf]
     if program.exists():
         (leaf,) = certs.parse_pem_certificates((program / "cert.pem").read_bytes(), most=1)
@@ -260,7 +260,7 @@ def age(world, name="b", lacks=ROTATION, *, told="a"):
     said = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
     versions = tuple(one for one in VERSIONS if not one.startswith(lacks))
     newer = replace(said, versions=versions, counter=said.counter + 1)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_into(host, node, (dsse.encode(dsse.seal(SELF, newer, older.identity.signing)),))
 
 

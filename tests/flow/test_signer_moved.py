@@ -544,7 +544,7 @@ def answers(world, name, record):
         return HandOverAnswer(record=record())
 
     doors = etcd.doors()
-    kinds = {**doors.etcd, HAND_OVER: Handler(body=HandOver, act=act)}
+    kinds = {**doors.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
     world._doors[name] = structs.replace(doors, etcd=kinds)
 
 
@@ -568,17 +568,17 @@ def sign_something(world):
 def test_what_is_signed_meanwhile_the_next_signer_hears_of(world):
     """The files are on their way when c gets another intermediate."""
     doors = etcd.doors()
-    take = doors.etcd[HAND_OVER].act
+    take = doors.etcd[HAND_OVER].handle
 
     def act(asked):
         said = take(asked)
         host = world.host("c")
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             files.next_key(host, "intermediate", certs.Algorithm.P256)
         assert enrol.enrol(host, world.loaded("c"), "") is None
         return said
 
-    kinds = {**doors.etcd, HAND_OVER: Handler(body=HandOver, act=act)}
+    kinds = {**doors.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
     world._doors["b"] = structs.replace(doors, etcd=kinds)
     assert move(world, "a", "b") is None
     rounds(world)

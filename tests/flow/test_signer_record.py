@@ -25,7 +25,7 @@ world = given(three_in_a_cluster)
 def decide(world, name, signs, *generations):
     """The node signs with the root of this generation from now on; these are trusted."""
     host, node = world.host(name), world.loaded(name)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         for number in generations:
             signing.make_generation(host, node, number)
         found = [files.load_generation(host, number) for number in generations]
@@ -157,7 +157,7 @@ def test_roots_that_are_none_are_not_believed(world):
     raws = [seal_by_root(SIGNING, one, authority, member=pair) for one in bodies]
     other_signed = replace(bodies[0], roots=(own,))
     raws.append(seal_by_root(SIGNING, other_signed, pki.root(), member=pair))
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         assert len(store.merge_into(host, node, raws)[1].added) == len(raws)
     world.sync("a")
     told(world)

@@ -172,7 +172,7 @@ def test_what_members_say_is_believed_only_under_this_root(world):
     member = node.view.by_key(world.loaded("b").key)
     assert member is not None
     lies = TellAnswer(crl=b"\x30\x00", intermediate=b"\x30\x00", record=b"\xff", formed=True)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         note = signercatchup._merge_evidence(host, node, {member: lies})
     assert note.heard == (member.key,)
     assert (files.load_ledger(host), crl(world, "a")) == before
@@ -208,7 +208,7 @@ def test_a_holder_with_a_wrong_clock_still_takes_what_its_members_can_show(world
     member = node.view.by_key(d.key)
     assert member is not None
     asked = Request(host=world.host("d"), spec=world.spec("d"), node=d, member=member, body=Tell())
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         stalesigner.suspend_signing(host)
         signercatchup._merge_evidence(host, node, {member: signercatchup.give_evidence(asked)})
     assert live_grant(files.load_ledger(host), d.key) is not None

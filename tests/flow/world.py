@@ -80,7 +80,7 @@ class Asks:
     def leaders(self, members: Sequence[IPv6Address]) -> tuple[IPv6Address, ...]:
         return tuple(one for one in members if self._saw_leader(one))
 
-    def highest_lived(self, *, patient: bool) -> int | None:
+    def remembered_age(self, *, patient: bool) -> int | None:
         return diskage.ask_remembered_age(self.host, patient=patient)
 
     def _saw_leader(self, address: IPv6Address) -> bool:

@@ -28,8 +28,8 @@ def unit_of(node):
 
 
 def laid(node):
-    names = node.files.names(node.paths.laid)
-    return {name: (node.paths.laid / name).read_bytes() for name in names}
+    names = node.files.names(node.paths.etcd_config)
+    return {name: (node.paths.etcd_config / name).read_bytes() for name in names}
 
 
 def test_the_overlay_is_its_package_or_without_any_package_of_keels_etcd(node):

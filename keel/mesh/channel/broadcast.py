@@ -70,7 +70,7 @@ def answered(answers: Mapping[Member, object]) -> tuple[Member, ...]:
 def time_answered(answer: object) -> datetime | None:
     """The member's clock. A signed refusal has it too, and a wrong clock gets nothing else."""
     if isinstance(answer, PeerError):
-        return answer.said_at
+        return answer.signed_at
     return answer.time if isinstance(answer, Answered) else None
 
 

@@ -25,8 +25,8 @@ class Request(Struct, frozen=True, kw_only=True):
 
 
 class Handler(Struct, frozen=True, kw_only=True):
-    """Serves one kind of message: `act` gets a `body` of this type and returns the answer's."""
+    """Serves one kind of message: `handle` gets a `body` of this type and returns the answer's."""
 
     body: type
-    act: Callable[[Request], object]
+    handle: Callable[[Request], object]
     bound: Bound = QUICK

@@ -153,7 +153,7 @@ def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answ
         raise PeerError(member, "reply-other", "its answer belongs to another message")
     if refusal := reply.refusal:
         raise PeerError(
-            member, refusal.rule, refusal.text, remedy=refusal.remedy, said_at=reply.time
+            member, refusal.rule, refusal.text, remedy=refusal.remedy, signed_at=reply.time
         )
     try:
         return Answered(body=codec.from_json(cls, reply.body, path="body"), time=reply.time)

@@ -87,7 +87,7 @@ def _open(
 ) -> Answered[T] | KeelError:
     name = member.display
     if isinstance(raw, PeerError):  # it names an address, and the operator knows names
-        return PeerError(name, raw.reason, raw.text, said_at=raw.said_at, shut=raw.shut)
+        return PeerError(name, raw.reason, raw.text, signed_at=raw.signed_at, shut=raw.shut)
     if isinstance(raw, KeelError):
         return raw
     if isinstance(raw, Exception):

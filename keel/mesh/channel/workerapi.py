@@ -25,7 +25,7 @@ class WorkerRequest(StrEnum):
     TEND = "tend"
     SYNC = "sync"
     FAST = "fast"  # start the fast timer
-    GROUND = "ground"  # answered with a DiskCheck
+    DISK_CHECK = "ground"
     MARKER = "marker"  # answered with the Marker of etcd's data, or with nothing
     LOG = "log"  # answered with the position of etcd's raft log
     TYPED = "typed"  # answered with the log of commands

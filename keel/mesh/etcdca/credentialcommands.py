@@ -77,7 +77,10 @@ def provide(
                 f"{name} is used elsewhere, by `--out`",
                 "choose another name, or `--revoke` it first",
             )
-        directory, old_run = host.paths.laid_credential(name), credentials.load_command(host, name)
+        directory, old_run = (
+            host.paths.installed_credential(name),
+            credentials.load_command(host, name),
+        )
         run = old_run if run is None else run
         is_new, changes = note.certificate is None, (note.owner, old_run) != (owner, run)
         waiting = (
@@ -185,7 +188,7 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
             if not any((entry.member, entry.name) == (node.key, name) for entry in issued):
                 raise unknown_program(name, why and f", as far as it knows: {why}")
             note = CredentialNote(since=host.clock.now())
-        directory = host.paths.laid_credential(name)
+        directory = host.paths.installed_credential(name)
         plan = Plan.of(
             (True, "revoke", name, "etcd takes none of its certificates any more"),
             (host.files.exists(directory), "remove", str(directory), "certificate, key and roots"),
@@ -234,6 +237,6 @@ def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
         not_after=note.leaf.not_valid_after_utc if note.leaf else None,
         serial=certs.serial_of(note.leaf) if note.leaf else None,
         owner=note.owner,
-        path=host.paths.laid_credential(name) if note.owner else None,
+        path=host.paths.installed_credential(name) if note.owner else None,
         run=credentials.load_command(host, name),
     )

@@ -175,7 +175,7 @@ def ask_signer(
 
 def _revoke(host: Host, node: Node, name: str, note: CredentialNote) -> Waiting | None:
     """Remove the files and keys at once, and the note when the signer has revoked them."""
-    host.files.remove(host.paths.laid_credential(name))
+    host.files.remove(host.paths.installed_credential(name))
     for kind in Algorithm:
         host.files.remove(host.paths.credential_key(name, kind))
     what = f"the revocation of {name}'s certificate"
@@ -189,7 +189,7 @@ def _revoke(host: Host, node: Node, name: str, note: CredentialNote) -> Waiting 
 
 def remove_installed(host: Host) -> None:
     """Remove the installed files of all programs."""
-    host.files.remove(host.paths.laid_credentials)
+    host.files.remove(host.paths.installed_credentials)
 
 
 def render_files(
@@ -205,7 +205,7 @@ def _trust_pem(roots: Iterable[x509.Certificate], leaf: x509.Certificate) -> byt
 
 
 def make_directory(host: Host, name: str) -> Path:
-    directory = host.paths.laid_credential(name)
+    directory = host.paths.installed_credential(name)
     host.files.make_dir(directory.parent, mode=0o755)
     host.files.make_dir(directory, mode=0o755)
     return directory
@@ -277,7 +277,7 @@ def pending_commands(host: Host) -> dict[str, CredentialNote]:
 
 
 def load_command(host: Host, name: str) -> str:
-    return (host.files.read(host.paths.laid_credential(name) / COMMAND) or b"").decode()
+    return (host.files.read(host.paths.installed_credential(name) / COMMAND) or b"").decode()
 
 
 def _run_command(host: Host, name: str, note: CredentialNote) -> None:

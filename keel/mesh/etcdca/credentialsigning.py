@@ -122,7 +122,7 @@ def recover_ledger(
     host: Host, node: Node, reports: Mapping[SigningKey, Mapping[str, Program]]
 ) -> None:
     """Add the certificates that members report to a ledger that lost them. Takes the lock."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         for member in node.view.members:
             for program in reports.get(member.key, {}).values():
                 _recover_line(host, member, program.name, program.certificate)
@@ -145,11 +145,11 @@ def answer(host: Host, member: Member, body: object) -> object:
     """Handle a member's request about its programs. The member may be the signer itself."""
     match body:
         case messages.SignCredential():
-            with store.locked(host, "the mesh"):
+            with store.locked(host):
                 certificate = sign(host, member, body.name, body.request)
             return messages.SignCredentialAnswer(certificate=certificate)
         case messages.RevokeCredential():
-            with store.locked(host, "the mesh"):
+            with store.locked(host):
                 number = revoke(host, store.require(host), member, body.name, body.certificate)
             kick_tend(host)  # to distribute the CRL
             return RevokeAnswer(crl_number=number)

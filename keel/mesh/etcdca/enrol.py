@@ -66,7 +66,7 @@ def enrol(host: Host, node: Node, what: str) -> Waiting | None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
 
     def save(signer: Member, grant: Grant) -> None:
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, signer.key))
 
     errors = _ask_candidates(state, node.key, enrolment(host, node), save)
@@ -79,7 +79,7 @@ def enrolment(host: Host, node: Node) -> bytes:
 
 
 def grant_self(host: Host, node: Node) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         granted = signing.grant(host, node, enrolment(host, node))
         savereceived.store_grant(host, node, granted, trusted=True)
 
@@ -134,7 +134,7 @@ def retries_fast(state: State) -> bool:
 
 def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
     """Store a grant that another member delivers, unless this node has one."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         if existing := files.load_intermediate(host):
             return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))
         reserved = reservationfile.in_force(host)
@@ -158,7 +158,7 @@ def request_grant(
 
 def _queue_retry(host: Host, what: Wanted, subject: SigningKey, pending: Waiting) -> Waiting:
     now = host.clock.now()
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         queue = files.load_queue(host)
         entry = entry_of(queue, what, subject)
         if entry is None:

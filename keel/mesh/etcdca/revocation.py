@@ -166,7 +166,7 @@ def handle_revoke(request: Request) -> RevokeAnswer:
     authority is the removal in the roster."""
     host, body = request.host, request.body
     key = dsse.reopen(Revocation, body.revocation).ed25519
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         signing.require_signer(host)
         node, merged = store.merge_locked(host, store.require(host), body.records)
         if key not in node.view.removed:

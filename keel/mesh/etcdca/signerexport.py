@@ -57,7 +57,7 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
             " as many as they like",
             "four random words are easy to keep",
         )
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         state = signerstate.collect(host, node)
     sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)

@@ -116,7 +116,7 @@ def handle_hand_over(request: Request) -> HandOverAnswer:
         raise Refused("signer-state", error.summary(), "type the same again") from error
     if not lacks_keys:
         signerrecord.follow(host)  # the draft must build on the newest record
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         raw = signerrecord.draft_takeover(host, store.require(host), state)
         signerstate.stage(host, state)
     return HandOverAnswer(record=raw)
@@ -125,7 +125,7 @@ def handle_hand_over(request: Request) -> HandOverAnswer:
 def handle_sign_on(request: Request) -> RotationAnswer:
     """Handle `sign-on`: install the staged files and start signing."""
     host = request.host
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         store.merge_locked(host, store.require(host), (request.body.record,))
     signerrecord.follow(host)
     signing.require_authority(host)
@@ -158,10 +158,10 @@ def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:
 
 def _hand_over(host: Host, node: Node, to: Member) -> bytes:
     """Send the files, and put the new signer's record in force."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         state = signerstate.collect(host, node)
     raw = _send(host, node, to, state)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
         if signerrecord.find_newer(State(host, merged)) != raw:

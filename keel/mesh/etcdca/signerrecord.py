@@ -129,7 +129,7 @@ def _unchanged(record: SigningRecord | None) -> StepResult:
 
 def follow(host: Host) -> StepResult:
     """Adopt the newest acceptable record, publish it, and update the trusted roots."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         newer = find_newer(State(host, node))
         if newer is not None:

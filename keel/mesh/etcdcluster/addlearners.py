@@ -81,7 +81,7 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
 
 
 def _update_log(host: Host, members: Sequence[ClusterMember]) -> LearnerLog:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         before = files.load_learner_log(host)
         log = learnerplan.update_log(before, members, host.clock.now())
         if log != before:
@@ -207,7 +207,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     members = _readd(host, snapshot, asker, old)
     if isinstance(members, Waiting):
         return replace(answer, waiting_for=members.waiting_for, why=members.why)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         raw = clusterrecord.sign(host, node, members, learner=asker.key)
     kick_tend(host)  # which promotes it
     return replace(answer, record=raw)
@@ -301,7 +301,7 @@ def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> s
 
 
 def _retire(host: Host, key: SigningKey, member_id: EtcdMemberId) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         log = learnerplan.retire(files.load_learner_log(host), key, member_id)
         files.save_learner_log(host, log)
 

@@ -62,7 +62,7 @@ def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
     formed = state.bootstrap_log.formed is not None
     answers = {} if formed else probe_capable(State(host, node))
     leader = formed or bool(memberlist.with_leader(host, node, answers))
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         grant = codec.dumps(signing.grant(host, node, claim.enrolment))
         joiner = BootstrapMember(address=claim.address, key=claim.ed25519)
@@ -73,7 +73,7 @@ def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
 def confirm_join(host: Host, key: SigningKey) -> None:
     """A joiner has confirmed its join: the tend may start the attempt reserved for it."""
     if State(host).authority is not None:
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             files.save_bootstrap_log(host, bootstraps.confirm(files.load_bootstrap_log(host), key))
     kick_tend(host)
 
@@ -104,7 +104,7 @@ def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
         return waits(NAME, until_clock(bootstrapplan.BOOTSTRAP), is_open=True)
     if store.change_is_pending(host):
         return waits(NAME, until_change_confirmed(bootstrapplan.BOOTSTRAP), is_open=True)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         log = _update_log(host, node)
         new = None if log.formed else _not_begun(host, log, frozenset(node.view.removed))
         record = None if new is None else _record_for(host, node, new)
@@ -120,7 +120,7 @@ def _advance(host: Host, node: Node) -> StepResult:
     answers = probe_capable(State(host, node))
     leader = bool(memberlist.with_leader(host, node, answers))
     record = None
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         view = _view(State(host, node), answers, sees_leader=leader)
         log, decision = view.log, bootstrapplan.plan_bootstrap(view, host.clock.now())
@@ -131,7 +131,7 @@ def _advance(host: Host, node: Node) -> StepResult:
             record = _record_for(host, node, attempt)
     if isinstance(decision, AbandonBootstrap):
         savereceived.give_up(host, node, decision.formation)
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             log = files.load_bootstrap_log(host)
             log = bootstraps.note_given_up(log, decision.formation, node.key)
             files.save_bootstrap_log(host, log)

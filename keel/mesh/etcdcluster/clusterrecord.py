@@ -40,7 +40,7 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
         and not _is_outdated(state, record, listed)
     ):
         return ()
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         shared, lacking = _shared_record(State(host, node), listed, started)
         epoch = savereceived.parse_record(shared).epoch
         records = dict.fromkeys(lacking, shared) | {

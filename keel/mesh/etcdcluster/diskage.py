@@ -38,14 +38,14 @@ def count_disk_age(state: State) -> StepResult:
         return nothing(NAME, "counted within the hour")
     if not localstatus.sees_leader(host):
         return nothing(NAME, "etcd has no leader here")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         age = files.load_disk_age(host)
         if not counted:
             age = replace(age, counter=age.counter + 1)
             files.save_disk_age(host, age)
             # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
-            store.save_hint(host, host.paths.lived_counted, stamp)
+            store.save_hint(host, host.paths.disk_age_counted, stamp)
         node = selfrecord.refresh(host, state.spec, store.require(host), lived=age.counter)
     if not _is_published(host, node):
         text = f"counted {age.counter}; told once the others were asked what is new"
@@ -60,7 +60,7 @@ def is_restored(host: Host, node: Node) -> bool:
 
 
 def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
-    """The guard's PeerChecks.highest_lived. Refused if a reset has replaced this node's cluster."""
+    """The guard's PeerChecks.remembered_age. Refused if a reset has replaced this node's cluster."""
     node = store.require(host)
     peers = others(node)
     deadline = Deadline.after(host.clock, ASK_SECONDS)
@@ -102,7 +102,7 @@ def _is_published(host: Host, node: Node) -> bool:
 
 def _counted_lately(host: Host, start: str) -> bool:
     """Whether this start of etcd was counted, within the hour; /run forgets with the boot."""
-    raw = host.files.read(host.paths.lived_counted) or b""
+    raw = host.files.read(host.paths.disk_age_counted) or b""
     stamp, _, counted = raw.decode(errors="replace").partition(" ")
     age = host.clock.monotonic() - float(stamp) if stamp.isdecimal() else -1.0
     return counted == start and 0 <= age < COUNT_SECONDS

@@ -79,7 +79,7 @@ def queue_wait(host: Host, key: SigningKey, signer: str) -> Waiting | None:
 
 
 def _enqueue(host: Host, what: Wanted, key: SigningKey, why: str) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         before = files.load_queue(host)
         request = Queued(what=what, subject=key, since=host.clock.now(), why=why)
         queue = etcdstate.enqueue(before, request)
@@ -135,7 +135,7 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
     if answer.record is None:
         why = answer.why or "its next pass goes on with it"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         # catch up with the disk age that peers remember, or the guard would call this disk restored
         me, age = node.view.by_key(node.key), files.load_disk_age(host)
         remembered = max(selfrecord.disk_age_in(node, answer.newest_of_you), me.lived if me else 0)

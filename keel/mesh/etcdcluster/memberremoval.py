@@ -244,7 +244,7 @@ def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiti
 
 def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
     if State(host).authority is not None:
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             number = revocation.revoke(host, node, key, Reason.CESSATION)
         return f"etcd: CRL {number} revokes the certificates of {name}"
     answer = revocation.ask_signer(host, node, key)

@@ -231,7 +231,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
     """Move the old data aside and the new data in; idempotent. The guard refuses every start while
     the marker and cluster.json disagree."""
     record = savereceived.parse_record(signed.record)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         cluster = files.load_cluster(host)
         if cluster.formation == record.formation:
             return
@@ -258,7 +258,7 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
         formation = FormationId(host.random.bytes(8).hex())
         salvage.make_data(host, saved.file, node.address, cluster_token(node.mesh, formation))
         raw = _ask_signer(host, node, formation)
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             savereceived.check_reset(host, node, raw)
             begun = Reset(record=raw, revision=saved.revision + REVISION_BUMP, keys=saved.keys)
             files.save_reset(host, begun)

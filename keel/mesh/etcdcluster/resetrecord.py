@@ -46,7 +46,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
     if files.load_bootstrap_log(host).formed != formation:  # the survivor may be the one cut off
         answers = probe_capable(State(host, node))
         refuse_living(memberlist.with_leader(host, node, answers))
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         if live_grant(files.load_ledger(host), survivor.key) is None:
             raise Refused(

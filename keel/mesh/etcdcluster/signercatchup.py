@@ -67,7 +67,7 @@ def catch_up(state: State) -> StepResult:
     kept = credentials.fetch_programs(host, node, {m.key for m in evidence})
     credentialsigning.recover_ledger(host, node, kept)
     unready = _until_root_loaded(host, evidence)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         note = _merge_evidence(host, store.require(host), evidence)
         knows_all = note.giver in {m.key for m in evidence}
         silent = [] if knows_all else [m for m in others if m.key not in note.heard]
@@ -105,7 +105,7 @@ def _is_behind(state: State) -> bool:
     # the signer's first grant is its own, so a ledger without that was emptied or is old
     own, granted = state.intermediate, {line.serial for line in state.ledger.lines}
     if own is not None and certs.serial_of(own[1].certificate) not in granted:
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             stalesigner.suspend_signing(host)
         return True
     if host.files.exists(host.paths.holder_compared):

@@ -40,7 +40,7 @@ class PeerChecks(Protocol):
     def leaders(self, members: Sequence[IPv6Address]) -> tuple[IPv6Address, ...]:
         """Those of `members` whose etcd ever had a leader."""
 
-    def highest_lived(self, *, patient: bool) -> int | None:
+    def remembered_age(self, *, patient: bool) -> int | None:
         """The highest age of this node's disk that a peer remembers; None if no peer answers.
         `patient`: keep asking for a minute."""
 
@@ -150,12 +150,12 @@ def was_guarded(host: Host, unit: UnitState) -> bool:
     return host.units.state(ETCD_UNIT).invocation_id != unit.invocation_id
 
 
-def restart_due(host: Host, *, written_anew: bool = False) -> bool:
-    """Whether etcd runs with outdated settings; `written_anew`: they are about to change."""
+def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
+    """Whether etcd runs with outdated settings; `about_to_change`: they are about to change."""
     loaded = _loaded(host)
     if loaded is None or host.units.state(ETCD_UNIT).active != "active":
         return False
-    return written_anew or loaded.settings != _settings_hash(host)
+    return about_to_change or loaded.settings != _settings_hash(host)
 
 
 def last_invocation(host: Host) -> str:
@@ -177,7 +177,7 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
             return replace(view, removed=True)
         # after a reset this data counts however old the disk is, and the others may be gone
         alone = starts and record is not None and record.members == (view.address,)
-        age = peers.highest_lived(patient=not alone)
+        age = peers.remembered_age(patient=not alone)
         return replace(view, remembered_age=None if alone else age)
     if record is None or not starts:
         return view

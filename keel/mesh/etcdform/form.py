@@ -136,7 +136,7 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
                 asked.append(by_name[name])  # also when only its answer is lost
                 rpc.call(host, node, by_name[name], RESERVE, Reserve(), ReserveAnswer)
             else:
-                with store.locked(host, "the mesh"):
+                with store.locked(host):
                     reservationfile.reserve(host, specfile.load(host), node, node.key)
         except (Refused, PeerError) as error:
             _release(host, node, asked, finished=False)
@@ -156,12 +156,12 @@ def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bo
     asked = dict.fromkeys(reserved, Reserve(release=True))
     rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
     if finished or State(host).authority is None:
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             reservationfile.release(host, node.key)
 
 
 def _set_root_aside(host: Host) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         stamp = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
         directory = host.paths.left / f"{node.mesh}-etcd-{stamp}"
@@ -175,7 +175,7 @@ def _set_root_aside(host: Host) -> None:
 
 def _make_root(host: Host) -> None:
     """Under one lock, so that nobody sees the root without its roster record."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         signing.make_root(host, node)
         statement = files.load_signer_statement(host) or b""
@@ -194,7 +194,7 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
     grants: dict[Member, TakeGrant] = {}
     for member, request in rpc.bodies(replies).items():
         try:
-            with store.locked(host, "the mesh"):
+            with store.locked(host):
                 current, _ = store.merge_locked(host, store.require(host), (request.record,))
                 grants[member] = TakeGrant(grant=signing.grant(host, current, request.enrolment))
         except KeelError as error:
@@ -244,7 +244,7 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
         key=member.key,
         address=member.address,
         capable=member.capability is Capability.ETCD,
-        has_self_record=member.said is not None,
+        has_self_record=member.self_record is not None,
         answer=reply.body if isinstance(reply, Answered) else None,
         why=reply.text if isinstance(reply, PeerError) else "no answer",
         granted=frozenset(

@@ -67,7 +67,7 @@ def examine(host: Host, spec: Spec, node: Node, members: Sequence[Member]) -> tu
 
 def measure(host: Host, spec: Spec, peers: Iterable[IPv6Address]) -> Measured:
     """Measure this node, and its paths to `peers`."""
-    disk = codec.loads(DiskCheck, host.worker(WorkerRequest.GROUND), max_bytes=MAX_ANSWER_BYTES)
+    disk = codec.loads(DiskCheck, host.worker(WorkerRequest.DISK_CHECK), max_bytes=MAX_ANSWER_BYTES)
     device = host.wireguard.show(spec.network.wireguard.interface)
     times = host.machine.connect_times(
         tuple(peers), CHANNEL_PORT, tries=TRIES, timeout_seconds=LINK_SECONDS

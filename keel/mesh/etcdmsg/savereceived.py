@@ -139,7 +139,7 @@ def wants_replacement(host: Host, key: SigningKey) -> bool:
 def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
     """Abandon a formation on disk, then sign the promise never to start it. The worker refuses
     (`formation-alive`) if this member saw a leader."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         cluster = files.load_cluster(host)
         if cluster.formation == formation:
             host.worker(WorkerRequest.HALT)

@@ -263,11 +263,11 @@ def save_queue(host: Host, queue: Queue) -> None:
 
 
 def load_learner_log(host: Host) -> LearnerLog:
-    return _load(host, LearnerLog, host.paths.growth) or LearnerLog()
+    return _load(host, LearnerLog, host.paths.learner_log) or LearnerLog()
 
 
 def save_learner_log(host: Host, log: LearnerLog) -> None:
-    host.files.write(host.paths.growth, codec.dumps(log))
+    host.files.write(host.paths.learner_log, codec.dumps(log))
 
 
 def load_credential(host: Host, name: str) -> CredentialNote | None:

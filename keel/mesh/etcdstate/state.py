@@ -101,5 +101,5 @@ class State:
     @contextmanager
     def locked(self) -> Iterator[State]:
         """Hold the lock, and yield the state as it is now."""
-        with store.locked(self.host, "the mesh"):
+        with store.locked(self.host):
             yield State(self.host)

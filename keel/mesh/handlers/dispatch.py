@@ -38,23 +38,25 @@ class Handlers(Struct, frozen=True, kw_only=True):
     """The handlers of the messages about etcd, by kind, and the limits of all kinds."""
 
     etcd: Mapping[str, Handler]
-    turns: ConcurrencyLimits = field(default_factory=ConcurrencyLimits)
+    limits: ConcurrencyLimits = field(default_factory=ConcurrencyLimits)
 
 
 def receive(
-    host: Host, spec: Spec, doors: Handlers, path: str, source: IPv6Address, body: bytes
+    host: Host, spec: Spec, handlers: Handlers, path: str, source: IPv6Address, body: bytes
 ) -> tuple[int, bytes]:
     """The HTTP status and body of the answer, which is signed if the sender is authenticated."""
     serves: dict[str, type]
     match path:
         case exchange.JOIN_PATH:
-            return 200, inviter.redeem_request(host, spec, source, body, partial(_etcd_part, doors))
+            return 200, inviter.redeem_request(
+                host, spec, source, body, partial(_etcd_part, handlers)
+            )
         case exchange.HELLO_PATH:
             serves = {exchange.HELLO: Hello}
         case exchange.ROSTER_PATH:
             serves = {exchange.ROSTER: RosterRequest}
         case exchange.ETCD_PATH:
-            serves = {kind: handler.body for kind, handler in doors.etcd.items()}
+            serves = {kind: handler.body for kind, handler in handlers.etcd.items()}
         case _:
             return 404, plain("no-such-path", "no such path")
     node = store.require(host)
@@ -67,7 +69,7 @@ def receive(
     try:
         parsed = messages.parse_body(message, serves=serves, now=host.clock.now())
         status = 200  # also for what the handler refuses
-        answer = _handle(host, spec, doors, node, message, parsed)
+        answer = _handle(host, spec, handlers, node, message, parsed)
     except KeelError as error:
         if error.for_others is not None:  # the sender is not told the details
             host.console.say(f"refused what a member asked: {error.summary()}; {error.remedy()}")
@@ -86,11 +88,11 @@ def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKe
 
 
 def _handle(
-    host: Host, spec: Spec, doors: Handlers, node: Node, message: Message, body: object
+    host: Host, spec: Spec, handlers: Handlers, node: Node, message: Message, body: object
 ) -> object:
     kind, sender = message.kind, message.sender
-    bound = doors.etcd[kind].bound if kind in doors.etcd else QUICK
-    with doors.turns.taken(kind, sender, bound, host.clock.monotonic()):
+    bound = handlers.etcd[kind].bound if kind in handlers.etcd else QUICK
+    with handlers.limits.taken(kind, sender, bound, host.clock.monotonic()):
         if isinstance(body, Hello):
             return _hello(host, spec, sender, body)
         if isinstance(body, RosterRequest):
@@ -103,12 +105,12 @@ def _handle(
             text = "it was removed from the mesh itself"
             raise Refused("node-removed", text, "`keel mesh sync`, then ask again")
         request = Request(host=host, spec=spec, node=node, member=member, body=body)
-        return doors.etcd[kind].act(request)
+        return handlers.etcd[kind].handle(request)
 
 
-def _etcd_part(doors: Handlers, host: Host, node: Node, claim: Claim) -> EtcdPart:
+def _etcd_part(handlers: Handlers, host: Host, node: Node, claim: Claim) -> EtcdPart:
     """A joiner that the limit refuses becomes a member anyway, and its tend asks for the rest."""
-    with doors.turns.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
+    with handlers.limits.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
         return bootstrap.admit(host, node, claim)
 
 

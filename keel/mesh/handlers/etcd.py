@@ -51,42 +51,46 @@ from keel.unitnames import FAST_TIMER, SYNC_UNIT
 def kinds() -> Mapping[str, Handler]:
     """The handler of each kind of message under /v1/etcd."""
     return {
-        etcdmsg.PROBE: Handler(body=etcdmsg.Probe, act=_probe),
-        bootstrap.CLUSTER: Handler(body=etcdmsg.TakeRecord, act=_store_record, bound=STARTS_PASS),
-        enrol.ENROLL: Handler(body=etcdmsg.Enroll, act=_enroll, bound=STARTS_PASS),
-        enrol.GRANT: Handler(body=etcdmsg.TakeGrant, act=_store_grant, bound=STARTS_PASS),
-        bootstrap.GIVE_UP: Handler(body=etcdmsg.GiveUp, act=_give_up, bound=SLOW),
-        stalesigner.TELL: Handler(body=etcdmsg.Tell, act=signercatchup.give_evidence),
-        RESTART: Handler(body=Ask, act=restart.answer),
-        signermove.HAND_OVER: Handler(body=signermove.HandOver, act=signermove.handle_hand_over),
+        etcdmsg.PROBE: Handler(body=etcdmsg.Probe, handle=_probe),
+        bootstrap.CLUSTER: Handler(
+            body=etcdmsg.TakeRecord, handle=_store_record, bound=STARTS_PASS
+        ),
+        enrol.ENROLL: Handler(body=etcdmsg.Enroll, handle=_enroll, bound=STARTS_PASS),
+        enrol.GRANT: Handler(body=etcdmsg.TakeGrant, handle=_store_grant, bound=STARTS_PASS),
+        bootstrap.GIVE_UP: Handler(body=etcdmsg.GiveUp, handle=_give_up, bound=SLOW),
+        stalesigner.TELL: Handler(body=etcdmsg.Tell, handle=signercatchup.give_evidence),
+        RESTART: Handler(body=Ask, handle=restart.answer),
+        signermove.HAND_OVER: Handler(body=signermove.HandOver, handle=signermove.handle_hand_over),
         signermove.SIGN_ON: Handler(
-            body=signermove.SignOn, act=signermove.handle_sign_on, bound=STARTS_PASS
+            body=signermove.SignOn, handle=signermove.handle_sign_on, bound=STARTS_PASS
         ),
         credentialmessages.SIGN: Handler(
-            body=credentialmessages.SignCredential, act=_credentials, bound=STARTS_PASS
+            body=credentialmessages.SignCredential, handle=_credentials, bound=STARTS_PASS
         ),
         credentialmessages.REVOKE: Handler(
-            body=credentialmessages.RevokeCredential, act=_credentials, bound=STARTS_PASS
+            body=credentialmessages.RevokeCredential, handle=_credentials, bound=STARTS_PASS
         ),
-        credentialmessages.LIST: Handler(body=Ask, act=_credentials),
+        credentialmessages.LIST: Handler(body=Ask, handle=_credentials),
         credentialmessages.HELD: Handler(
-            body=Ask, act=lambda req: credentials.report_programs(req.host)
+            body=Ask, handle=lambda req: credentials.report_programs(req.host)
         ),
-        ROTATION: Handler(body=Ask, act=member.answer),
+        ROTATION: Handler(body=Ask, handle=member.answer),
         revocation.REVOKE: Handler(
-            body=etcdmsg.Revoke, act=revocation.handle_revoke, bound=STARTS_PASS
+            body=etcdmsg.Revoke, handle=revocation.handle_revoke, bound=STARTS_PASS
         ),
-        formmessages.RESERVE: Handler(body=formmessages.Reserve, act=_reserve),
-        formmessages.ENROLMENT: Handler(body=Ask, act=_enrolment),
+        formmessages.RESERVE: Handler(body=formmessages.Reserve, handle=_reserve),
+        formmessages.ENROLMENT: Handler(body=Ask, handle=_enrolment),
         formmessages.ENROLLED: Handler(
-            body=etcdmsg.TakeGrant, act=_store_form_grant, bound=STARTS_PASS
+            body=etcdmsg.TakeGrant, handle=_store_form_grant, bound=STARTS_PASS
         ),
-        formmessages.REPORT: Handler(body=formmessages.Measure, act=measure.answer, bound=SLOW),
-        memberplace.PLACE: Handler(body=etcdmsg.AskPlace, act=_queue_position, bound=STARTS_PASS),
-        memberplace.REPLACE: Handler(body=etcdmsg.AskReplace, act=_replace, bound=SLOW),
-        LOG: Handler(body=Ask, act=_log, bound=SLOW),
-        TYPED: Handler(body=Ask, act=_typed),
-        resetrecord.NAME: Handler(body=AskReset, act=resetrecord.answer, bound=SLOW),
+        formmessages.REPORT: Handler(body=formmessages.Measure, handle=measure.answer, bound=SLOW),
+        memberplace.PLACE: Handler(
+            body=etcdmsg.AskPlace, handle=_queue_position, bound=STARTS_PASS
+        ),
+        memberplace.REPLACE: Handler(body=etcdmsg.AskReplace, handle=_replace, bound=SLOW),
+        LOG: Handler(body=Ask, handle=_log, bound=SLOW),
+        TYPED: Handler(body=Ask, handle=_typed),
+        resetrecord.NAME: Handler(body=AskReset, handle=resetrecord.answer, bound=SLOW),
     }
 
 
@@ -125,7 +129,7 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
     host, body = request.host, request.body
     if body.introductions:
         merge_records(host, request.spec, body.introductions, request.member.key)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         checked = savereceived.store_record(host, request.node, body.record)
         cluster = files.load_cluster(host)
     if checked.again:  # a pass is at work with it already, unless a kill came in between
@@ -138,7 +142,7 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
 def _enroll(request: Request) -> etcdmsg.EnrollAnswer:
     """Grant a member's certificate request; the tend bootstraps if that makes three."""
     host, body = request.host, request.body
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node, merged = store.merge_into(host, request.node, body.admissions)
         granted = signing.grant(host, node, body.enrolment)
     if merged.added:  # a relayed joiner may be new here: the sync adds its peer
@@ -190,7 +194,7 @@ def _replace(request: Request) -> etcdmsg.ReplaceAnswer:
 
 def _reserve(request: Request) -> formmessages.ReserveAnswer:
     host, body, key = request.host, request.body, request.member.key
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         if body.release:
             reservationfile.release(host, key)
             return formmessages.ReserveAnswer()
@@ -201,7 +205,7 @@ def _reserve(request: Request) -> formmessages.ReserveAnswer:
 def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
     """This member's certificate request, with a fresh self record: the sender's may be stale."""
     host = request.host
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = selfrecord.refresh(host, request.spec, store.require(host))
         _authorize_form(host, node, request.member.key)
         _, key = files.request_key(host)
@@ -212,7 +216,7 @@ def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
 def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:
     """Store the grant of `keel mesh etcd form`, which may bring this member's first root."""
     host = request.host
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         _authorize_form(host, node, request.member.key)
         checked = savereceived.store_grant(host, node, request.body.grant, trusted=True)

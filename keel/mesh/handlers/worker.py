@@ -30,7 +30,7 @@ _UNITS = {request: unit for unit, request in KICKS.items()}
 def answer(host: Host, name: str) -> bytes:
     """Execute a request and return its reply; ValueError for an unknown one."""
     match WorkerRequest(name):
-        case WorkerRequest.GROUND:
+        case WorkerRequest.DISK_CHECK:
             return codec.dumps(measure.check_disk(host))
         case WorkerRequest.MARKER:
             marker = files.read_marker(host)

@@ -27,7 +27,7 @@ def install_units_step(host: Host) -> tuple[bool, str, str, str]:
 
 def create(host: Host, spec: Spec) -> Done[Node]:
     """Found a mesh, or finish an interrupted `create`."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         refuse_pending(host)
         before = store.load(host)
         etcd = selfrecord.own_capability(host, spec) is Capability.ETCD

@@ -167,7 +167,7 @@ def redeem_request(
     host: Host, spec: Spec, source: IPv6Address, raw: bytes, give_etcd_part: GiveEtcdPart
 ) -> bytes:
     """Answer a request to /v1/join (A1)."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         invites, view, now = load_invites(host), _join_view(node), host.clock.now()
         proven = checks.authenticate(raw, source=source, invites=invites, view=view)
@@ -200,7 +200,7 @@ def confirm(
     host: Host, spec: Spec, key: SigningKey, record: bytes | None, relay: RelayEnrolment
 ) -> bool:
     """Take a hello as a joiner's confirmation (A2). False if the key has no open claim."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node, now = store.require(host), host.clock.now()
         for state in load_invites(host):
             claim = state.claim
@@ -313,7 +313,7 @@ def _etcd_part(
         part = give(host, node, claim)
     except KeelError as error:
         return EtcdPart(note=refusals.refusal_of(error).text)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         state = load_invite(host, invite)
         if state is None or state.phase not in (Phase.CLAIMED, Phase.SPENT):
             raise Refused(

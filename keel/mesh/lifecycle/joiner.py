@@ -64,7 +64,7 @@ def join(
     host: Host, spec: Spec, token: Token, *, ask_etcd: AskEtcd, prepare: Prepare, discard: bool
 ) -> Done[Joined]:
     with locked(host):
-        with store.locked(host, "the mesh"):
+        with store.locked(host):
             before = store.load(host)
             others = joinplan.check(host, before, token, discard=discard)
             host.begin(joinplan.plan(host, spec, token, before, others))
@@ -109,14 +109,14 @@ def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadli
             "`keel mesh leave` on this node, then join with another member's invite",
         )
     _say_hello(host, node, member, deadline)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         host.files.remove(host.paths.pending_join(node.mesh))
     return Joined(node=node, inviter=member, etcd=etcd)
 
 
 def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
     """Give up all unfinished joins, with their keys and any temporary interface."""
-    with locked(host), store.locked(host, "the mesh"):
+    with locked(host), store.locked(host):
         names = host.files.names(host.paths.pending_joins)
         interface, alone = spec.network.wireguard.interface, store.load(host) is None
         host.begin(
@@ -155,7 +155,7 @@ def _first_contact(
     """Redeem the token over its temporary tunnel; the machine is as before after a refusal."""
     wanted, prefix = spec.network.wireguard, prefix_of(token.mesh)
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         identity = _identity(host, token.mesh, before)
         if before is None:  # on a member this could overwrite an open confirmation
             pending = PendingJoin(invite=token.invite, inviter=token.inviter)
@@ -183,7 +183,7 @@ def _first_contact(
             removed.note(host)
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         granted = PendingJoin(invite=token.invite, inviter=token.inviter, admitted=admitted)
         host.files.make_dir(host.paths.pending_join(token.mesh))
         pendingjoin.save(host, token.mesh, granted)
@@ -199,7 +199,7 @@ def _identity(host: Host, mesh: MeshId, before: Node | None) -> Identity:
 
 
 def _undo_first_contact(host: Host, spec: Spec) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.load(host)
         if node is None:
             host.wireguard.drop_interface(spec.network.wireguard.interface)
@@ -251,7 +251,7 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
     except (BadValue, BadSignature, Refused) as error:
         raise PeerError("the inviter", "wrong-genesis", error.summary()) from error
     records = roster.merge(records, (*admitted.roster, admitted.admission)).roster
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         before = store.load(host)
         identity = _identity(host, token.mesh, before)
         if before is None:
@@ -277,7 +277,7 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
 
 
 def _bring_up(host: Host, spec: Spec, node: Node) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         host.installation.complete(etcd=selfrecord.own_capability(host, spec) is Capability.ETCD)
         tunnel.bring_up(host, spec, node, load_invites(host))
     start_units(host)

@@ -69,7 +69,7 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
         node, removal = store.sign(host, before, recordbuilder.new_removal, before.key)
     told, not_told = broadcast.push_records(host, node, others, removal, timeout_seconds=30.0)
     memberremoval.leave_last_of_two(host, before)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         if _is_in_cluster(host):  # etcd stops before its network goes
             host.overlay.stop()
             host.overlay.set_data_aside(host.clock.now().strftime("left-%Y%m%dT%H%M%SZ"))

@@ -36,7 +36,7 @@ def mesh_up(host: Host, spec: Spec) -> None:
     undone = commitconfirm.undo_abandoned(host, spec)
     if undone is not None:
         host.console.say(f"{undone} was undone")
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         if host.wireguard.show(spec.network.wireguard.interface) is None:
             catchup.mark_behind(host)
         commitconfirm.apply_state(host, spec)

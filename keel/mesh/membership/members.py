@@ -31,7 +31,7 @@ class Member(Struct, frozen=True, kw_only=True):
     address: IPv6Address
     admission: Admission | Genesis
     admission_hash: RecordHash
-    said: SelfRecord | None  # its newest self record
+    self_record: SelfRecord | None  # the newest
     self_hashes: tuple[RecordHash, ...]  # that record's, and a clone's after it
     names: frozenset[NodeName]
     remover: SigningKey | None  # the live admitter that may remove it
@@ -45,27 +45,27 @@ class Member(Struct, frozen=True, kw_only=True):
 
     @property
     def claimed(self) -> WgKey:
-        return (self.said or self.admission).wireguard
+        return (self.self_record or self.admission).wireguard
 
     @property
     def capability(self) -> Capability:
-        return (self.said or self.admission).capability
+        return (self.self_record or self.admission).capability
 
     @property
     def endpoints(self) -> tuple[Endpoint, ...]:
-        return self.said.endpoints if self.said else ()
+        return self.self_record.endpoints if self.self_record else ()
 
     @property
     def roots(self) -> tuple[SigningKey, ...]:
-        return self.said.roots if self.said else ()
+        return self.self_record.roots if self.self_record else ()
 
     @property
     def lived(self) -> int:
-        return self.said.lived if self.said else 0
+        return self.self_record.lived if self.self_record else 0
 
     @property
     def versions(self) -> tuple[str, ...]:
-        return self.said.versions if self.said else ()
+        return self.self_record.versions if self.self_record else ()
 
 
 class RosterWarning(Struct, frozen=True):
@@ -179,7 +179,7 @@ def _live_members(roster: Roster, resolution: Resolution) -> Iterator[Member]:
             address=roster.founding.address_of(key),
             admission=admission,
             admission_hash=admissions[0].record if admissions else roster.founding.record,
-            said=next(iter(self_records[key].values()), None),
+            self_record=next(iter(self_records[key].values()), None),
             self_hashes=tuple(self_records[key]),
             names=frozenset({admission.name, *(entry.admission.name for entry in admissions)}),
             remover=resolution.remover(key),
@@ -194,7 +194,7 @@ def _claim_rank(member: Member) -> tuple[object, ...]:
     those of one admitter, who can write any. So a member can take another's key through a puppet
     only if it could remove that one anyway (keel.mesh.membership.resolver, S4).
     """
-    admission, own = member.admission, member.said
+    admission, own = member.admission, member.self_record
     if own is None or own.wireguard == admission.wireguard:
         admitter = admission.admitted_by if isinstance(admission, Admission) else member.key
         return 0, member.distance, admitter, admission.time, member.admission_hash

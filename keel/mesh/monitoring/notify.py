@@ -44,7 +44,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         return nothing(NAME, "looked a moment ago")
     now = host.clock.now()
     warnings, gauges = _take_status(state, failures, now)
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         before = load_alerts(host)
         alerts = alertstate.keep_channels(alertstate.update(before, warnings, now), channels)
         notices = alertstate.due(alerts, JOURNAL, now)
@@ -120,7 +120,7 @@ def deliver(
         else:
             missing.append(f"{labels[key]}: {error.problem}")
         if not is_trial:
-            with store.locked(host, "the mesh"):
+            with store.locked(host):
                 alerts, now = load_alerts(host), host.clock.now()
                 if error is None:
                     alerts = alertstate.mark_sent(alerts, key, due[key], now)

@@ -12,7 +12,7 @@ from keel.ports import Host
 def exposed(host: Host) -> tuple[Warning, ...]:
     paths, warnings = host.paths, []
     owners = dict.fromkeys((paths.mesh, paths.etcd), "root")
-    owners |= dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.laid), "etcd")
+    owners |= dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.etcd_config), "etcd")
     for path, owner in owners.items():
         access = host.files.access(path)
         if access and access.owner != owner:

@@ -80,7 +80,7 @@ def advance_highest_time(host: Host) -> None:
 
 
 def save_highest_time(host: Host, now: datetime) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         host.files.write(host.paths.clock, codec.dumps(HighestTime(time=now)))
 
 

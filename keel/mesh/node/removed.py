@@ -29,7 +29,7 @@ def refusal(host: Host) -> Refused:
 
 
 def note(host: Host) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         host.files.write(host.paths.told_removed, b"")
 
 

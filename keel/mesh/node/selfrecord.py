@@ -31,7 +31,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     me = node.view.by_key(node.key)
     if me is None or host.files.exists(host.paths.behind):
         return None
-    wireguard, last, now = node.identity.wireguard.public, me.said, host.clock.now()
+    wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
     body = SelfRecord(
         mesh=node.mesh,
         ed25519=node.key,
@@ -74,4 +74,4 @@ def newest(node: Node) -> bytes | None:
 
 def newest_of(node: Node, key: SigningKey) -> bytes | None:
     member = node.view.by_key(key)
-    return node.roster.entries[member.self_hashes[0]].raw if member and member.said else None
+    return node.roster.entries[member.self_hashes[0]].raw if member and member.self_record else None

@@ -86,9 +86,9 @@ class Node(Struct, frozen=True, kw_only=True):
         return frozenset(block.key for block in self.trust.blocks) | self.suspended
 
 
-def locked(host: Host, what: str) -> AbstractContextManager[None]:
+def locked(host: Host) -> AbstractContextManager[None]:
     """The one lock for mutation on this host; never hold it across a remote call."""
-    return host.locks.hold(host.paths.lock, what=what, wait_seconds=LOCK_WAIT_SECONDS)
+    return host.locks.hold(host.paths.lock, what="the mesh", wait_seconds=LOCK_WAIT_SECONDS)
 
 
 def between_passes(host: Host) -> AbstractContextManager[None]:

@@ -91,7 +91,7 @@ def refuse_interface(host: Host, spec: Spec) -> None:
 def _plan(host: Host, spec: Spec, node: Node) -> Plan:
     etcd = _etcd_plan(host, spec, node)
     writes = any(step.action == localetcdplan.Action.WRITE_DROP_IN for step in etcd.steps)
-    due = spec.etcd_enabled and startguard.restart_due(host, written_anew=writes)
+    due = spec.etcd_enabled and startguard.restart_due(host, about_to_change=writes)
     restarts = Plan.of((due, "restart", ETCD_UNIT, "once no other voter objects: newer settings"))
     return diff.decide(spec, _observe(host, spec, node)).then(etcd, restarts)
 
@@ -126,7 +126,7 @@ def apply(host: Host) -> Done[Applied]:
 def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
     """Change port, MTU and endpoints, and describe what was done. It has to be confirmed, unless
     there is no other member to be cut off from."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         commitconfirm.refuse_pending(host)
         steps = diff.decide(spec, _observe(host, spec, node)).steps
@@ -142,7 +142,7 @@ def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[Pend
 
 
 def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         due = {step.action for step in steps}

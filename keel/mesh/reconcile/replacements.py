@@ -31,7 +31,7 @@ Rebuild = Callable[[Host, StateCorrupt], bytes | None]
 
 
 def mend(host: Host, damage: StateCorrupt) -> None:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         _replace(host, damage, set())
 
 

@@ -114,7 +114,7 @@ def plan(host: Host, spec: Spec) -> Plan:
 
 def _reconcile_local(host: Host, spec: Spec) -> Node:
     """Do what needs no other member: ended invites, the self record, the interface's peers."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node = store.require(host)
         store.keep_copies(host)
         specfile.update_cache(host)
@@ -132,7 +132,7 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
 def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
     """Sign and push the self record, which a node that was away may do only now: its endpoint may
     be new. Silent members get it from the others, which saves a second time-out."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         before = store.require(host)
         node = selfrecord.refresh(host, spec, before)
     record = selfrecord.newest(node)

@@ -282,7 +282,7 @@ def _require_signer(state: State) -> None:
 @contextmanager
 def _deciding(host: Host, record: SigningRecord | None) -> Iterator[Node]:
     """Hold the lock while the caller replaces `record`, then publish the new one."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         if files.load_signing_record(host) != record:
             raise Refused(
                 "rotation-changed",

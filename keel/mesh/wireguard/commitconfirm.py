@@ -51,7 +51,7 @@ def refuse_pending(host: Host) -> None:
 @contextlib.contextmanager
 def changing(host: Host) -> Iterator[Node]:
     """Take the lock and load the node for a change, which is refused while another is pending."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         refuse_pending(host)
         yield store.require(host)
 
@@ -136,7 +136,7 @@ def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
 def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]:
     """The body makes the change permanent, under the lock; then the timer is stopped. Refused if
     the change was undone first."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         require_pending(host, pending)
         yield store.require(host)
         _end(host, spec)
@@ -155,7 +155,7 @@ def require_pending(host: Host, expected: PendingChange | None = None) -> Pendin
 
 
 def undo(host: Host, spec: Spec) -> Done[None]:
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         host.begin(_plan_undo(host))
         what = _undo(host, spec)
     return Done(value=None, changed=() if what is None else (f"{what} undone",))
@@ -175,7 +175,7 @@ def plan_undo_abandoned(host: Host) -> Plan:
 
 def undo_abandoned(host: Host, spec: Spec) -> str | None:
     """Undo a change that has lost its timer, and return its description."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         return _undo(host, spec) if _is_abandoned(host) else None
 
 

@@ -165,7 +165,7 @@ def merge_records(
     host: Host, spec: Spec, records: tuple[bytes, ...], sender: SigningKey | None = None
 ) -> tuple[Node, tuple[RecordHash, ...]]:
     """Merge received records and update the peers. Return the node and the new records' hashes."""
-    with store.locked(host, "the mesh"):
+    with store.locked(host):
         node, merged = store.merge_locked(host, store.require(host), records)
         if merged.added and sender in node.view.removed:
             # The sender is leaving, and needs its peer for this answer. The sync removes it.
