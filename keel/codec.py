@@ -11,8 +11,6 @@ Rules:
 (C4) `dumps` is deterministic (sorted keys, no white space), so equal values give equal bytes.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import json

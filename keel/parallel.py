@@ -1,7 +1,5 @@
 """A parallel map in threads. Not concurrent.futures, which would load `logging` in every pass."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Collection
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Every path that keel uses, as an attribute of one object made from one root."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keel.types import InviteId, MeshId

@@ -1,7 +1,5 @@
 """The names of the systemd units that keel uses."""
 
-from __future__ import annotations
-
 MESH_UNIT = "keel-mesh.service"
 CHANNEL_SOCKET = "keel-channel.socket"
 CHANNEL_UNIT = "keel-channel.service"

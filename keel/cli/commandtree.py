@@ -4,8 +4,6 @@ Imports are most of what a short command costs, so only the module of the typed 
 That is why `status`, `sync` and `tend`, which run all day, each have a module to themselves.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 
 from keel.cli.commandtypes import Entry, Group

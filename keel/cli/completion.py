@@ -1,7 +1,5 @@
 """Completion for bash, zsh and fish: each shell's script runs keel with --complete."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from keel.cli import parser

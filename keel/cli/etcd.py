@@ -1,7 +1,5 @@
 """`keel mesh etcd env|restart|alert|leader|defrag|recover`."""
 
-from __future__ import annotations
-
 import shlex
 
 from keel.cli.commandtypes import Report, argument, changes, flag, reads, report

@@ -1,7 +1,5 @@
 """`keel mesh etcd backup|restore|compare`."""
 
-from __future__ import annotations
-
 import os
 from itertools import islice
 from pathlib import Path

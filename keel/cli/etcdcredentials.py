@@ -1,7 +1,5 @@
 """`keel mesh etcd credentials`: certificates for programs, on a member and elsewhere."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

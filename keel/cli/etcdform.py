@@ -1,7 +1,5 @@
 """`keel mesh etcd form|reset|upgrade`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import asdict

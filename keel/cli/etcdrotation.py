@@ -1,7 +1,5 @@
 """`keel mesh etcd rotate-ca` and `replace-ca-now`: a new root for etcd's certificates."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`keel mesh etcd signer`: show, export, move or replace the signer."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

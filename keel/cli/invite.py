@@ -1,7 +1,5 @@
 """`keel mesh invite`: make, list and cancel invites."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """`python3 -m keel.cli.manual DIRECTORY` writes the man pages and completions for the package."""
 
-from __future__ import annotations
-
 import re
 import sys
 from argparse import ArgumentParser

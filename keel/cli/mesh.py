@@ -1,7 +1,5 @@
 """`keel mesh create|join|leave|up|doctor|log`."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

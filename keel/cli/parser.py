@@ -3,8 +3,6 @@
 The words are looked up in the table; argparse reads the options between and after them.
 """
 
-from __future__ import annotations
-
 import re
 from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Input from the operator: an invite's token, a passphrase, the node's name before it leaves."""
 
-from __future__ import annotations
-
 import select
 import sys
 import termios

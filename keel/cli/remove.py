@@ -1,7 +1,5 @@
 """`keel mesh remove`, `keel mesh trust` and `keel network`."""
 
-from __future__ import annotations
-
 from keel.cli import render
 from keel.cli.commandtypes import (
     Report,

@@ -1,7 +1,5 @@
 """Errors, tables and plans as text and as JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO

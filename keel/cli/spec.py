@@ -1,7 +1,5 @@
 """`keel spec show|check|apply` and `keel diff`."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`keel mesh status` and `keel mesh etcd status`: the status document, and its text for people."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import groupby
 from typing import Any

@@ -1,7 +1,5 @@
 """The "did you mean" of a command line that does not parse."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 

@@ -1,7 +1,5 @@
 """`keel mesh sync`."""
 
-from __future__ import annotations
-
 from keel.cli import render
 from keel.cli.commandtypes import Report, changes, report
 from keel.mesh.node import specfile

@@ -1,7 +1,5 @@
 """`keel mesh etcd tend`."""
 
-from __future__ import annotations
-
 from keel.cli.commandtypes import Report, reads, report
 from keel.errors import Exit
 from keel.mesh.reconcile import damage, tend as tend_flow

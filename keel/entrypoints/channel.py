@@ -3,8 +3,6 @@
 It parses untrusted input, so it has few rights. What needs more is left to the worker.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

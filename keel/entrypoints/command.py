@@ -3,8 +3,6 @@
 Data goes to stdout, all else to stderr. Exceptions other than keel's pass on to keel.__main__.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

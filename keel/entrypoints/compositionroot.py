@@ -1,7 +1,5 @@
 """Builds the Host of real adapters."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -8,8 +8,6 @@ the process that starts etcd for a bootstrap runs the check itself and leaves a 
 (T2) There is a permit only for a start without data: with data, the peers have to be asked.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

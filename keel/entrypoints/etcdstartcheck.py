@@ -1,7 +1,5 @@
 """The full check of whether etcd may start. keel.entrypoints.etcdguard skips it with a permit."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

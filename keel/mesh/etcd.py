@@ -1,7 +1,5 @@
 """What create, invite and join do about etcd. They know no other module of the etcd cluster."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

@@ -11,8 +11,6 @@ unknown request field is ignored silently, errors come in two shapes.
 (J5) The peer port is asked with the member's certificate: it shuts out those without a SAN.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,6 @@
 """etcd's JSON answers, read into records: its gateway writes 64-bit numbers as text, leaves zeros
 out, and has two shapes for an error."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated, TypeVar
 

@@ -4,8 +4,6 @@ Several causes share a gRPC code, so they are told apart by their messages, whic
 constants of etcd (api/v3rpc/rpctypes/error.go).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import IntEnum, StrEnum

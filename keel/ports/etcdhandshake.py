@@ -3,8 +3,6 @@
 That is the only proof of the roots that an etcd has loaded: its files say what it will load next.
 """
 
-from __future__ import annotations
-
 CERTIFICATE_REQUEST = 13
 AUTHORITIES = 47
 HEADER_BYTES = 4

@@ -5,8 +5,6 @@ so keel knows them before etcd ever ran. A member that is added later gets an ID
 that one is read from etcd's answer, and the cluster's ID is never computed again.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from ipaddress import IPv6Address

@@ -3,8 +3,6 @@
 http.client bounds only single reads, and is slow to import.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 

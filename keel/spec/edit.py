@@ -1,7 +1,5 @@
 """Sets overlays.etcd in the operator's spec, keeping comments, order and white space."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ruamel.yaml import YAML

@@ -1,7 +1,5 @@
 """Explains a spec's errors: their line, and invisible characters from an editor or a web page."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import unicodedata

@@ -1,7 +1,5 @@
 """/etc/keel/spec.yaml as typed values with defaults. docs/reference.md explains each key."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Unknown keys are refused. The first fault raises a SpecError with its dotted pat
 unless it may be a secret, its value.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

@@ -1,8 +1,6 @@
 """YAML text to plain values and back. Bounded: at most 64 KiB of UTF-8, one YAML 1.2 document, no
 aliases, no tags, no depth, no key twice."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

@@ -9,8 +9,6 @@
 (S5) The cache of secrets is cleared before an answer is sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

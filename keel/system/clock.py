@@ -1,7 +1,5 @@
 """The only place where keel looks at a clock or waits."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

@@ -4,8 +4,6 @@ On a terminal the waiting line is redrawn in place; elsewhere it is printed when
 repeated every 15 s.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TextIO
 

@@ -12,8 +12,6 @@ dialling and is back with the first packet that gets through.
      affect every program of the host.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from ipaddress import IPv6Address, IPv6Network

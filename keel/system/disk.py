@@ -4,8 +4,6 @@ Bytes are durable after `sync_file`, names after `sync_dir`. Tests record the op
 any prefix of them on a disk that drops what was not synced.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import pwd

@@ -6,8 +6,6 @@
 (U3) Only a stray member that keel-overlay-etcd marked is removed.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Mapping
 from ipaddress import IPv6Address

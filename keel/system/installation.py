@@ -3,8 +3,6 @@
 They are the Debian packages' own files, changed to start the running interpreter.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterable, Iterator, Mapping

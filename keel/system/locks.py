@@ -4,8 +4,6 @@ The kernel drops the lock with the process, so a killed keel never leaves one be
 itself stays: removing it would let two processes lock two files of one name.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -5,8 +5,6 @@
 (G2) The disk is measured on an unnamed file, which leaves no trace.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@
      timeouts; such a thread is abandoned, and ends with the process.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

@@ -5,8 +5,6 @@ bounded; when a program ends, or its time is over, all that it started in its pr
 killed with it. Secrets go by stdin: an argv is logged, and anyone can read it with `ps`.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import shlex

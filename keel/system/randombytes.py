@@ -1,7 +1,5 @@
 """The only place where keel takes unpredictable bytes."""
 
-from __future__ import annotations
-
 import os
 
 from keel.types import Secret

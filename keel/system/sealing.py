@@ -4,8 +4,6 @@ The format: MAGIC, a sealed box with the file's own key, a secretstream header, 
 pieces, the last one tagged as final. Truncation, reordering and changes are detected.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import BinaryIO

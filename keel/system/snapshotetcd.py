@@ -3,8 +3,6 @@
 It runs in a transient unit confined to loopback, with the member's certificate and trusted roots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """etcd's snapshot files. Reads in pieces, whatever the size."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """systemd's units, through systemctl."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping

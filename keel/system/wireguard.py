@@ -3,8 +3,6 @@
 Peers are changed one by one. Keys are passed on stdin, never as arguments.
 """
 
-from __future__ import annotations
-
 import base64
 from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path

@@ -7,8 +7,6 @@
 (C3) The worker exits after IDLE_SECONDS unless it is needed; systemd starts it again on demand.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

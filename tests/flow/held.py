@@ -34,6 +34,6 @@ def says(world: World, name: str, **fields: object) -> bytes:
     node = world.loaded(name)
     me = node.view.by_key(node.key)
     assert me is not None
-    assert me.said is not None
-    body = replace(me.said, **{"counter": me.said.counter + 1, **fields})
+    assert me.self_record is not None
+    body = replace(me.self_record, **{"counter": me.self_record.counter + 1, **fields})
     return dsse.encode(dsse.seal("self", body, node.identity.signing))

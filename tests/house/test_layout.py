@@ -145,7 +145,7 @@ def test_a_banned_call_turns_lint_red(empty, source, rule):
 @pytest.mark.parametrize("path", MODULES, ids=name_of)
 def test_a_module_is_short_says_what_it_owns_and_hides_no_line(path):
     text = path.read_text()
-    assert text.rpartition('"""\n\nfrom __future__')[2].count("\n") <= MAX_LINES
+    assert text.count("\n") <= MAX_LINES
     assert "pragma: no " + "cover" not in text
     assert not re.search(r"\b(TODO|FIXME|XXX)\b", text)
     if text.strip():

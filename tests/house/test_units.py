@@ -254,7 +254,7 @@ def test_the_channel_may_do_little():
     assert channel["TemporaryFileSystem"] == ["/run:mode=0755"]
     assert channel["BindPaths"] == ["/run/keel -/run/wireguard"]
     hidden = channel["InaccessiblePaths"][0].replace("-", "", 1).split(" -")
-    for path in (Paths().laid, Paths().etcd_data, Paths().stray_data):
+    for path in (Paths().etcd_config, Paths().etcd_data, Paths().stray_data):
         assert any(path.is_relative_to(each) for each in hidden)
     assert "ProtectKernelTunables" in channel
 

@@ -1,7 +1,5 @@
 """Messages to many members at once: pings, and new records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 

@@ -4,8 +4,6 @@ exchanged rosters with one member. Whoever asks may have been removed meanwhile.
 Pings and records are still accepted: a ping asks for nothing, and records prove themselves.
 """
 
-from __future__ import annotations
-
 from keel.errors import Refused
 from keel.ports import Host
 from keel.unitnames import SYNC_UNIT

@@ -4,8 +4,6 @@ Equal rosters cost one round trip, different ones two: the first answer lists th
 hashes, the second request brings what that side lacks and asks for the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The types of handlers, here so that the packages below keel.mesh.handlers can define some."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

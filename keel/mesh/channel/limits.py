@@ -3,8 +3,6 @@
 All slow kinds together hold only a part of the server's threads, whoever colludes.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ No nonce is remembered. WireGuard refuses replayed packets, and only the sender'
 source address: whoever could repeat a message could as well sign a new one.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 Their text ends up on a terminal, so it has to be short printable ASCII.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

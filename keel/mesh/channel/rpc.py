@@ -1,7 +1,5 @@
 """The client side of the channel: sends signed messages to members and verifies their replies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ The channel parses what others send, so it has few rights. The worker does the r
 request is one fixed word: nothing that came from another node can be in it.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

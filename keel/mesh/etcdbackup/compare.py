@@ -1,7 +1,5 @@
 """Compares two etcds key by key: a snapshot with the cluster, or two of its members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ With backup.recipient only encrypted files leave; keel never keeps the private k
 lock of their own, so that no new snapshot waits for one.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from datetime import datetime

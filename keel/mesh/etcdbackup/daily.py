@@ -3,8 +3,6 @@
 The tend only starts keel-mesh-backup.service: a large database takes minutes, and a pass must not.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from keel import codec

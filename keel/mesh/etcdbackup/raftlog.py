@@ -4,8 +4,6 @@ The log ends at the first record that cannot be read. After a power cut the last
 and still parse, so their checksums are verified; etcd verifies the older ones itself.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from enum import IntEnum

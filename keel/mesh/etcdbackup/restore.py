@@ -5,8 +5,6 @@ member stops, watchers get ordinary events, no revision repeats, and a new clust
 Each side is read at one revision. A second run picks up concurrent writes, or an interrupted one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Which snapshots are kept, and when the next is due. Pure. The newest is never deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address

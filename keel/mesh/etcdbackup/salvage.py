@@ -4,8 +4,6 @@ etcd's own tools lose the entries that a survivor acknowledged but never saw com
 commits the log to its end and has a private etcd apply it, all in a copy: the data is only read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime

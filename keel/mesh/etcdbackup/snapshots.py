@@ -4,8 +4,6 @@ A file gets its final name only once it is complete, checked and durable. Snapsh
 their own, so that nothing else waits for one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`keel mesh etcd credentials`: lists, provides, exports and revokes programs' certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path

@@ -4,8 +4,6 @@ Installed files count as in use once the program's command has succeeded; export
 operator acknowledges them. The member stores both facts, so they survive a lost signer.
 """
 
-from __future__ import annotations
-
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ need the tend's lock. A renewal keeps the key, so the files can be replaced one 
 command runs as root, so it is stored in /etc/keel, where the channel cannot write.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Container, Iterable, Mapping
 from datetime import datetime, timedelta

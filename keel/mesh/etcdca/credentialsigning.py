@@ -1,7 +1,5 @@
 """The signer's side of certificates for programs and client ports: sign, revoke, list."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import timedelta
 

@@ -3,8 +3,6 @@
 Both ways may run at once, because the signer answers the same key with the same grant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 

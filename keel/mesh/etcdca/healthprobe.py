@@ -1,7 +1,5 @@
 """Asks members, in parallel, for the state of their etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from keel.errors import KeelError

@@ -3,8 +3,6 @@
 It works on any machine, without the mesh. No ledger lists the certificate, so it is short-lived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from pathlib import Path

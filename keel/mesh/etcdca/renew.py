@@ -5,8 +5,6 @@ intermediate is not revoked: whoever stole its key has the member's other keys t
 member revokes them all.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from functools import partial
 

@@ -5,8 +5,6 @@ CRL unites the ledger with every CRL known here, and so keeps what another signe
 use the CRL with the highest number that a trusted root signed.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from datetime import timedelta
 from ipaddress import IPv6Address

@@ -4,8 +4,6 @@ With an export or the old disk, the same root goes on signing. Without either, a
 it as in a rotation (keel.mesh.rotation), but with no rollback.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ The new signer stages the files and drafts a signing record. That takes effect w
 stores it, so there are never two. The old keys are removed once the new signer confirms.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from keel import codec

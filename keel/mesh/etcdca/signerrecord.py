@@ -4,8 +4,6 @@ There is none until the root is replaced or the signer moves. A record is in for
 signer's disk, and then travels in the roster.
 """
 
-from __future__ import annotations
-
 from cryptography import x509
 
 from keel.errors import Internal, PkiRejected, Refused

@@ -4,8 +4,6 @@ A new signer stages them in one file, and installs them once the signing record 
 asks the members what was signed meanwhile, like a signer restored from a backup.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, timedelta
 from pathlib import Path

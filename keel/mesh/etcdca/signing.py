@@ -1,7 +1,5 @@
 """The signer's work: makes roots, grants intermediates, signs statements and cluster records."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address

@@ -4,8 +4,6 @@ It then signs nothing until keel.mesh.etcdcluster.signercatchup has recovered th
 member that cannot prove its claim is ignored for an hour, so a liar costs one pass an hour.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

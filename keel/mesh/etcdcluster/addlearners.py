@@ -1,7 +1,5 @@
 """The signer adds and promotes learners, and replaces members that lost their data."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address

@@ -4,8 +4,6 @@ The bootstrap log is on disk before a record that follows from it is sent. Until
 confirmed its join, nobody else gets the record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 

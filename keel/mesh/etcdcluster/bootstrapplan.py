@@ -4,8 +4,6 @@ At most one attempt may ever be able to elect a leader. So a new one begins only
 expired unconfirmed, or was given up by each of its members that is still in the mesh.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Members that have started share one record. A learner that has not gets its own,
 replaces.
 """
 
-from __future__ import annotations
-
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdca.healthprobe import Answers
 from keel.mesh.etcdcluster import bootstrap, learnerplan, memberlist

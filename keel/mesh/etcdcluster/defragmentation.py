@@ -4,8 +4,6 @@ A database never shrinks by itself, and its free pages count towards the quota. 
 nobody meanwhile, so they take turns, the leader last, and only while all are healthy voters.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from ipaddress import IPv6Address

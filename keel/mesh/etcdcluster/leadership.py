@@ -1,7 +1,5 @@
 """`keel mesh etcd leader NAME`: hands the lead to another voter, without an election."""
 
-from __future__ import annotations
-
 from keel.errors import DeadlinePassed, Refused
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdcluster import memberlist

@@ -4,8 +4,6 @@ A learner that never starts is taken out after an hour, and queues again at the 
 started is never taken out but by the operator, however slow or silent it is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 

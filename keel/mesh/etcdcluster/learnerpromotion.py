@@ -4,8 +4,6 @@ etcd's own check is not enough: 3.5.16 promotes a learner that is dead. A learne
 has to pass this one twice in a row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, unhealthy_voters

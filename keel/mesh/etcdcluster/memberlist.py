@@ -4,8 +4,6 @@ A change returns the new list, or why `what` has to wait. It goes to this node's
 first of `others` that serves.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable
 from enum import StrEnum

@@ -5,8 +5,6 @@ The request for a replacement is on disk before the signer acts on it: without i
 member give up data that has served. The tend repeats it until the signer's record has come.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ it. With just two voters etcd comes first, while both can still agree. A local b
 list alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
 from ipaddress import IPv6Address

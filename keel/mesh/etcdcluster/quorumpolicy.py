@@ -5,8 +5,6 @@ the list cannot change. So the voters left in the mesh, up or down, have to rema
 unless the operator ends the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from ipaddress import IPv6Address

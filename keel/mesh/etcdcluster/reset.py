@@ -5,8 +5,6 @@ Until the signer has signed, an interrupted reset leaves only a snapshot behind.
 command or the tend completes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec import Struct

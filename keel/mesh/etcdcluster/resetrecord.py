@@ -3,8 +3,6 @@
 It is part of the roster, so a member that returns gets it from any peer and stops its etcd.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ A voter agrees if its own etcd serves and it is not asking for a restart itself.
 at once neither restarts; the one with the lower ID tries again first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ That takes answers from more than half of the other capable members, in any numb
 from the signer that handed over. Only what a trusted root signed is believed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

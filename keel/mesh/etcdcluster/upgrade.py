@@ -4,8 +4,6 @@ Debian's package would restart etcd without asking. So it is installed with syst
 restarted in turn. The leader goes last and hands over first, which saves an election.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

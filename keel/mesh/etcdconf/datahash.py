@@ -3,8 +3,6 @@
 Nobody writes while the alarm stands, so healthy members have the same hash.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 

@@ -1,7 +1,5 @@
 """Renders etcd.service.d/50-keel.conf: the start guard, the restart policy and the sandbox."""
 
-from __future__ import annotations
-
 from ipaddress import IPv6Network
 
 from keel.mesh.etcdconf.envfile import LAID_DIR, QUOTA_DEFAULT_BYTES

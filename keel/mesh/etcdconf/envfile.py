@@ -5,8 +5,6 @@ No value may contain a character that systemd would unquote. Never set a wildcar
 gateway) or cipher suites (fatal with TLS 1.3 alone).
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv6Address
 

@@ -1,7 +1,5 @@
 """`keel mesh etcd env`: what etcdctl needs to speak to this node's own etcd."""
 
-from __future__ import annotations
-
 from keel.errors import Refused
 from keel.mesh.etcdstate import files
 from keel.mesh.node import store

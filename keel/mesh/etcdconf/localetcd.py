@@ -1,7 +1,5 @@
 """Observes this node's own etcd and executes the steps that localetcdplan decides on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Decides what this node's own etcd needs next, from any interrupted state. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Asks this node's own etcd for its status."""
 
-from __future__ import annotations
-
 from ipaddress import IPv6Address
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The start guard (ExecStartPre): gathers what startpolicy judges, then installs etcd's files."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv6Address

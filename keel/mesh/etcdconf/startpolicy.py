@@ -7,8 +7,6 @@
   which can join the cluster but cannot begin another.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from ipaddress import IPv6Address
 

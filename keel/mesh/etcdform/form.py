@@ -5,8 +5,6 @@ on from whatever it finds. While this node's own reservation exists, its root is
 moved aside if another node's root has won.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Until another member trusts this node's root, every capable member is reserved f
 address: of two nodes that form at once, one is refused at the first member they share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from enum import StrEnum

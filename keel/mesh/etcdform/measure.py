@@ -1,7 +1,5 @@
 """Measures machines and the paths between them for the preflight checks."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv6Address

@@ -3,8 +3,6 @@
 The limits follow from etcd's timers (heartbeat 300 ms, election 5 s) and from its quota.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from ipaddress import IPv6Address
 

@@ -3,8 +3,6 @@
 Fields of type bytes hold DER for a certificate or CRL, and otherwise an encoded envelope.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from keel.mesh.etcdmsg.signedrecords import Grant

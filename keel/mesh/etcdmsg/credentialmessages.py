@@ -3,8 +3,6 @@
 A request always concerns its sender's own programs. Fields of type bytes hold DER.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import Struct

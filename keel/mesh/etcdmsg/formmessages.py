@@ -1,7 +1,5 @@
 """Requests and answers of /v1/etcd for `keel mesh etcd form`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from ipaddress import IPv6Address
 

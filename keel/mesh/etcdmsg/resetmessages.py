@@ -1,7 +1,5 @@
 """Requests and answers of /v1/etcd for `keel mesh etcd reset`."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import Struct

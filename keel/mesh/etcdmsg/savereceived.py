@@ -1,7 +1,5 @@
 """Stores the grants and cluster records that this member receives from the signer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Signed records about etcd. The root signs cluster records; members sign the other kinds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from ipaddress import IPv6Address

@@ -1,7 +1,5 @@
 """Verifies the signer's grants, statements and cluster records. Raises Refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta

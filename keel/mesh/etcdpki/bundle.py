@@ -4,8 +4,6 @@ It never holds an intermediate: etcd would then accept chains that omit it, whic
 revocation. etcd silently skips a damaged block, so any other encoding is an error here.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 Parsers raise PkiRejected. They accept PEM only as keel writes it: anything else is damage.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

@@ -3,8 +3,6 @@
 Each kind of certificate has exactly one chain shape, so there is no path building.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from ipaddress import IPv6Address

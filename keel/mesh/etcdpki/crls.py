@@ -4,8 +4,6 @@ There is one CRL for all generations, signed by the current root: etcd reads a s
 compares only serials. A CRL past its nextUpdate stays in force and only causes a warning.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta

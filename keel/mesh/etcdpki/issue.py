@@ -1,7 +1,5 @@
 """Issues roots, intermediates and leaves. Each is checked against the profile before it is used."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
 

@@ -3,8 +3,6 @@
 A line is on disk before its certificate is sent, and is never removed.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from datetime import datetime

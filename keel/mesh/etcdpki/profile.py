@@ -1,7 +1,5 @@
 """The certificate profile: one template per kind, used both to issue and to check."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Decides when a member's certificates are due for renewal."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address

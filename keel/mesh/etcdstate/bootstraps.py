@@ -1,7 +1,5 @@
 """formation.json: the signer's log of bootstrap attempts. None is ever removed from it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address

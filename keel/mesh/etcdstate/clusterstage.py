@@ -1,7 +1,5 @@
 """This member's stage in the etcd cluster, and the marker that ties etcd's data to it."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec.structs import replace

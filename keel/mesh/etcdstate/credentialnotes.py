@@ -1,7 +1,5 @@
 """credentials/NAME/note.json: a member's record of a program's certificate."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from cryptography import x509

@@ -3,8 +3,6 @@
 A damaged file raises StateCorrupt and is never taken for an empty one. No key is overwritten.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial

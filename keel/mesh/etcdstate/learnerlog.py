@@ -1,7 +1,5 @@
 """growth.json: the signer's log of the current learner and of retired member IDs."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from ipaddress import IPv6Address
 

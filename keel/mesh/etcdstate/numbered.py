@@ -3,8 +3,6 @@
 Every client of etcd imports this module, so it must not import cryptography.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keel.ports import Host

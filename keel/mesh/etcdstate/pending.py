@@ -1,7 +1,5 @@
 """Records of unfinished work: queued requests, failures, and operations that are under way."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Reserves this member for the node that runs `keel mesh etcd form`, so that two cannot race."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from keel import codec

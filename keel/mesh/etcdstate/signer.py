@@ -1,7 +1,5 @@
 """Which member is the signer, and which root signs, as far as this node knows."""
 
-from __future__ import annotations
-
 from cryptography import x509
 
 from keel.errors import Refused

@@ -1,7 +1,5 @@
 """The server side of the channel: authenticates a request and hands it to its handler."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from ipaddress import IPv6Address

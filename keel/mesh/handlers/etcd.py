@@ -1,7 +1,5 @@
 """The handlers of the channel's messages about etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from keel import codec

@@ -3,8 +3,6 @@
 A request has no arguments: what is done follows from this node's own state alone.
 """
 
-from __future__ import annotations
-
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.channel.workerapi import WorkerRequest

@@ -4,8 +4,6 @@ Whoever fails `authenticate` learns nothing. Whoever passes it has the invite's 
 why `validate` refuses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from ipaddress import IPv6Address, IPv6Network

@@ -1,7 +1,5 @@
 """Invites on disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keel import codec

@@ -8,8 +8,6 @@ too. The joiner signs the request with the key that is to be admitted. The invit
 with the key that the token names.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import struct

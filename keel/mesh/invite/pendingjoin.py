@@ -1,7 +1,5 @@
 """The joiner's state of an unfinished join: pending-join/<mesh>/join.json, beside its new keys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keel import codec

@@ -7,8 +7,6 @@ address (16), expiry in Unix seconds (8), etcd hint (1), flags (1), root fingerp
 of the signer's name, checksum (4). The checksum only detects a damaged copy.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

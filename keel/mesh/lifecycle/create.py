@@ -1,7 +1,5 @@
 """`keel mesh create`: the first node makes the mesh."""
 
-from __future__ import annotations
-
 from keel.errors import Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.membership import dsse

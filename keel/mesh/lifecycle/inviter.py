@@ -8,8 +8,6 @@
      after this disk is restored from an older backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address

@@ -8,8 +8,6 @@
 After an interruption the same command goes on. From step 4 on, the sync does too.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """A join's local checks and its plan. Nothing is sent: any request would claim the invite."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from keel import codec

@@ -3,8 +3,6 @@
 Nothing is deleted. The other members' tends take this node out of the etcd cluster.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """`keel network confirm` and `keel mesh up`."""
 
-from __future__ import annotations
-
 from keel.mesh.channel import catchup
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import remove

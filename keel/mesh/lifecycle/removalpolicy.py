@@ -4,8 +4,6 @@ The signer stays as long as it answers, since nobody else can grant, renew or re
 goes by votes only, so that no single member decides that.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ A signed record cannot be undone, so it waits for the confirmation. It is stored
 change ends, so that a crash in between leaves the member out.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field

@@ -1,7 +1,5 @@
 """`keel mesh trust`: which members' operators this node obeys."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from keel.errors import Refused

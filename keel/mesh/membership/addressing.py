@@ -1,7 +1,5 @@
 """The mesh's ID, its prefix and its members' addresses. All of them are hashes."""
 
-from __future__ import annotations
-
 import hashlib
 from ipaddress import IPv6Address, IPv6Network
 

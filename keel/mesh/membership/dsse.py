@@ -5,8 +5,6 @@ is an Ed25519 key in hex, or `root:` and the fingerprint of etcd's root certific
 the root are only carried here: keel.mesh.etcdmsg verifies them.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

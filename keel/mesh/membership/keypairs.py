@@ -4,8 +4,6 @@ Only libsodium verifies Ed25519 signatures. Libraries differ on non-canonical si
 of small order, and all nodes have to agree.
 """
 
-from __future__ import annotations
-
 import base64
 
 import nacl.exceptions

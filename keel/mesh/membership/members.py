@@ -9,8 +9,6 @@
      admitters gave it, so admitting it again under another name does not free the first.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv6Address

@@ -1,7 +1,5 @@
 """Signs removals and votes, and says who has the right to remove whom."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 

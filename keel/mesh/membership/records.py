@@ -3,8 +3,6 @@
 A kind gains fields only as version 2, which is sent once every member lists it in `versions`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum

@@ -15,8 +15,6 @@
      voters. Who may vote is decided once, without votes.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 

@@ -9,8 +9,6 @@
      author's distance from the founder, then the hash), so that all nodes keep the same.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -5,8 +5,6 @@ record, so only those can be mutual and give the right to remove. A block is loc
 peer of this node, and nobody else is told.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from enum import StrEnum
 

@@ -4,8 +4,6 @@ A record of an unknown kind is checked for size, form and signatures, and then k
 a mesh can be upgraded node by node.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 from ipaddress import IPv6Address

@@ -10,8 +10,6 @@
 (V4) A vote stays valid after its voter was removed, as long as the voter's admission stands.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import combinations

@@ -5,8 +5,6 @@ that a restart alarms nobody, or at once if no restart can cause it. Each channe
 daily, and once more when it is over. An alert that no channel accepted ends silently.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from enum import StrEnum

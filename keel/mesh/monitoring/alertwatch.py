@@ -3,8 +3,6 @@
 Imports no X.509 code: that would add half to the CPU of a sync, which runs every minute.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable
 from datetime import datetime

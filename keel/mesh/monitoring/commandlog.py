@@ -3,8 +3,6 @@
 Commands go to the journal because it limits its own size and outlives a mesh that was left.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from datetime import UTC, datetime

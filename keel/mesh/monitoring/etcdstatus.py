@@ -1,7 +1,5 @@
 """Collects the etcd cluster's status from the local etcd and the members' replies. Read-only."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from enum import StrEnum

@@ -3,8 +3,6 @@
 Each cause gets one warning. Its consequences are appended to that text, not warned of separately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 

@@ -4,8 +4,6 @@ Keepalives raise a living peer's byte counter every 10 s. keel only samples it, 
 interval in which the last packet came. Times are monotonic: setting the clock changes no verdict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 

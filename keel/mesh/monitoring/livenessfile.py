@@ -1,7 +1,5 @@
 """liveness.json in /run: the peers' counters as the last sync or status sampled them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from keel import codec

@@ -1,7 +1,5 @@
 """The Prometheus gauges of a status. Pure. Labels are bounded: no serials, no addresses."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ An alert is on disk before it is sent, and marked as sent only once a channel ha
 a kill in between it comes twice, but is never lost. A failing channel is an alert for the others.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Repairs nothing: a key that others could read may have been read, and a person has to judge that.
 """
 
-from __future__ import annotations
-
 from keel.mesh.monitoring.warningcatalog import Warning, warn
 from keel.ports import Host
 

@@ -1,7 +1,5 @@
 """Who the signer is, whether it answers, and how long the cluster works without it."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection
 from datetime import datetime

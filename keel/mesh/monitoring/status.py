@@ -1,7 +1,5 @@
 """Collects the status of this node and the other members. Writes only the liveness samples."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 

@@ -1,8 +1,6 @@
 """The document `keel.status/1`, which may gain fields but never changes one, and the warnings
 about the mesh. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Severity, text and remedy of every warning and alert. docs/trouble.md has a chapter for each."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum

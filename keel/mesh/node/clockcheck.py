@@ -1,7 +1,5 @@
 """Stores the evidence about this node's clock, and refuses to sign by a wrong one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 

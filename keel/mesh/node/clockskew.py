@@ -4,8 +4,6 @@ The offsets are stored with both of this node's clocks. If the wall clock is set
 against the monotonic one, and the verdict follows at once, without asking again.
 """
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from msgspec import Struct

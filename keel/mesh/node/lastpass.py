@@ -1,7 +1,5 @@
 """When the last tend ended, and why the last sync failed. Both are kept in /run."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from keel import codec

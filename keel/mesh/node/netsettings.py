@@ -3,8 +3,6 @@
 An edit of the spec takes effect only as a confirmed change. Until then the timers go by this file.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from keel import codec

@@ -8,8 +8,6 @@ Witnesses are the members that answered a full-size ping just before. More than 
 answer again. Without witnesses, or if an SSH session is affected, only the operator confirms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from datetime import datetime, timedelta
 from enum import StrEnum

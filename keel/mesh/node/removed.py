@@ -4,8 +4,6 @@ If it was off at the time, nobody sends it the record, but an inviter tells it w
 again. That is no proof, so it is forgotten as soon as a member exchanges rosters with it.
 """
 
-from __future__ import annotations
-
 from keel.errors import Refused
 from keel.mesh.node import store
 from keel.mesh.node.store import Node

@@ -1,7 +1,5 @@
 """Keeps this node's self record in line with its spec, its keys and its trust roots."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from keel.errors import BadSignature, BadValue

@@ -1,7 +1,5 @@
 """/var/lib/keel/damaged: state files that could not be read, each with a note for the operator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Loading YAML takes longer than the rest of a short pass, so the values are cache
 is in /etc/keel, where the channel cannot write: the spec names programs that root runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from pathlib import Path

@@ -5,8 +5,6 @@
 (S3) A record is deleted only after the one that replaces it is written.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 from collections.abc import Callable, Iterable

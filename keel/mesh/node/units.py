@@ -1,7 +1,5 @@
 """keel's own systemd units: enabled, started, stopped, woken."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import IPv6Address
 

@@ -1,7 +1,5 @@
 """`keel spec apply` and `keel diff`: make this node match its spec, first the mesh, then etcd."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Retries a pass that met a damaged state file, after replacing that file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar

@@ -3,8 +3,6 @@
 Peers are left out: they follow from the roster, and the sync keeps them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime

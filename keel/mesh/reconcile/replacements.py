@@ -5,8 +5,6 @@ else is dropped only if its loss admits, trusts and starts nothing; a guard agai
 disk before the file goes. This node's keys and the root's cannot be replaced.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from pathlib import Path

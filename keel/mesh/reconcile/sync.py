@@ -3,8 +3,6 @@
 Runs every minute, and at once after a join. A pass may be killed at any point.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta

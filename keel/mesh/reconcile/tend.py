@@ -3,8 +3,6 @@
 A pass may be killed at any point. While a transition is open, a faster timer repeats it.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable
 from functools import cached_property

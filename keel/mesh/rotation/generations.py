@@ -1,7 +1,5 @@
 """Makes new roots on the signer, and finds the keys of retired ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from keel.mesh.etcdca import signing

@@ -3,8 +3,6 @@
 The file also keeps a rotation open until its last step, even if no old key is left.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Progress is judged by TLS handshakes with the running etcd, never by files.
 """
 
-from __future__ import annotations
-
 import itertools
 from ipaddress import IPv6Address
 

@@ -3,8 +3,6 @@
 Each step waits for all of etcd's members. Only the operator drops the old root or rolls back.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

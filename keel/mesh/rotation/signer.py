@@ -4,8 +4,6 @@ A silent member is waited for until it is removed. Members are asked without the
 taken only if the signing record has not changed meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta

@@ -5,8 +5,6 @@ process dies, the change is undone. A reboot forgets the timer, so `keel mesh up
 a change that has none. One whose file cannot be read is undone like any other.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 

@@ -5,8 +5,6 @@
 * All else is left to the machine's own firewall, which may still drop what these chains let pass.
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv6Address, IPv6Network
 

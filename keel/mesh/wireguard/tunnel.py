@@ -3,8 +3,6 @@
 All of it is idempotent, and runs at boot, after every change and in every sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 

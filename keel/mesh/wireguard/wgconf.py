@@ -1,7 +1,5 @@
 """Parses the output of `wg` and `ip`, and plans the changes to an interface's peers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from datetime import UTC, datetime
