@@ -16,7 +16,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keel import secretcache
 from keel.cli import render
 from keel.entrypoints.compositionroot import compose
 from keel.errors import KeelError
@@ -89,8 +88,6 @@ class Job:
                 self._run()
             except KeelError as error:
                 sys.stderr.write(render.error_text(error, color=False) + "\n")
-            finally:
-                secretcache.forget()
 
 
 class InProcessUnits:

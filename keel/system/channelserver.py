@@ -24,7 +24,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from keel import secretcache
 from keel.errors import KeelError, UsageError
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO_PATH, JOIN_PATH, ROSTER_PATH
 from keel.mesh.channel.limits import Buckets, Limits
@@ -210,8 +209,6 @@ class ChannelServer:
         except Exception:  # a bug in a handler must not show outside
             log.exception("%s from %s: a bug in keel", path, source)
             return _plain(500, "internal", "internal error")
-        finally:
-            secretcache.forget()
 
 
 def inherited_sockets(environ: Mapping[str, str]) -> tuple[socket.socket, ...]:

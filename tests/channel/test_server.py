@@ -14,13 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from keel import secretcache
 from keel.errors import DiskTrouble, LockHeld, UsageError
 from keel.mesh.channel.limits import Limits, Rate
 from keel.mesh.channel.refusals import parse_plain
-from keel.mesh.membership import keypairs
 from keel.system.channelserver import ChannelServer, HttpReply, inherited_sockets
-from keel.types import Secret
 from tests import records
 from tests.cases import cases
 from tests.desk import (
@@ -106,21 +103,6 @@ def _until_served(port, *, source="127.0.0.2"):
             threading.Event().wait(0.05)
         else:
             return
-
-
-@pytest.mark.parametrize("then", [echo, refusing(LockHeld(7, "the lock")), refusing(KeyError())])
-def test_no_secret_is_remembered_once_it_is_answered(then):
-    seen: list[int] = []
-
-    def handle(path, source, body):
-        keypairs.wg_pair(Secret(bytes(32)))
-        seen.append(secretcache.count())
-        return then(path, source, body)
-
-    secretcache.forget()
-    with serving(handle) as port:
-        post(port, "/v1/hello", b"")
-    assert (seen, secretcache.count()) == ([1], 0)
 
 
 def test_a_request_reaches_the_handler_with_its_source_and_the_answer_comes_back():

@@ -4,11 +4,8 @@ import threading
 
 import pytest
 
-from keel import secretcache
 from keel.entrypoints.worker import InProcessUnits, Job, with_jobs
 from keel.errors import Refused
-from keel.mesh.membership import keypairs
-from keel.types import Secret
 from keel.unitnames import CHANNEL_SOCKET, SYNC_UNIT, TEND_UNIT
 from tests.fakes.effects import Effects
 from tests.fakes.machine import FakeUnits
@@ -52,22 +49,6 @@ def test_one_more_pass_follows_however_often_it_is_asked_for_while_one_runs():
     gate.go_on.release()
     wait_for_all("often")
     assert gate.ran == 2
-
-
-@pytest.mark.parametrize("fails", [False, True])
-def test_no_secret_is_remembered_once_a_pass_has_ended(fails):
-    seen: list[int] = []
-
-    def reckon():
-        keypairs.wg_pair(Secret(bytes(32)))
-        seen.append(secretcache.count())
-        if fails:
-            raise Refused("no-way", "it could not be", "try again")
-
-    secretcache.forget()
-    Job("reckoning", reckon).request()
-    wait_for_all("reckoning")
-    assert (seen, secretcache.count()) == ([1], 0)
 
 
 def test_it_is_busy_from_the_asking_to_the_end_of_the_pass(real):

@@ -18,7 +18,6 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import SignatureAlgorithmOID
 from msgspec import Struct
 
-from keel import secretcache
 from keel.errors import Internal, PkiRejected
 from keel.ports.etcdids import member_name
 from keel.types import Fingerprint, MeshId, Secret
@@ -84,12 +83,8 @@ def new_key(entropy: Secret) -> Secret:
     return _key_pem(ec.derive_private_key(scalar, ec.SECP256R1()))
 
 
-def load_key(key: Secret) -> PrivateKey:
-    return _load_key(key.reveal())
-
-
-@secretcache.cache_until_forgotten
-def _load_key(raw: bytes) -> PrivateKey:
+def load_key(secret: Secret) -> PrivateKey:
+    raw = secret.reveal()
     expected = "a key of keel's as PKCS #8 PEM"
     if len(raw) > MAX_KEY_BYTES:
         raise PkiRejected("key", got="too many bytes", expected=f"at most {MAX_KEY_BYTES}")
@@ -100,7 +95,7 @@ def _load_key(raw: bytes) -> PrivateKey:
         raise PkiRejected("key", got="no readable key", expected=expected) from None
     if not isinstance(key, PrivateKey) or key_algorithm(key.public_key()) is None:
         raise PkiRejected("key", got="another kind of key", expected=expected)
-    if _key_pem(key) != Secret(raw):
+    if _key_pem(key) != secret:
         raise PkiRejected("key", got="another spelling of the key", expected=expected)
     return key
 

@@ -6,7 +6,6 @@ from ipaddress import IPv6Address
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from keel import secretcache
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
@@ -133,12 +132,7 @@ def encode_credential(credential: Credential) -> Secret:
 
 
 def parse_credential(raw: Secret) -> Credential:
-    return _parse_credential(raw.reveal())
-
-
-@secretcache.cache_until_forgotten
-def _parse_credential(raw: bytes) -> Credential:
-    head, block, tail = raw.partition(b"-----BEGIN PRIVATE KEY-----\n")
+    head, block, tail = raw.reveal().partition(b"-----BEGIN PRIVATE KEY-----\n")
     leaf, *chain = certs.parse_pem_certificates(head, most=1 + MAX_CHAIN)
     key = Secret(block + tail)
     certs.check_key(key, leaf)

@@ -16,7 +16,7 @@ from ipaddress import IPv6Address, IPv6Network
 from msgspec import field
 from msgspec.structs import replace
 
-from keel import codec, secretcache
+from keel import codec
 from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
@@ -74,7 +74,6 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)
 
 
-@secretcache.cache_until_forgotten
 def parse_invite(raw: bytes) -> InviteState:
     return codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)
 

@@ -11,7 +11,6 @@ import nacl.signing
 from msgspec import Struct
 from nacl import public, pwhash
 
-from keel import secretcache
 from keel.errors import BadSignature, BadValue
 from keel.types import Secret, SigningKey, WgKey, parse_hex
 
@@ -31,7 +30,7 @@ class WgPair(Struct, frozen=True, kw_only=True):
 
 def signing_pair(seed: Secret) -> SigningPair:
     _check_length(seed)
-    key, _ = _expand_seed(seed.reveal())
+    key = SigningKey(nacl.signing.SigningKey(seed.reveal()).verify_key.encode().hex())
     return SigningPair(public=key, seed=seed)
 
 
@@ -41,7 +40,8 @@ def wg_pair(private: Secret) -> WgPair:
     scalar = bytearray(private.reveal())
     scalar[0] &= 248
     scalar[31] = (scalar[31] & 127) | 64
-    return WgPair(public=_wg_public(bytes(scalar)), private=Secret(bytes(scalar)))
+    key = base64.b64encode(bytes(public.PrivateKey(bytes(scalar)).public_key))
+    return WgPair(public=WgKey(key.decode()), private=Secret(bytes(scalar)))
 
 
 def passphrase_pair(passphrase: Secret, salt: bytes) -> WgPair:
@@ -69,8 +69,7 @@ def unseal(private: Secret, data: bytes) -> bytes:
 
 
 def sign(pair: SigningPair, message: bytes) -> bytes:
-    _, signer = _expand_seed(pair.seed.reveal())
-    return signer.sign(message).signature
+    return nacl.signing.SigningKey(pair.seed.reveal()).sign(message).signature
 
 
 def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
@@ -81,17 +80,6 @@ def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
     except (ValueError, nacl.exceptions.BadSignatureError):
         return False
     return True
-
-
-@secretcache.cache_until_forgotten
-def _expand_seed(seed: bytes) -> tuple[SigningKey, nacl.signing.SigningKey]:
-    signer = nacl.signing.SigningKey(seed)
-    return SigningKey(signer.verify_key.encode().hex()), signer
-
-
-@secretcache.cache_until_forgotten
-def _wg_public(scalar: bytes) -> WgKey:
-    return WgKey(base64.b64encode(bytes(public.PrivateKey(scalar).public_key)).decode())
 
 
 def _check_length(secret: Secret) -> None:
