@@ -106,7 +106,7 @@ def test_a_connection_is_reused_until_it_idled_too_long_or_the_channel_is_closed
         assert first != second != post()
 
 
-def test_a_kept_connection_that_ends_under_a_request_is_made_anew():
+def test_a_kept_connection_that_ends_under_a_request_is_made_again():
     def once(sock):
         sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         sock.recv(65536)

@@ -43,7 +43,7 @@ def test_version_and_help_import_no_library(argv):
     assert done.stdout.splitlines()[-1] == "[]"
 
 
-def test_the_guard_of_a_permitted_birth_imports_no_library():
+def test_the_guard_of_a_permitted_bootstrap_imports_no_library():
     code = (
         "import sys; import keel.entrypoints.etcdguard;"
         f"print(sorted(set({(*HEAVY, 'ssl', 'dataclasses', 'keel.ports')!r}) & set(sys.modules)))"

@@ -41,7 +41,7 @@ def at_work(world, name):
         "none may": ("cloud", False),
     },
 )
-def test_it_stays_where_a_birth_may_come(mode, needed, tmp_path):
+def test_it_stays_where_a_bootstrap_may_come(mode, needed, tmp_path):
     world = World(tmp_path)
     world.node("a", mode=mode)
     world.create("a")

@@ -254,7 +254,7 @@ def test_what_a_start_loads_is_installed_again(node):
     }
 
 
-def test_without_its_record_a_member_starts_with_what_was_laid(node):
+def test_without_its_record_a_member_starts_with_what_was_installed(node):
     with_data(install(node, cluster=make.cluster(Stage.FORMED))).paths.etcd_record.unlink()
     run(node)
     assert (node.paths.etcd_config / "etcd.env").read_bytes() == ENV

@@ -118,7 +118,7 @@ def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
     assert world.formed(["a", "b", "d"])
 
 
-def test_one_that_was_installed_anew_and_not_removed_is_told_to_remove_it_first(tmp_path):
+def test_one_that_was_installed_again_and_not_removed_is_told_to_remove_it_first(tmp_path):
     world = three_voters(tmp_path)
     anew(world, "c")
     with raises(Refused, "join-name") as refused:

@@ -44,13 +44,13 @@ def tend(world, name="a"):
     """One pass, a minute and more after the last."""
     world.net.clock.sleep(notify.STATUS_INTERVAL_SECONDS + 1)
     world.sync(name)
-    found = world.duty(name, notify.NAME)
+    found = world.tend_step(name, notify.NAME)
     world.settle()
     return found
 
 
 def events(world):
-    """What the webhook was told of the duty `etcd`."""
+    """What the webhook was told of the step `etcd`."""
     taken = [json.loads(what) for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
     found = [one for each in taken for one in each["alerts"]]
     return [one["event"] for one in found if one["subject"] == "etcd"]
@@ -148,7 +148,7 @@ def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
     tend(world)
     for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
         world.net.clock.sleep(seconds)
-        assert (world.duty("a", notify.NAME).text != "looked a moment ago") is looks
+        assert (world.tend_step("a", notify.NAME).text != "looked a moment ago") is looks
 
 
 def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
@@ -157,7 +157,7 @@ def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
     break_start(world)
     for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, True), (5.0, False)):
         world.net.clock.sleep(seconds)
-        assert (world.duty("a", notify.NAME).text != "looked a moment ago") is looks
+        assert (world.tend_step("a", notify.NAME).text != "looked a moment ago") is looks
 
 
 def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeypatch):

@@ -97,7 +97,7 @@ def test_a_reservation_whose_joiner_never_confirms_ends_and_the_next_one_forms(w
 
 
 @pytest.mark.lives
-def test_a_third_party_that_is_off_for_three_hours_joins_the_same_cluster(world):
+def test_a_third_member_that_is_off_for_three_hours_joins_the_same_cluster(world):
     while_answering(world, "a", "/v1/join", world.net.nodes["b"].power_off)
     world.join("c", world.tokens["c"])
     world.settle()
@@ -111,14 +111,14 @@ def test_a_third_party_that_is_off_for_three_hours_joins_the_same_cluster(world)
     assert world.host("b").etcd_at(world.loaded("b").address).get(b"before") == b"kept"
 
 
-def test_it_may_be_invited_while_the_holder_is_away(world):
+def test_it_may_be_invited_while_the_signer_is_away(world):
     token = world.invite("b")
     world.net.nodes["a"].power_off()
     world.join("c", token)
     world.settle()
     world.timers("b", "c")
-    duties = {duty.name: duty for duty in world.tend("c")}
-    assert [waiting.waiting_for for waiting in duties["credentials"].waiting] == ["a"]
+    results = {duty.name: duty for duty in world.tend("c")}
+    assert [waiting.waiting_for for waiting in results["credentials"].waiting] == ["a"]
     world.boot("a")
     world.rest("a", "b", "c")
     one_cluster(world, "a", "b", "c")
@@ -169,7 +169,7 @@ def test_a_node_without_the_overlay_joins_without_etcd(world):
     one_cluster(world, "a", "b", "c")
 
 
-def test_a_holder_whose_state_is_damaged_still_admits_to_the_mesh(world):
+def test_a_signer_whose_state_is_damaged_still_admits_to_the_mesh(world):
     world.net.nodes["a"].paths.grants.write_bytes(b"{}\n")
     joined = world.join("c", world.tokens["c"])
     assert joined.etcd.grant is None
@@ -192,7 +192,7 @@ def three_formed(scratch):
 formed = given(three_formed)
 
 
-def test_a_party_knows_the_others_by_the_word_that_begins_the_birth(world):
+def test_a_member_knows_the_others_by_the_word_that_begins_the_bootstrap(world):
     """Its tunnel to the third is made while its etcd starts; no sync came in between."""
     world.join("c", world.tokens["c"])
     world.kicks.clear()
@@ -238,7 +238,7 @@ def test_two_of_three_wiped_refuse_to_start_and_say_what_to_do(formed, what):
     assert cluster.data[b"before"] == b"kept"
 
 
-def test_a_lost_answer_of_the_holder_costs_nothing(world):
+def test_a_lost_answer_of_the_signer_costs_nothing(world):
     for path in ("/v1/join", "/v1/hello", "/v1/etcd", "/v1/roster"):
         world.net.lose("reply", path=path)
         world.net.duplicates.add(path)
@@ -249,7 +249,7 @@ def test_a_lost_answer_of_the_holder_costs_nothing(world):
 
 @pytest.mark.lives
 @pytest.mark.parametrize("pair", ["ab", "ac", "bc"])
-def test_a_partition_during_the_birth_heals_into_one_cluster(world, pair):
+def test_a_partition_during_the_bootstrap_heals_into_one_cluster(world, pair):
     while_answering(world, "a", "/v1/hello", lambda: world.net.cut(*pair))
     try:
         world.join("c", world.tokens["c"])

@@ -28,7 +28,7 @@ from tests.records import replace
 world = given(two_and_one_invited)
 
 
-def test_a_holder_that_died_between_the_record_and_its_note_gives_the_same_birth(world):
+def test_a_signer_that_died_between_the_record_and_its_note_gives_the_same_bootstrap(world):
     """The reservation is on disk, the invite does not know of it yet: its record comes to the
     joiner once the same command has confirmed it."""
     holder = world.net.nodes["a"]
@@ -134,7 +134,7 @@ def test_a_stray_that_holds_nothing_goes_before_keels_own_starts(world):
     assert not paths.stray_data.exists()
 
 
-def test_no_leaf_is_signed_before_the_holder_granted(fresh):
+def test_no_leaf_is_signed_before_the_signer_granted(fresh):
     for name in "ab":
         fresh.node(name, mode="cloud")
     fresh.create("a")
@@ -155,44 +155,44 @@ def test_the_others_give_a_formation_up_by_their_signed_words(world):
 
 
 @pytest.mark.lives
-def test_the_pass_in_which_a_birth_ends_is_followed_by_another_one_soon(world):
+def test_the_pass_in_which_a_bootstrap_ends_is_followed_by_another_one_soon(world):
     """Only that one knows of the cluster from its start, and sees to who waits for a place."""
     world.join("c", world.tokens["c"])
-    passes = [[duty for duty in world.tend(name) if duty.name == "etcd"] for name in "bcabcabc"]
-    changed = [duty for (duty,) in passes if duty.result is Result.DONE]
+    passes = [[step for step in world.tend(name) if step.name == "etcd"] for name in "bcabcabc"]
+    changed = [step for (step,) in passes if step.result is Result.DONE]
     assert changed
-    assert all(duty.open for duty in changed)
-    assert not any(duty.open for duty in passes[-1])
+    assert all(step.open for step in changed)
+    assert not any(step.open for step in passes[-1])
 
 
 @pytest.mark.lives
-def test_a_holder_that_died_before_its_note_of_the_confirmation_gives_birth_all_the_same(world):
+def test_a_signer_that_died_before_its_note_of_the_confirmation_gives_bootstrap_all_the_same(world):
     world.join("c", world.tokens["c"])
     host = world.host("a")
-    book = files.load_bootstrap_log(host)
-    (formation,) = book.formations
-    unconfirmed = BootstrapLog(epoch=book.epoch, formations=(replace(formation, confirmed=False),))
+    log = files.load_bootstrap_log(host)
+    (formation,) = log.formations
+    unconfirmed = BootstrapLog(epoch=log.epoch, formations=(replace(formation, confirmed=False),))
     files.save_bootstrap_log(host, unconfirmed)
     world.rest(*"abc")
     one_cluster(world, *"abc")
 
 
 @pytest.mark.lives
-def test_an_older_copy_of_the_book_learns_the_cluster_and_its_members_again(tmp_path):
+def test_an_older_copy_of_the_log_learns_the_cluster_and_its_members_again(tmp_path):
     world = three_formed(tmp_path)
     host = world.host("a")
     (before,) = files.load_bootstrap_log(host).formations
     files.save_bootstrap_log(host, BootstrapLog())
     world.tend("a")
-    book = files.load_bootstrap_log(host)
-    assert book.formed == before.formation
-    assert {one.address for one in book.formations[0].members} == {
+    log = files.load_bootstrap_log(host)
+    assert log.formed == before.formation
+    assert {one.address for one in log.formations[0].members} == {
         one.address for one in before.members
     }
 
 
 @pytest.mark.lives
-def test_a_leader_that_was_seen_without_a_record_to_go_by_makes_no_note_and_no_birth(tmp_path):
+def test_a_leader_that_was_seen_without_a_record_to_go_by_makes_no_note_and_no_bootstrap(tmp_path):
     world = three_formed(tmp_path)
     host = world.host("a")
     host.files.remove(host.paths.etcd_record)

@@ -80,7 +80,7 @@ def test_it_is_renewed_under_a_new_key_before_it_ends(world, name):
     assert shown(world, name)[0] == certs.der(after.leaf)
 
 
-def test_one_of_a_root_that_nobody_trusts_is_not_laid_and_is_asked_for_anew(world):
+def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_again(world):
     host, node = world.host("b"), world.loaded("b")
     number, held = files.load_server(host) or (0, None)
     foreign = etcdpki.sign_leaf(

@@ -53,13 +53,13 @@ def until_born(world):
 
 
 @pytest.mark.parametrize("wrong_by", [WRONG, -WRONG], ids=["ahead", "behind"])
-def test_a_holder_of_a_wrong_clock_gives_no_birth_until_it_is_right(world, wrong_by):
+def test_a_signer_of_a_wrong_clock_gives_no_bootstrap_until_it_is_right(world, wrong_by):
     set_clock(world, "a", wrong_by)
-    waits = world.duty("a", "birth")
+    waits = world.tend_step("a", "birth")
     assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
     assert files.load_cluster(world.host("a")).formation is None
     world.net.nodes["a"].clock.wrong_by = timedelta()
-    assert world.duty("a", "birth").result is Result.DONE
+    assert world.tend_step("a", "birth").result is Result.DONE
     assert until_born(world) == 3
 
 
@@ -69,7 +69,7 @@ def test_a_member_of_a_wrong_clock_starts_no_etcd_until_it_is_right(world):
     host = world.host("b")
     host.units.stop("etcd.service")
     set_clock(world, "b", WRONG)
-    waits = world.duty("b", "etcd")
+    waits = world.tend_step("b", "etcd")
     assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
     assert "b" not in world.etcd.processes
     world.net.nodes["b"].clock.wrong_by = timedelta()
@@ -77,7 +77,7 @@ def test_a_member_of_a_wrong_clock_starts_no_etcd_until_it_is_right(world):
     assert started <= set(world.etcd.processes)
 
 
-def test_a_holder_of_a_wrong_clock_grants_nothing(world):
+def test_a_signer_of_a_wrong_clock_grants_nothing(world):
     set_clock(world, "a", WRONG)
     with raises(Refused, "clock-off"):
         enrol.grant_self(world.host("a"), world.loaded("a"))
@@ -171,7 +171,7 @@ def test_the_operator_may_accept_the_clock_of_a_lone_node(alone):
     assert not clock_is_off(alone.host("a"))
 
 
-def test_a_damaged_file_of_the_time_is_begun_anew_once_somebody_vouches_for_it(alone):
+def test_a_damaged_file_of_the_time_is_begun_again_once_somebody_vouches_for_it(alone):
     node = alone.net.nodes["a"]
     node.paths.clock.write_bytes(b"")
     node.machine.ntp = False
@@ -223,10 +223,10 @@ def test_no_leaf_and_no_root_is_made_under_a_wrong_clock(world, tmp_path):
     assert {leaf.value.rule, root.value.rule} == {"clock-off"}
 
 
-def test_a_holder_begins_no_birth_while_its_network_changes(world):
+def test_a_signer_begins_no_bootstrap_while_its_network_changes(world):
     host = world.host("a")
     world.open_window("a", "b")
-    waits = world.duty("a", "birth")
+    waits = world.tend_step("a", "birth")
     assert waits.waiting[0].waiting_for == "the change to the network"
     assert files.load_cluster(host).formation is None
     host.files.remove(host.paths.window)

@@ -89,7 +89,7 @@ def days(world, count):
 def kept(world, at):
     """What the tend comes to about programs."""
     world.sync(at)
-    return world.duty(at, credentials.NAME)
+    return world.tend_step(at, credentials.NAME)
 
 
 def home(world):
@@ -141,7 +141,7 @@ def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(wor
     assert typed(world, "b", f"{MADE} --run date --dry-run")[1].startswith(f"write {place}: ")
 
 
-def test_whatever_is_not_as_it_has_to_be_is_laid_anew(world):
+def test_whatever_is_not_as_it_has_to_be_is_installed_again(world):
     provide(world, "b")
     before, place = laid(world, "b"), world.host("b").paths.installed_credential("patroni")
     (place / "key.pem").unlink()
@@ -248,7 +248,7 @@ def test_without_a_signer_it_is_said_why(tmp_path):
     assert found.waiting_for == "a signer"
 
 
-def test_one_of_a_root_that_nobody_trusts_is_asked_for_anew(world):
+def test_one_of_a_root_that_nobody_trusts_is_asked_for_again(world):
     provide(world, "b")
     host, node = world.host("b"), world.loaded("b")
     note = files.load_credential(host, "patroni")

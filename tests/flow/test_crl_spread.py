@@ -46,10 +46,10 @@ def test_a_new_crl_is_with_every_member_and_its_etcd_after_one_exchange(world):
     for name in "abc":
         assert crl(world, name).number == number
         assert laid(world, name) == crl(world, name).der
-    assert world.duty("b", "crl").result is Result.NOTHING
+    assert world.tend_step("b", "crl").result is Result.NOTHING
 
 
-def test_it_passes_on_through_others_while_the_holder_is_cut_off(world):
+def test_it_passes_on_through_others_while_the_signer_is_cut_off(world):
     world.net.cut("a", "c")
     number = issue(world)
     world.settle()
@@ -61,14 +61,14 @@ def test_it_passes_on_through_others_while_the_holder_is_cut_off(world):
 
 def test_a_lower_one_and_a_strangers_are_not_taken(world):
     number = issue(world, above=OLD)
-    world.duty("a", "crl")
+    world.tend_step("a", "crl")
     world.settle()
     host, node = world.host("b"), world.loaded("b")
     older = next(e.raw for e in node.roster.entries.values() if e.kind == CRL)
     forged = strangers_record(world, "b", number + 9)
     with store.locked(host):
         store.save_roster(host, roster.merge(node.roster, (older, forged)).roster)
-    assert world.duty("b", "crl").result is Result.NOTHING
+    assert world.tend_step("b", "crl").result is Result.NOTHING
     assert crl(world, "b").number == number
 
 
@@ -80,7 +80,7 @@ def strangers_record(world, name, number):
     return dsse.encode(dsse.seal(CRL, body, node.identity.signing))
 
 
-def test_a_member_that_tells_of_a_higher_number_keeps_no_crl_of_the_holder_back(world):
+def test_a_member_that_tells_of_a_higher_number_keeps_no_crl_of_the_signer_back(world):
     host = world.host("a")
     with store.locked(host):
         store.merge_into(host, world.loaded("a"), (strangers_record(world, "b", OLD),))
@@ -118,7 +118,7 @@ def test_a_copy_that_is_damaged_or_gone_is_made_good_from_another(world, damage)
         path.unlink()
         if damage is not None:
             path.write_bytes(damage)
-    assert world.duty("b", "crl").result is Result.DONE
+    assert world.tend_step("b", "crl").result is Result.DONE
     assert crl(world, "b").number == number
     assert laid(world, "b") == crl(world, "b").der
 
@@ -127,7 +127,7 @@ def test_before_any_record_tells_of_one_the_copy_that_etcd_reads_makes_it_good(w
     host, before = world.host("b"), crl(world, "b")
     assert not [one for one in world.loaded("b").roster.entries.values() if one.kind == CRL]
     host.paths.etcd_crl.unlink()
-    assert world.duty("b", "crl").result is Result.DONE
+    assert world.tend_step("b", "crl").result is Result.DONE
     assert crl(world, "b") == before
 
 
@@ -135,16 +135,16 @@ def test_without_any_copy_the_failure_is_told(world):
     host = world.host("b")
     host.paths.etcd_crl.unlink()
     (host.paths.etcd_config / "crl.der").unlink()
-    assert world.duty("b", "crl").result is Result.FAILED
+    assert world.tend_step("b", "crl").result is Result.FAILED
     assert "crl-missing" in failed(world, "b")
 
 
-def test_the_holder_signs_the_next_with_a_third_of_its_time_left(world):
+def test_the_signer_signs_the_next_with_a_third_of_its_time_left(world):
     before = crl(world, "a")
     world.net.clock.leap(19.5 * DAY)
-    assert world.duty("a", "crl").result is Result.NOTHING
+    assert world.tend_step("a", "crl").result is Result.NOTHING
     world.net.clock.leap(1 * DAY)
-    assert world.duty("a", "crl").result is Result.DONE
+    assert world.tend_step("a", "crl").result is Result.DONE
     world.settle()
     for name in "abc":
         assert crl(world, name).number == before.number + 1
@@ -155,7 +155,7 @@ def test_no_crl_is_signed_by_a_clock_that_differs(world):
     world.net.clock.leap(21 * DAY)
     world.net.nodes["a"].clock.wrong_by = timedelta(minutes=10)
     world.sync("a")
-    assert world.duty("a", "crl").waiting[0].waiting_for == "the clock"
+    assert world.tend_step("a", "crl").waiting[0].waiting_for == "the clock"
 
 
 @pytest.mark.lives
@@ -167,16 +167,16 @@ def test_under_clocks_that_are_all_before_the_root_the_crl_stands_and_can_be_rep
     for name in "abc":
         world.net.nodes[name].clock.wrong_by = -timedelta(days=ago)
     world.timers(*"abc", rounds=5)
-    assert world.duty("a", "crl").result is not Result.FAILED
+    assert world.tend_step("a", "crl").result is not Result.FAILED
     assert crl(world, "a").number == before.number
     assert issue(world) == before.number + 1
     assert crl(world, "a").this_update < crl(world, "a").next_update
-    world.duty("a", "crl")
+    world.tend_step("a", "crl")
     assert crl(world, "a").number == before.number + 1
     for name in "abc":
         world.net.nodes[name].clock.wrong_by = timedelta()
     world.sync("a")
-    world.duty("a", "crl")
+    world.tend_step("a", "crl")
     world.settle()
     assert crl(world, "a").next_update - world.net.clock.now() > revocation.REFRESH
     assert failed(world, "a") == []
@@ -199,7 +199,7 @@ def test_a_crl_that_no_record_carries_is_told_as_a_failure(world):
         for number in range(1, 1500)
     ]
     host.files.write(host.paths.grants, before + b"\n".join(many) + b"\n")
-    assert world.duty("a", "revocation").result is Result.FAILED
+    assert world.tend_step("a", "revocation").result is Result.FAILED
     assert "crl-too-large" in failed(world, "a")
 
 
@@ -209,4 +209,4 @@ def test_a_node_without_a_root_has_no_crl_to_tend(tmp_path):
     made.create("a")
     made.net.nodes["a"].overlay_etcd_installed = True
     made.net.nodes["a"].paths.spec.write_text("installation: {mode: cloud_advanced}\n")
-    assert made.duty("a", "crl").result is Result.NOTHING
+    assert made.tend_step("a", "crl").result is Result.NOTHING

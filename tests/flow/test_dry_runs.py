@@ -523,7 +523,7 @@ def test_a_sync_shows_which_invites_are_forgotten(world):
     assert load_invites(world.host("a")) == ()
 
 
-def test_a_sync_shows_the_peers_that_are_made_anew(world):
+def test_a_sync_shows_the_peers_that_are_made_again(world):
     world.node("d", mode="cloud")
     dies_before(world, world.invite("a"), "/v1/hello")
     world.net.clock.sleep(61)

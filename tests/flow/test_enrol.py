@@ -70,7 +70,7 @@ def refused(world, name, code):
     return code in {one.code for one in files.load_failures(world.host(name)).entries}
 
 
-def test_a_joiner_that_cannot_reach_the_holder_gets_its_grant_through_its_inviter(world):
+def test_a_joiner_that_cannot_reach_the_signer_gets_its_grant_through_its_inviter(world):
     world.net.cut("a", "c")
     world.join("c", world.invite("b"))
     assert queued(world, "c") == [(Wanted.ENROL, "c", 1)]
@@ -83,7 +83,7 @@ def test_a_joiner_that_cannot_reach_the_holder_gets_its_grant_through_its_invite
 
 
 @pytest.mark.parametrize("named", [True, False], ids=["its token named", "no token named"])
-def test_a_joiner_takes_from_the_holder_the_root_that_is_vouched_for(world, named):
+def test_a_joiner_takes_from_the_signer_the_root_that_is_vouched_for(world, named):
     """The signer is neither its inviter nor its trust root, and its inviter is off."""
     world.net.cut("a", "c")
     token = world.invite("b")
@@ -117,7 +117,7 @@ def test_one_that_cannot_run_etcd_relays_as_well_and_vouches_for_the_root(world)
 
 
 @pytest.mark.lives
-def test_while_the_holder_is_off_both_say_so_and_ask_again_in_seconds(world):
+def test_while_the_signer_is_off_both_say_so_and_ask_again_in_seconds(world):
     token = world.invite("b")
     world.net.nodes["a"].power_off()
     world.join("c", token)
@@ -129,9 +129,9 @@ def test_while_the_holder_is_off_both_say_so_and_ask_again_in_seconds(world):
     since = own.since
     assert since is not None
     world.net.clock.sleep(600)
-    waits = world.duty("c", "credentials")
+    waits = world.tend_step("c", "credentials")
     assert (waits.result, waits.open) == (Result.WAITING, True)
-    assert world.duty("b", "relay").open
+    assert world.tend_step("b", "relay").open
     assert shown(world, "c")[0].since == since
     assert hastens(world, "b")
     assert hastens(world, "c")
@@ -145,7 +145,7 @@ def test_while_the_holder_is_off_both_say_so_and_ask_again_in_seconds(world):
         assert not hastens(world, name)
 
 
-def test_a_holder_that_has_not_heard_of_the_joiner_hears_of_it_with_the_request(world):
+def test_a_signer_that_has_not_heard_of_the_joiner_hears_of_it_with_the_request(world):
     """No roster reaches a, and c cannot: b's request brings the chain of admissions along."""
     world.net.cut("a", "c")
     world.net.lose("request", source="b", path="/v1/roster", count=99)
@@ -165,7 +165,7 @@ def test_a_request_of_one_that_left_is_dropped(world):
     world.tend("b")
     left = {one.what for one in files.load_queue(world.host("b")).entries}
     assert Wanted.RELAY not in left
-    assert world.duty("b", "relay").result is Result.NOTHING
+    assert world.tend_step("b", "relay").result is Result.NOTHING
 
 
 def test_a_joiner_that_is_off_gets_its_grant_when_it_is_back(world):
@@ -173,7 +173,7 @@ def test_a_joiner_that_is_off_gets_its_grant_when_it_is_back(world):
     world.join("c", world.invite("b"))
     world.net.nodes["c"].power_off()
     world.settle()
-    (waits,) = world.duty("b", "relay").waiting
+    (waits,) = world.tend_step("b", "relay").waiting
     assert (waits.what, waits.waiting_for) == ("the certificate of c", "c")
     world.net.nodes["c"].power_on()
     world.up("c")
@@ -212,18 +212,18 @@ def put(world, name, subject, envelope):
     files.save_queue(host, enqueue(queue, entry))
 
 
-def test_what_the_holder_refuses_for_good_is_relayed_once(world):
+def test_what_the_signer_refuses_for_good_is_relayed_once(world):
     put(world, "x", world.loaded("b").key, b"no envelope")
-    assert "a refused the request of b" in world.duty("x", "relay").text
+    assert "a refused the request of b" in world.tend_step("x", "relay").text
     assert queued(world, "x") == []
 
 
-def test_while_no_holder_is_known_nothing_is_hastened(fresh):
+def test_while_no_signer_is_known_nothing_is_hastened(fresh):
     fresh.node("x", mode="cloud")
     fresh.create("x")
     fresh.admit("c", "x")
     assert queued(fresh, "x") == [(Wanted.RELAY, "c", 0)]
-    assert fresh.duty("x", "relay").text == signer.UNKNOWN
+    assert fresh.tend_step("x", "relay").text == signer.UNKNOWN
     assert not hastens(fresh, "x")
     assert enrol.pending_requests(State(fresh.host("x"), fresh.loaded("x"))) == ()
 
@@ -290,7 +290,7 @@ def replace_by(key):
     return SigningKey(key[::-1])
 
 
-def test_who_joins_while_the_holder_grants_to_enough_others_is_a_member_and_granted_later(world):
+def test_who_joins_while_the_signer_grants_to_enough_others_is_a_member_and_granted_later(world):
     host, doors, clock = world.host("a"), etcd.doors(), world.net.clock
     world.net.nodes["a"].handler = lambda path, source, body: dispatch.receive(
         host, world.spec("a"), doors, path, source, body

@@ -207,7 +207,7 @@ def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(worl
     assert world.net.nodes["c"].units.unit(UNIT).starts == starts
     (text,) = said(world, "c", "etcd-unguarded")
     assert text.endswith("`systemctl restart etcd`")
-    duty = world.duty("c", "etcd")
+    duty = world.tend_step("c", "etcd")
     assert "without keel's guard" in duty.text
     world.etcd.guards["c"] = guard
     world.net.nodes["c"].units.restart(UNIT)

@@ -118,7 +118,7 @@ def test_it_forms_on_a_mesh_without_a_root(tmp_path):
     assert again.changed == ()
 
 
-def test_whoever_became_capable_later_is_enrolled_by_the_holder(world):
+def test_whoever_became_capable_later_is_enrolled_by_the_signer(world):
     """A root since the beginning; the members could not run etcd when they joined."""
     world.node("a")
     world.create("a")
@@ -376,7 +376,7 @@ class Busy:
         return self._locks.hold(path, what=what, wait_seconds=wait_seconds)
 
 
-def test_a_pass_of_the_tend_that_runs_already_gives_the_birth(tmp_path):
+def test_a_pass_of_the_tend_that_runs_already_gives_the_bootstrap(tmp_path):
     world = without_root(tmp_path)
     node = world.net.nodes["a"]
     locks = node.locks

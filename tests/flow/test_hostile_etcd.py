@@ -88,7 +88,7 @@ OUT_OF_RANGE: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("claim", UNPROVEN)
-def test_who_claims_more_than_it_can_show_stops_the_holder_once_an_hour_at_most(world, claim):
+def test_who_claims_more_than_it_can_show_stops_the_signer_once_an_hour_at_most(world, claim):
     host, before = world.host("a"), _crl_number(world)
     lies(world, "b", probe=lambda said: replace(said, **UNPROVEN[claim]))
     world.timers(rounds=6)
@@ -109,7 +109,7 @@ def test_who_answers_with_a_number_that_is_none_has_not_answered(world, claim):
     assert files.load_restored(host) is None
 
 
-def test_who_claims_more_and_then_says_nothing_stops_the_holder_once_an_hour_at_most(world):
+def test_who_claims_more_and_then_says_nothing_stops_the_signer_once_an_hour_at_most(world):
     """With one more who answers: of two others both have to be heard."""
     host = world.host("a")
     world.admit("d")
@@ -188,7 +188,7 @@ def revoke_b(world):
         return revocation.revoke(host, world.loaded("a"), key, Reason.KEY_COMPROMISE)
 
 
-def test_who_calls_itself_the_holder_keeps_no_joiner_from_its_grant(fresh):
+def test_who_calls_itself_the_signer_keeps_no_joiner_from_its_grant(fresh):
     fresh.mesh("ab")
     fresh.admit("x", mode="cloud")
     node = fresh.loaded("b")

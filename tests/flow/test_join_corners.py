@@ -206,7 +206,7 @@ def test_an_unconfirmed_member_is_told_by_its_timer_and_refused_by_the_others(wo
     assert not world.agree("ad")
 
 
-def test_an_unconfirmed_member_whose_inviter_left_is_told_to_begin_anew(world):
+def test_an_unconfirmed_member_whose_inviter_left_is_told_to_begin_again(world):
     unconfirmed(world, world.invite("b"))
     world.leave("b")
     host, node = world.host("d"), world.loaded("d")

@@ -393,11 +393,11 @@ def one_cluster_and_no_queue(world):
 
 def nothing_is_left_of_the_claim(world):
     host = world.host("a")
-    ledger, book = files.load_ledger(host), files.load_bootstrap_log(host)
+    ledger, log = files.load_ledger(host), files.load_bootstrap_log(host)
     assert [line.event for line in ledger.lines].count(Event.REVOKED) == 1
     crl = crls.read_crl(files.load_crl(host) or b"", files.load_roots(host))
     assert (crl.number, len(crl.revoked)) == (2, 1)
-    assert [one.over for one in book.formations] == [True]
+    assert [one.over for one in log.formations] == [True]
     assert files.load_queue(host).entries == ()
 
 

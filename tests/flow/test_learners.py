@@ -46,7 +46,7 @@ def test_the_fourth_is_a_learner_once_it_has_joined_and_then_a_voter(world):
     world.timers(*"abcd")
     assert world.host("d").etcd_at(LOCALHOST).get(b"early") == b"kept"
     assert files.load_cluster(world.host("d")).stage is Stage.FORMED
-    assert world.duty("a", "membership").result is Result.NOTHING
+    assert world.tend_step("a", "membership").result is Result.NOTHING
 
 
 def test_two_that_join_at_once_come_in_one_after_the_other(world):
@@ -78,7 +78,7 @@ def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
     assert len(the_cluster(world).members) == 4
 
 
-def test_while_the_holder_is_off_the_fourth_joins_and_waits_for_it(world):
+def test_while_the_signer_is_off_the_fourth_joins_and_waits_for_it(world):
     token = world.invite("b")
     assert (token.etcd, token.holder) == (EtcdHint.WAITING, "a")
     off(world, "a")
@@ -94,7 +94,7 @@ def test_while_a_voter_is_down_the_fourth_waits_with_its_name(world):
     off(world, "c")
     world.join("d", world.invite("a"))
     world.settle()
-    duty = world.duty("a", "membership")
+    duty = world.tend_step("a", "membership")
     assert (duty.result, duty.waiting[0].waiting_for) == (Result.WAITING, "c")
     world.timers("d")
     assert waits(world, "d").endswith("d as a learner waits for c: " + learnerplan.VOTER_DOWN)
@@ -131,7 +131,7 @@ def test_for_ten_minutes_a_learner_that_has_not_started_is_looked_for_every_few_
     world.join("d", world.invite("a"))
     for seconds, looked_for in ((1.0, True), (540.0, True), (120.0, False)):
         world.net.clock.sleep(seconds)
-        assert world.duty("a", "membership").waiting[0].waiting_for == "d"
+        assert world.tend_step("a", "membership").waiting[0].waiting_for == "d"
         assert fast.active is looked_for
 
 
@@ -140,7 +140,7 @@ def test_a_dead_learner_is_not_promoted_and_is_reported_after_a_day(world):
     world.join("e", world.invite("a"))
     world.timers(*"abce", seconds=60.0, rounds=3)
     assert voters(world) == "abc"
-    duty = world.duty("a", "membership")
+    duty = world.tend_step("a", "membership")
     assert (duty.waiting[0].waiting_for, duty.waiting[0].why) == ("d", "its etcd does not answer")
     pass_by(world, *"abce", seconds=5 * 3600.0, rounds=6)
     assert voters(world) == "abc"
@@ -160,7 +160,7 @@ def test_while_a_change_to_the_network_waits_nobody_comes_in(world):
     world.open_window("a", "c")
     world.join("d", token)
     world.tend("d")
-    assert [one.waiting_for for one in world.duty("a", "membership").waiting] == [
+    assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == [
         "the change to the network"
     ]
     assert learners(world) == []
@@ -168,20 +168,20 @@ def test_while_a_change_to_the_network_waits_nobody_comes_in(world):
     grow(world, *"abcd")
 
 
-def test_with_a_wrong_clock_the_holder_brings_nobody_in(world):
+def test_with_a_wrong_clock_the_signer_brings_nobody_in(world):
     off(world, "c")
     world.join("d", world.invite("a"))
     world.boot("c")
     world.net.nodes["a"].clock.wrong_by = timedelta(minutes=10)
     world.sync("a")
-    assert [one.waiting_for for one in world.duty("a", "membership").waiting] == ["the clock"]
+    assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == ["the clock"]
     assert learners(world) == []
 
 
 def test_without_a_leader_it_waits_for_one(world):
     for name in "bc":
         off(world, name)
-    (waiting,) = world.duty("a", "membership").waiting
+    (waiting,) = world.tend_step("a", "membership").waiting
     assert waiting.waiting_for == "the cluster's leader"
 
 
@@ -241,7 +241,7 @@ def test_one_that_answers_is_not_taken_out_by_hand(world):
 def test_a_learner_that_somebody_else_added_and_that_never_starts_goes(world):
     world.host("a").etcd_at(LOCALHOST).add_learner("https://[fd00::99]:2380")
     world.timers(*BORN)
-    (waiting,) = world.duty("a", "membership").waiting
+    (waiting,) = world.tend_step("a", "membership").waiting
     assert waiting.why == "its etcd has not started yet"
     world.net.clock.sleep(3700)
     world.timers(*BORN)
@@ -265,14 +265,14 @@ def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):
     assert stands(world, "d") is None
 
 
-def test_whom_the_holder_has_blocked_stands_in_no_line(world):
+def test_whom_the_signer_has_blocked_stands_in_no_line(world):
     off(world, "c")
     world.join("d", world.invite("b"))
     world.timers("a", "b", "d")
     assert stands(world, "d") == 1
     world.remove("a", "d")
     assert world.loaded("d").key in world.loaded("a").blocked
-    world.duty("a", "membership")
+    world.tend_step("a", "membership")
     assert stands(world, "d") is None
 
 
@@ -297,7 +297,7 @@ def test_a_signer_that_lost_its_log_signs_nothing(world):
     assert "not in the signer's log" in failed["membership"]
 
 
-def test_a_holder_that_is_in_no_cluster_signs_once_for_the_others(world):
+def test_a_signer_that_is_in_no_cluster_signs_once_for_the_others(world):
     host = world.host("a")
     mine = next(
         one.id
@@ -307,13 +307,13 @@ def test_a_holder_that_is_in_no_cluster_signs_once_for_the_others(world):
     world.host("b").etcd_at(LOCALHOST).remove(mine)
     world.net.nodes["a"].units.stop(UNIT)
     world.net.clock.sleep(20)
-    assert world.duty("a", "membership").text == "told c, b"
+    assert world.tend_step("a", "membership").text == "told c, b"
     before = files.load_bootstrap_log(host).epoch
-    assert world.duty("a", "membership").result is Result.NOTHING
+    assert world.tend_step("a", "membership").result is Result.NOTHING
     assert files.load_bootstrap_log(host).epoch == before
 
 
-def test_who_was_not_granted_yet_says_that_it_waits_for_the_holder(world):
+def test_who_was_not_granted_yet_says_that_it_waits_for_the_signer(world):
     world.node("x", mode="cloud")
     world.join("x", world.invite("a"))
     world.make_capable("x")

@@ -186,7 +186,7 @@ def test_the_last_but_one_is_taken_out_though_etcd_says_no_at_first(world):
 # --- the end of its place
 
 
-def test_a_member_that_is_not_the_holder_removes_and_has_it_revoked(world):
+def test_a_member_that_is_not_the_signer_removes_and_has_it_revoked(world):
     world.trust("b", "c")
     world.trust("c", "b")
     for name in "cba":
@@ -214,7 +214,7 @@ def test_a_member_without_etcd_leaves_etcd_alone(world):
     assert listed(world) == {"a", "b", "c"}
 
 
-def test_the_holder_away_its_part_waits_and_is_done_when_it_is_back(world):
+def test_the_signer_away_its_part_waits_and_is_done_when_it_is_back(world):
     world.trust("b", "c")
     world.trust("c", "b")
     for name in "cba":
@@ -241,8 +241,8 @@ def test_without_a_quorum_it_stays_listed_until_any_tend_with_the_evidence_can(w
     assert found.waiting[0].what == "the end of c's place in etcd"
     assert f"start {TEND_UNIT}" in remover.effects.done
     assert listed(world) == {"a", "b", "c"}
-    duty = take_out(world, "a")
-    assert duty.result is Result.WAITING
+    step = take_out(world, "a")
+    assert step.result is Result.WAITING
     assert still_counted(world, "a") == ["etcd still counts c, which was removed from the mesh"]
     world.kicks.clear()  # a is not the one that does it
     world.boot("b")
@@ -284,8 +284,8 @@ def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_
         store.merge_into(world.host("a"), world.loaded("a"), (dsse.encode(vote),))
     for minutes, soon in ((0, True), (9, True), (2, False)):
         world.net.clock.sleep(60.0 * minutes)
-        duty = take_out(world, "a")
-        assert (duty.result, duty.open) == (Result.WAITING, soon)
+        step = take_out(world, "a")
+        assert (step.result, step.open) == (Result.WAITING, soon)
 
 
 @arranged
@@ -310,8 +310,8 @@ def test_of_two_that_go_the_second_waits_when_another_voter_failed_meanwhile(tmp
         return False
 
     world.net.nodes["a"].effects.crash_on = b_fails
-    duty = take_out(world, "a")
-    assert [one.waiting_for for one in duty.waiting] == ["b"]
+    step = take_out(world, "a")
+    assert [one.waiting_for for one in step.waiting] == ["b"]
     assert len(voters(world)) == 4
     assert serves(world, "a")
 
@@ -507,8 +507,8 @@ def test_when_etcd_does_not_take_it_out_the_next_pass_tries_again_soon(world):
     world.etcd.refusals["remove"] = 99
     found = remove(world, "a", "c")
     assert found.waiting[0].what == "the end of c's place in etcd"
-    duty = take_out(world, "a")
-    assert (duty.result, duty.open) == (Result.WAITING, True)
+    step = take_out(world, "a")
+    assert (step.result, step.open) == (Result.WAITING, True)
     world.etcd.refusals.clear()
     assert take_out(world, "a").result is Result.DONE
 

@@ -127,7 +127,7 @@ def test_etcd_begins_nothing_where_neither_record_nor_marker_tells_of_it(world):
         assert found.stage is Stage.IDLE
 
 
-def test_the_data_of_a_birth_that_is_under_way_is_not_taken_for_its_own(world):
+def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(world):
     host = world.host("c")
     cluster = files.load_cluster(host)
     files.save_cluster(host, replace(cluster, stage=Stage.STARTING))
@@ -135,7 +135,7 @@ def test_the_data_of_a_birth_that_is_under_way_is_not_taken_for_its_own(world):
     assert damage.run_with_repair(host, lambda: files.read_marker(host)) is None
 
 
-def test_a_member_that_lost_root_and_statement_is_granted_anew(world):
+def test_a_member_that_lost_root_and_statement_is_granted_again(world):
     host = world.host("c")
     held = files.load_roots(host)
     for lost in ((host.paths.etcd_trust, host.paths.holder_statement), (host.paths.etcd_trust,)):

@@ -17,7 +17,7 @@ from keel.unitnames import CHANNEL_SOCKET, FAST_TIMER, TEND_UNIT
 @pytest.mark.parametrize(
     ("mode", "enrolled"), [("cloud", False), ("cloud_advanced", True)], ids=["plain", "capable"]
 )
-def test_the_command_brings_the_registry_along_where_it_can_run(world, tmp_path, mode, enrolled):
+def test_the_command_brings_the_cluster_along_where_it_can_run(world, tmp_path, mode, enrolled):
     world.node("a")
     world.node("b", mode=mode)
     world.create("a")
@@ -44,7 +44,7 @@ def test_a_confirmation_changes_the_joiners_peer_and_nothing_else_of_the_interfa
     assert inviter.host.wireguard.show("keel0").peers  # type: ignore[union-attr]  # it is raised
 
 
-def test_systemd_loads_its_units_anew_only_where_it_has_an_older_one(world):
+def test_systemd_loads_its_units_again_only_where_it_has_an_older_one(world):
     fresh, older, killed = (world.node(name, mode="cloud") for name in "abc")
     world.create("a")
     assert fresh.units.reloads == 0
@@ -82,7 +82,7 @@ def test_a_peer_that_wireguard_does_not_take_keeps_nobody_elses_from_being_set(w
     assert not world.loaded("b").view.by_address(address["c"])
 
 
-def test_the_holder_starts_its_own_etcd_while_the_others_are_told(world):
+def test_the_signer_starts_its_own_etcd_while_the_others_are_told(world):
     world.mesh("ab", spare="c")
     world.tend("a")
     holder = world.net.nodes["a"]

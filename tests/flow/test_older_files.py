@@ -32,9 +32,9 @@ def codes(world, name):
     return {one.code: one.remedy for one in files.load_failures(world.host(name)).entries}
 
 
-def reserved_only(book):
+def reserved_only(log):
     """The signer's book as it was between the third's admission and its confirmation."""
-    (one,) = book.formations
+    (one,) = log.formations
     return BootstrapLog(epoch=1, formations=(replace(one, confirmed=False),))
 
 
@@ -46,7 +46,7 @@ OLDER_BOOKS = {
 
 @pytest.mark.parametrize("when", OLDER_BOOKS)
 @pytest.mark.parametrize("cluster_too", [False, True], ids=["the book", "book and cluster.json"])
-def test_an_older_book_of_the_holder_gives_no_second_birth_while_the_cluster_is_away(
+def test_an_older_log_of_the_signer_gives_no_second_bootstrap_while_the_cluster_is_away(
     world, when, cluster_too
 ):
     for name in "bc":
@@ -67,10 +67,10 @@ def test_an_older_book_of_the_holder_gives_no_second_birth_while_the_cluster_is_
     world.settle()
     world.timers(seconds=20.0, rounds=3)
     assert len(world.etcd.clusters) == 1
-    assert cluster_too or world.duty("a", "membership").result is not Result.FAILED
+    assert cluster_too or world.tend_step("a", "membership").result is not Result.FAILED
 
 
-def test_a_book_that_lost_its_cluster_while_nobody_answered_knows_it_again(world):
+def test_a_log_that_lost_its_cluster_while_nobody_answered_knows_it_again(world):
     for name in "bc":
         off(world, name)
     host = world.host("a")
@@ -81,7 +81,7 @@ def test_a_book_that_lost_its_cluster_while_nobody_answered_knows_it_again(world
     world.settle()
     world.timers(*BORN, seconds=20.0, rounds=3)
     world.join("d", world.invite("a"))
-    assert world.duty("a", "membership").result is not Result.FAILED
+    assert world.tend_step("a", "membership").result is not Result.FAILED
     assert "d" in (*learners(world), *voters(world))
 
 
@@ -144,7 +144,7 @@ def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, how):
     assert files.load_record(host) == files.load_record(world.host("a"))
 
 
-def test_a_formation_that_was_confirmed_while_the_holder_was_off_is_the_one_that_goes_on(fresh):
+def test_a_formation_that_was_confirmed_while_the_signer_was_off_is_the_one_that_goes_on(fresh):
     """The signer died before it noted the confirmation, and somebody else comes first."""
     fresh.mesh("ab", spare="cd")
     token, other = fresh.invite("a"), fresh.invite("a")

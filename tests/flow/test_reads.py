@@ -37,12 +37,12 @@ def make_idle(world: World, names: str) -> None:
 
 
 def tend_without_status(world):
-    assert world.duty("a", notify.NAME).text == "looked a moment ago"
+    assert world.tend_step("a", notify.NAME).text == "looked a moment ago"
 
 
 def tend_with_status(world):
     world.host("a").paths.looked.unlink()
-    assert world.duty("a", notify.NAME).text == "0 open, nothing new to tell"
+    assert world.tend_step("a", notify.NAME).text == "0 open, nothing new to tell"
 
 
 def full_status(world):

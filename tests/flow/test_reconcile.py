@@ -32,7 +32,7 @@ def results(world):
     return {one.name: one.result for one in world.tend("a")}
 
 
-def test_every_duty_says_one_sentence_in_the_order_of_the_list(world):
+def test_every_step_says_one_sentence_in_the_order_of_the_list(world):
     duties = world.tend("a")
     assert [one.name for one in duties] == list(tend.STEPS)
     assert all(one.text and "\n" not in one.text for one in duties)
@@ -50,7 +50,7 @@ def test_a_pass_says_in_words_how_far_this_nodes_etcd_is(world):
     assert said() == "etcd runs here as a member of the cluster"
 
 
-def test_a_duty_that_fails_is_kept_until_it_works_and_stops_no_other(world):
+def test_a_step_that_fails_is_kept_until_it_works_and_stops_no_other(world):
     place = break_start(world)
     found = results(world)
     assert found["etcd"] is Result.FAILED
@@ -69,7 +69,7 @@ class OddUnits(FakeUnits):
         raise ValueError("with a secret in it")
 
 
-def test_a_bug_in_a_duty_is_kept_by_its_place_and_stops_no_other(world):
+def test_a_bug_in_a_step_is_kept_by_its_place_and_stops_no_other(world):
     host = replace(world.host("a"), units=OddUnits(world.net.nodes["a"].effects))
     duties = tend.tend(host)
     found = {one.name: one for one in duties}
@@ -80,7 +80,7 @@ def test_a_bug_in_a_duty_is_kept_by_its_place_and_stops_no_other(world):
     assert re.fullmatch(r"a bug in keel: ValueError at .*test_reconcile\.py:\d+", kept.text)
 
 
-def test_a_duty_that_fails_differently_is_kept_once(world):
+def test_a_step_that_fails_differently_is_kept_once(world):
     place = break_start(world)
     world.tend("a")
     place.unlink()
@@ -140,7 +140,7 @@ def test_what_comes_while_a_pass_ends_is_not_left_to_the_slow_timer(world):
     assert world.net.nodes["a"].units.unit(FAST_TIMER).active
 
 
-def test_a_damaged_list_of_failures_stops_no_duty_and_is_begun_anew(world):
+def test_a_damaged_list_of_failures_stops_no_step_and_is_begun_again(world):
     host = world.host("a")
     break_start(world)
     host.paths.etcd_failures.write_bytes(GARBAGE)

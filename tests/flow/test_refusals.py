@@ -187,7 +187,7 @@ def test_a_wrong_clock_is_told_both_and_joins_once_it_is_right(world, wrong_by):
     assert world.net.nodes["b"].paths.signing_key.read_bytes() == begun
 
 
-def test_a_temporary_peer_that_nothing_used_for_a_minute_is_made_anew(world):
+def test_a_temporary_peer_that_nothing_used_for_a_minute_is_made_again(world):
     """Of a joiner whose clock went back WireGuard ignores every handshake, until it forgets it."""
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     refuse(world, "b", world.tokens["b"])

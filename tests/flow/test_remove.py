@@ -368,7 +368,7 @@ def test_each_refusal_has_its_reason_and_changes_nothing(world, rule):
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_the_holder_stays_while_it_lives(tmp_path, mode):
+def test_the_signer_stays_while_it_lives(tmp_path, mode):
     world = formed(tmp_path)
     with pytest.raises(Refused) as refused:
         world.remove("b", "a", mode, typed="a")
@@ -376,7 +376,7 @@ def test_the_holder_stays_while_it_lives(tmp_path, mode):
     assert live(world, "b") == "abc"
 
 
-def test_a_lost_holder_goes_by_votes_and_nobody_holds_the_root_then(tmp_path):
+def test_a_lost_signer_goes_by_votes_and_nobody_holds_the_root_then(tmp_path):
     world = formed(tmp_path)
     world.net.nodes["a"].power_off()
     first = removed(world, "b", "a", Mode.LOST)

@@ -105,7 +105,7 @@ def test_a_cluster_that_is_off_says_nothing_of_what_it_shows(world):
 
 
 @pytest.mark.parametrize("name", ["a", "b"], ids=["the signer's own", "another's"])
-def test_an_intermediate_is_renewed_by_the_holder_under_a_new_key(world, name):
+def test_an_intermediate_is_renewed_by_the_signer_under_a_new_key(world, name):
     before = files.load_intermediate(world.host(name))
     days(world, 270)
     found = tend(world, name)
@@ -117,7 +117,7 @@ def test_an_intermediate_is_renewed_by_the_holder_under_a_new_key(world, name):
     assert found["served"].result is Result.NOTHING
 
 
-def test_a_holder_that_is_away_is_waited_for_a_day_and_told_after_it(world):
+def test_a_signer_that_is_away_is_waited_for_a_day_and_told_after_it(world):
     world.net.cut("a", "b")
     held = files.load_intermediate(world.host("b"))
     until_due(world, "b", held[1].certificate)
@@ -132,7 +132,7 @@ def test_a_holder_that_is_away_is_waited_for_a_day_and_told_after_it(world):
     assert failed(world, "b") == []
 
 
-def test_while_the_holder_is_away_leaves_are_renewed_and_a_key_waits_for_its_grant(world):
+def test_while_the_signer_is_away_leaves_are_renewed_and_a_key_waits_for_its_grant(world):
     world.net.cut("a", "b")
     days(world, 270)
     tend(world, "b")
@@ -170,14 +170,14 @@ def boots_unheard(world, wrong_by):
 
 
 @pytest.mark.lives
-def test_a_holder_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(world):
+def test_a_signer_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(world):
     before, crl = leaf(world, "a").number, files.load_crl(world.host("a"))
     boots_unheard(world, AHEAD)
     world.sync("a")
     for _ in range(2):
-        duties = tend(world, "a")
-        assert "no member was heard" in duties["renewal"].text
-        assert "no member was heard" in duties["crl"].text
+        results = tend(world, "a")
+        assert "no member was heard" in results["renewal"].text
+        assert "no member was heard" in results["crl"].text
     assert leaf(world, "a").number == before
     assert files.load_crl(world.host("a")) == crl
     found = clockcheck.inspect_clock(world.host("a"))
@@ -235,7 +235,7 @@ def test_diff_shows_a_certificate_that_ends_within_a_week(world):
     assert certificates(world, "b") == []
 
 
-def test_without_a_holder_an_intermediate_waits(world):
+def test_without_a_signer_an_intermediate_waits(world):
     days(world, 270)
     host, node = world.host("b"), world.loaded("b")
     host.paths.holder_statement.unlink()

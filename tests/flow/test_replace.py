@@ -127,7 +127,7 @@ def test_what_is_left_of_the_data_is_moved_aside(world):
 
 def test_one_whose_data_etcd_calls_corrupt_serves_nothing(world):
     world.etcd.corrupt.add("b")
-    assert world.duty("a", "membership").result is Result.NOTHING
+    assert world.tend_step("a", "membership").result is Result.NOTHING
     before = own_id(world, "b")
     recover(world, "b")
     world.etcd.corrupt.clear()
@@ -147,7 +147,7 @@ def test_whose_data_is_corrupt_is_found_where_etcd_names_nobody(world):
         told = [one for one in warned(world, name) if one["code"] == "etcd-corrupt"]
         assert [one["text"][:27] for one in told] == ["etcd's data on b is corrupt"]
         assert "recover --replace` on b" in told[0]["remedy"]
-    assert "alarm" not in world.duty("a", "membership").text
+    assert "alarm" not in world.tend_step("a", "membership").text
     recover(world, "b")
     world.etcd.corrupt.clear()
     whole_again(world, "b")
@@ -190,12 +190,12 @@ def test_of_two_voters_a_person_takes_the_one_with_wrong_values_out(world):
 def test_an_alarm_that_cannot_be_taken_back_now_is_taken_back_by_a_later_pass(world):
     the_cluster(world).alarms.add(7)
     world.etcd.lost_requests["disarm"] = 1
-    assert "alarm" not in world.duty("a", "membership").text
-    assert "alarm" in world.duty("a", "membership").text
+    assert "alarm" not in world.tend_step("a", "membership").text
+    assert "alarm" in world.tend_step("a", "membership").text
     assert the_cluster(world).alarms == set()
     the_cluster(world).alarms.add(own_id(world, "b"))
     assert (
-        "alarm" not in world.duty("a", "membership").text
+        "alarm" not in world.tend_step("a", "membership").text
     )  # it is a member: its data has to go first
 
 
@@ -237,7 +237,7 @@ def test_the_holders_answer_is_lost_and_the_tend_goes_on(world, lost):
     whole_again(world, "b")
 
 
-def test_the_holder_is_off_and_the_wish_is_not_kept_before_it_said_yes(world):
+def test_the_signer_is_off_and_the_wish_is_not_kept_before_it_said_yes(world):
     lose(world, "b")
     off(world, "a")
     with pytest.raises(PeerError):
@@ -257,7 +257,7 @@ def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
         f"a new place in the cluster waits for c: {learnerplan.VOTER_DOWN}; the timer goes on"
     )
     assert voters(world) == "acde"
-    waiting = world.duty("b", "replacement").waiting
+    waiting = world.tend_step("b", "replacement").waiting
     assert [one.waiting_for for one in waiting] == ["c"]
     world.boot("c")
     grow(world, *"abcde")
@@ -274,18 +274,18 @@ def test_a_voter_that_serves_again_needs_no_new_place(world):
     node.units.start(UNIT, block=False)
     world.net.clock.sleep(20)
     world.net.clock.sleep(memberplace.REPLACE_SECONDS)
-    assert world.duty("b", "replacement").text.startswith("this member's etcd serves again")
+    assert world.tend_step("b", "replacement").text.startswith("this member's etcd serves again")
     whole_again(world, "b")
     assert own_id(world, "b") == before
 
 
-def test_while_the_holder_is_off_the_tend_says_for_whom_the_wish_waits(world):
+def test_while_the_signer_is_off_the_tend_says_for_whom_the_wish_waits(world):
     lose(world, "b")
     world.net.lose("request", source="b", path="/v1/etcd", count=1, skip=1)
     with pytest.raises(PeerError):
         recover(world, "b")
     off(world, "a")
-    (waiting,) = world.duty("b", "replacement").waiting
+    (waiting,) = world.tend_step("b", "replacement").waiting
     assert waiting.what == "a new place in the cluster"
     assert waiting.waiting_for == "a"
 
@@ -345,7 +345,7 @@ def test_while_another_is_brought_in_it_is_refused(world):
     assert len(the_cluster(world).voters()) == 3
 
 
-def test_one_that_the_holder_granted_nothing_is_refused(world):
+def test_one_that_the_signer_granted_nothing_is_refused(world):
     off(world, "a")
     world.join("d", world.invite("b"))
     world.boot("a")
@@ -356,7 +356,7 @@ def test_one_that_the_holder_granted_nothing_is_refused(world):
     assert refused(lambda: recover(world, "d")) == "replace-not-listed"
 
 
-def test_where_no_holder_is_known_it_is_refused(fresh):
+def test_where_no_signer_is_known_it_is_refused(fresh):
     fresh.node("a", mode="cloud")
     fresh.create("a")
     spec = fresh.net.nodes["a"].paths.spec
@@ -391,7 +391,7 @@ def ask_in_vain(world):
         recover(world, "b")
 
 
-def test_a_place_that_was_taken_while_the_holder_looks_is_not_given_away_again(world):
+def test_a_place_that_was_taken_while_the_signer_looks_is_not_given_away_again(world):
     ask_in_vain(world)
     effects = world.net.nodes["a"].effects
     b = f"answer {world.loaded('b').address}"
@@ -417,7 +417,7 @@ def test_a_refusal_leaves_the_wish_that_is_on_disk_and_the_tend_goes_on(world):
     ask_in_vain(world)
     off(world, "c")
     assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
-    assert world.duty("b", "replacement").result is Result.FAILED
+    assert world.tend_step("b", "replacement").result is Result.FAILED
     assert savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
     world.boot("c")
     whole_again(world, "b")

@@ -418,7 +418,7 @@ def test_a_reset_that_was_cut_off_is_over_once_another_member_made_one(tmp_path)
     assert files.load_reset(node.host) is None
 
 
-def test_of_two_survivors_one_begins_anew(tmp_path):
+def test_of_two_survivors_one_begins_again(tmp_path):
     """The command is typed on a while b has the signer's word, and has not started yet."""
     world = two_left(tmp_path)
     node, said = world.net.nodes["b"], []

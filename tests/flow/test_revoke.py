@@ -70,7 +70,7 @@ def remove(world, by, name):
         store.merge_into(host, node, (dsse.encode(removal),))
 
 
-def duty(world, name):
+def tend_step(world, name):
     return etcdrevoke.revoke_removed(State(world.host(name), world.loaded(name)))
 
 
@@ -143,9 +143,9 @@ def noted(world, name):
     etcdrevoke.append_revocation(host, node.address, node.key, Reason.KEY_COMPROMISE)
 
 
-def test_a_kill_between_the_line_and_the_crl_is_made_good_by_the_duty(world):
+def test_a_kill_between_the_line_and_the_crl_is_made_good_by_the_step(world):
     noted(world, "c")
-    assert duty(world, "a").result is Result.DONE
+    assert tend_step(world, "a").result is Result.DONE
     assert crl(world).number == 2
     assert chain(world, "c")
 
@@ -178,7 +178,7 @@ def test_with_no_crl_left_a_new_one_has_all_that_the_ledger_revoked(world):
     assert chain(world, "c")
 
 
-def test_only_the_holder_revokes(world):
+def test_only_the_signer_revokes(world):
     with pytest.raises(Refused) as refused:
         etcdrevoke.issue(world.host("b"), world.loaded("b"))
     assert (refused.value.rule, refused.value.exit) == ("not-the-holder", Exit.REFUSED)
@@ -187,14 +187,14 @@ def test_only_the_holder_revokes(world):
 # --- a removal is the request
 
 
-def test_a_removal_that_counts_is_obeyed_by_the_holder_s_tend(world):
+def test_a_removal_that_counts_is_obeyed_by_the_signer_s_tend(world):
     remove(world, "b", "d")
     world.sync("b")
     assert not chain(world, "d")
-    found = duty(world, "a")
+    found = tend_step(world, "a")
     assert (found.result, found.text) == (Result.DONE, "CRL 2 revokes who was removed")
     assert chain(world, "d")
-    assert duty(world, "a").result is Result.NOTHING
+    assert tend_step(world, "a").result is Result.NOTHING
 
 
 def test_whoever_brings_the_removal_is_obeyed_at_once(world):
@@ -230,7 +230,7 @@ def test_a_signer_that_cannot_be_asked_does_it_once_it_hears_of_the_removal(worl
     assert chain(world, "d")
 
 
-def test_the_pass_that_revokes_lays_and_tells_it_as_well(world):
+def test_the_pass_that_revokes_installs_and_tells_it_as_well(world):
     remove(world, "b", "d")
     world.sync("b")
     world.kicks.clear()
@@ -248,6 +248,6 @@ def test_with_a_wrong_clock_nobody_is_revoked(world):
     world.sync("b")
     world.net.nodes["a"].clock.wrong_by = timedelta(seconds=600)
     world.sync("a")
-    found = duty(world, "a")
+    found = tend_step(world, "a")
     assert (found.result, found.waiting[0].waiting_for) == (Result.WAITING, "the clock")
     assert not chain(world, "d")

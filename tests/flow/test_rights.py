@@ -31,7 +31,7 @@ def one(world, name, pattern):
     return sorted(root.glob(pattern))[0]
 
 
-def test_everything_is_laid_as_it_has_to_be(world):
+def test_everything_is_installed_as_it_has_to_be(world):
     assert {name: permissions.exposed(world.host(name)) for name in "abcd"} == dict.fromkeys(
         "abcd", ()
     )

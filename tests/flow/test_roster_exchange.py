@@ -113,7 +113,7 @@ def _seed(world, name, mesh):
 
 
 @pytest.mark.parametrize("inviter", ["a", "b"])
-def test_a_claim_that_lapsed_is_redeemed_anew_with_the_same_key(world, inviter):
+def test_a_claim_that_lapsed_is_redeemed_again_with_the_same_key(world, inviter):
     token = world.invite("a")
     world.net.lose("request", source="d", path="/v1/hello", count=999)
     with pytest.raises(PeerError):

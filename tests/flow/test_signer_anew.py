@@ -70,7 +70,7 @@ def loaded(world, name):
 
 
 @pytest.mark.lives
-def test_the_old_machine_does_no_harm_and_can_be_used_anew(world):
+def test_the_old_machine_does_no_harm_and_can_be_used_again(world):
     wanted(world)
     typed(world, "b", REPLACE)
     rounds(world, "bc", 4)

@@ -195,7 +195,7 @@ def test_a_signer_that_is_only_silent_is_waited_for(fresh):
     assert "; it is the signer: until it is back nobody comes into the cluster" in found["text"]
 
 
-def test_who_has_a_certificate_and_no_cluster_joins_anew_for_a_new_root(fresh):
+def test_who_has_a_certificate_and_no_cluster_joins_again_for_a_new_root(fresh):
     for name in "abcd":
         fresh.node(name, mode="cloud_advanced" if name in "ab" else "cloud")
     fresh.create("a")

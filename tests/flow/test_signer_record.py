@@ -62,7 +62,7 @@ def take_root_keys(world, source, target):
 
 def test_a_mesh_whose_root_was_never_replaced_has_no_record(world):
     for name in "abc":
-        assert world.duty(name, signerrecord.NAME).result is Result.NOTHING
+        assert world.tend_step(name, signerrecord.NAME).result is Result.NOTHING
         assert not world.host(name).paths.signing.exists()
         assert SIGNING not in {one.kind for one in world.loaded(name).roster.entries.values()}
 
@@ -75,7 +75,7 @@ def test_a_second_root_is_trusted_everywhere_while_the_first_signs(world):
         assert signer.signer_epoch(State(world.host(name))) == record.epoch == 2
         assert signs(world, name) == (name == "a")
         assert failed(world, name) == []
-    assert world.duty("b", signerrecord.NAME).result is Result.NOTHING
+    assert world.tend_step("b", signerrecord.NAME).result is Result.NOTHING
 
 
 def test_before_there_is_an_etcd_cluster_it_is_the_same(fresh):
@@ -86,7 +86,7 @@ def test_before_there_is_an_etcd_cluster_it_is_the_same(fresh):
 
 
 @pytest.mark.lives
-def test_who_was_away_while_a_root_went_gets_everything_anew(world):
+def test_who_was_away_while_a_root_went_gets_everything_again(world):
     world.net.nodes["c"].power_off()
     for signs, roots in ((1, (2, 1)), (2, (2, 1)), (2, (2,))):
         decide(world, "a", signs, *roots)

@@ -98,8 +98,8 @@ def test_never_on_a_disk_that_it_would_fill(world):
     assert set(world.etcd.free) == {*"abc"}
     with pytest.raises(Refused):
         defrag(world)
-    assert world.duty("c", "space").result is Result.FAILED
-    assert "110 MB of disk on this member" in world.duty("c", "space").text
+    assert world.tend_step("c", "space").result is Result.FAILED
+    assert "110 MB of disk on this member" in world.tend_step("c", "space").text
 
 
 def test_one_that_does_not_come_back_stops_it(world):
@@ -116,16 +116,16 @@ def test_one_that_does_not_come_back_stops_it(world):
 
 
 def test_the_tend_does_it_when_it_is_worth_it(world):
-    assert world.duty("a", "space").result is Result.NOTHING
+    assert world.tend_step("a", "space").result is Result.NOTHING
     world.etcd.free = dict.fromkeys("abc", LARGE)
-    assert world.duty("b", "space").text == "it leads, and others are first"
+    assert world.tend_step("b", "space").text == "it leads, and others are first"
     for name in "acb":
-        assert world.duty(name, "space").text == "gave 100 MB back to the disk"
+        assert world.tend_step(name, "space").text == "gave 100 MB back to the disk"
     assert not world.etcd.free
 
 
 def test_the_tend_waits_for_the_other_voters(world):
     world.etcd.free = {"a": LARGE}
     off(world, "c")
-    assert world.duty("a", "space").result is Result.WAITING
+    assert world.tend_step("a", "space").result is Result.WAITING
     assert world.etcd.free

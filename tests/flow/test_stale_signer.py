@@ -74,7 +74,7 @@ def rules(world, name):
 # --- the signer
 
 
-def test_a_holder_that_was_put_back_unites_what_its_members_hold_and_signs_on(world):
+def test_a_signer_that_was_put_back_unites_what_its_members_hold_and_signs_on(world):
     epochs = [files.load_cluster(world.host(name)).epoch for name in "bcd"]
     put_back(world, "a")
     host = world.host("a")
@@ -129,12 +129,12 @@ def test_who_knows_no_more_is_asked_once_a_boot(world):
     assert not host.files.exists(host.paths.holder_compared)
 
 
-def test_another_node_than_the_holder_remembers_nothing(world):
+def test_another_node_than_the_signer_remembers_nothing(world):
     said = {one.name: one.text for one in world.tend("b")}
     assert said[signercatchup.NAME] == "this node is not the signer"
 
 
-def test_a_holder_put_back_before_the_birth_knows_the_cluster_again(fresh):
+def test_a_signer_put_back_before_the_bootstrap_knows_the_cluster_again(fresh):
     fresh.mesh("ab", spare="c")
     copy(fresh, "a")
     fresh.admit("c")
@@ -143,8 +143,8 @@ def test_a_holder_put_back_before_the_birth_knows_the_cluster_again(fresh):
     put_back(fresh, "a")
     fresh.settle()
     fresh.timers("a", "b", "c", rounds=2)
-    book = files.load_bootstrap_log(fresh.host("a"))
-    assert book.formed == formed
+    log = files.load_bootstrap_log(fresh.host("a"))
+    assert log.formed == formed
     assert len(fresh.etcd.births()) == 1
 
 
@@ -192,7 +192,7 @@ def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world):
     assert world.host("b").etcd_at(LOCALHOST).get(b"any") is None
 
 
-def test_a_holder_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(world):
+def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(world):
     host = world.host("a")
     said = probe_capable(State(host, world.loaded("a")))
     host.paths.etcd_crl.write_bytes(b"")
@@ -200,7 +200,7 @@ def test_a_holder_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(wo
     assert files.load_restored(host) is None
 
 
-def test_a_holder_with_a_wrong_clock_still_takes_what_its_members_can_show(world):
+def test_a_signer_with_a_wrong_clock_still_takes_what_its_members_can_show(world):
     put_back(world, "a")
     world.settle()
     world.net.nodes["a"].clock.offset = -50 * 365 * 24 * 3600.0

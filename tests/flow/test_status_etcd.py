@@ -334,7 +334,7 @@ def diff(world, name):
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_status_tells_the_truth_about_the_registry(state, world):
+def test_status_tells_the_truth_about_the_cluster(state, world):
     name = STATES[state](world)
     found = cli.collect_document(world.host(name))
     check = cli.status.run(world.host(name), check=True).exit
@@ -371,7 +371,7 @@ def test_a_node_that_never_took_a_record_knows_no_list(world):
     assert memberlist.best_known(world.host("b"), None, ()) == MemberList()
 
 
-def test_the_registry_s_own_status_shows_what_failed(world):
+def test_the_cluster_s_own_status_shows_what_failed(world):
     failed(world)
     said = cli.etcd_status.run(world.host("a")).text
     assert "failed since" in said

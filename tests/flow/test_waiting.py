@@ -20,7 +20,7 @@ def waits(world, name):
     return found.phase, found.waiting
 
 
-def test_without_a_grant_the_holder_is_named(pair):
+def test_without_a_grant_the_signer_is_named(pair):
     pair.net.nodes["a"].alive = False
     pair.join("c", pair.invite("b"))
     phase, (waiting,) = waits(pair, "c")

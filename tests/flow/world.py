@@ -240,12 +240,14 @@ class World:
         return commitconfirm.undo(self.host(name), self.held(name))
 
     def tend(self, name: str) -> tuple[StepResult, ...]:
-        duties = tend.tend(self.host(name))
-        bugs = [duty.text for duty in duties if duty.text.startswith("a bug in keel")]
+        results = tend.tend(self.host(name))
+        bugs = [
+            tend_step.text for tend_step in results if tend_step.text.startswith("a bug in keel")
+        ]
         assert not bugs, bugs
-        return duties
+        return results
 
-    def duty(self, name: str, which: str) -> StepResult:
+    def tend_step(self, name: str, which: str) -> StepResult:
         """Run a tend pass and return the result of one step."""
         return next(one for one in self.tend(name) if one.name == which)
 

@@ -84,7 +84,7 @@ def test_a_dead_learner_that_had_caught_up_is_promoted_all_the_same(tmp_path):
     a.promote(added.id)
 
 
-def test_two_wiped_members_that_start_anew_are_a_second_birth(tmp_path):
+def test_two_wiped_members_that_start_again_are_a_second_bootstrap(tmp_path):
     world = born(tmp_path)
     nodes = world.net.nodes
     nodes["a"].host.etcd_at(LOCALHOST).put(b"k", b"v")

@@ -158,7 +158,7 @@ def test_names_of_removed_members_are_free():
     assert [one.display for one in left.named(NodeName("web"))] == ["web"]
 
 
-def test_who_renames_a_member_by_admitting_it_anew_frees_its_name_for_no_puppet():
+def test_who_renames_a_member_by_admitting_it_again_frees_its_name_for_no_puppet():
     """b is nearer to the founder than x, whose admission of y called it web."""
     mine = (A, B, MESH.admission("a", "x"), named("x", "y", "web"))
     hostile = (named("b", "y", "other"), named("b", "puppet", "web"))

@@ -61,7 +61,7 @@ def test_the_first_look_at_a_counter_that_is_not_zero_proves_little():
     assert silent_at_most(sample, now=1000) is None
 
 
-def test_an_interface_that_was_made_anew_counts_from_zero():
+def test_an_interface_that_was_made_again_counts_from_zero():
     samples = _sample(Samples(), 500, 10)
     assert _sample(samples, 0, 20).peers[KEY].heard_before == 10
     assert _sample(samples, 32, 20).peers[KEY].heard_before == 20

@@ -30,7 +30,7 @@ from tests.fakes.machine import FakeProc, RecordingConsole
 
 
 @pytest.mark.parametrize("wait", [0, 2])
-def test_a_held_lock_names_its_holder_after_the_wait(tmp_path, wait):
+def test_a_held_lock_names_its_signer_after_the_wait(tmp_path, wait):
     clock = VirtualClock()
     locks = Flocks(clock, RecordingConsole())
     with (

@@ -46,7 +46,7 @@ def test_the_overlay_is_its_package_or_without_any_package_of_keels_etcd(node):
     assert unit.installed()
 
 
-def test_exactly_the_files_are_laid_and_only_changes_are_told(node):
+def test_exactly_the_files_are_installed_and_only_changes_are_told(node):
     unit = unit_of(node)
     assert unit.lay(FILES) == ("etcd.env", "member.pem")
     assert unit.lay(FILES) == ()
@@ -97,7 +97,7 @@ def test_a_start_unmasks_and_enables_what_is_not_enabled(node, runtime):
 
 
 @pytest.mark.parametrize("stale", [False, True], ids=["loaded", "stale"])
-def test_a_start_loads_the_units_anew_only_when_their_files_changed(node, stale):
+def test_a_start_loads_the_units_again_only_when_their_files_changed(node, stale):
     unit = node.units.unit("etcd.service")
     unit.enabled, unit.stale = True, stale
     unit_of(node).start()

@@ -47,7 +47,7 @@ def machine(tmp_path):
     return Machine(tmp_path)
 
 
-def test_every_unit_of_the_packages_is_laid_with_what_it_starts(machine):
+def test_every_unit_of_the_packages_is_installed_with_what_it_starts(machine):
     machine.installation.complete(etcd=False)
     laid = machine.laid()
     for path in (REPOSITORY / "systemd").glob("keel-*"):
@@ -94,7 +94,7 @@ def test_again_it_changes_nothing_and_a_newer_version_replaces(machine):
     assert (machine.laid(), machine.units.reloads) == (before, 2)
 
 
-def test_beside_the_package_nothing_is_laid_and_what_was_goes(machine):
+def test_beside_the_package_nothing_is_installed_and_what_was_goes(machine):
     machine.installation.complete(etcd=True)
     packaged = Paths(machine.root).packaged
     packaged.parent.mkdir(parents=True)
@@ -103,7 +103,7 @@ def test_beside_the_package_nothing_is_laid_and_what_was_goes(machine):
     assert list(machine.laid()) == [str(packaged.relative_to(machine.root))]
 
 
-def test_all_that_was_laid_is_taken_away(machine):
+def test_all_that_was_installed_is_taken_away(machine):
     machine.installation.complete(etcd=True)
     drop_in = Paths(machine.root).etcd_drop_in
     drop_in.parent.mkdir(parents=True)
