@@ -164,6 +164,12 @@ class Process:
         file.write_text(json.dumps(kept))
 
 
+def _is_settled(process: Process, member: Member) -> bool:
+    """Whether hearing the leader would change nothing any more."""
+    listed = member.name == process.name and bool(member.client_urls)
+    return listed and process.published and process.had_leader and member.caught_up
+
+
 class FakeEtcd:
     """All etcds of one net."""
 
@@ -449,20 +455,19 @@ class FakeEtcd:
                 if member is None:
                     if any(self.reaches(process, each) for each in running if each is not process):
                         self._drop_out(process)
-                elif self.led(process):
+                elif not _is_settled(process, member) and self.led(process):
                     self._publish(process, member)
 
     def _elect(self, cluster: Cluster, running: list[Process]) -> None:
         voters = {member.id for member in cluster.voters()}
-        candidates = [
-            process.member
-            for process in running
-            if process.member in voters
-            and len([e for e in running if e.member in voters and self.reaches(process, e)])
-            >= cluster.quorum()
-        ]
+        voting = [process for process in running if process.member in voters]
+
+        def has_quorum(process: Process) -> bool:
+            return sum(self.reaches(process, other) for other in voting) >= cluster.quorum()
+
         now = self.net.clock.monotonic()
-        if cluster.leader not in candidates:
+        if not any(each.member == cluster.leader and has_quorum(each) for each in voting):
+            candidates = [process.member for process in voting if has_quorum(process)]
             if cluster.leader and self.election_seconds:
                 cluster.leader, cluster.elects_at = 0, now + self.election_seconds
                 self.net.clock.after(self.election_seconds, self.settle)

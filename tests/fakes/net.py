@@ -253,11 +253,13 @@ class FakeNet:
 
     def _far_end(self, near: FakeNode, device: Device, peer: Peer) -> _Session | None:
         for far in self.nodes.values():
-            if not far.alive or not near.alive or far is near or self.is_cut(near.name, far.name):
+            if not far.alive or not near.alive or far is near:
                 continue
             for far_device in far.wireguard.devices.values():
+                if far_device.key != peer.wanted.key:
+                    continue
                 far_peer = far_device.peers.get(device.key)
-                if far_device.key != peer.wanted.key or far_peer is None:
+                if far_peer is None or self.is_cut(near.name, far.name):
                     continue
                 session = _Session(near, device, peer, far, far_device, far_peer)
                 if _agrees(session):
