@@ -190,7 +190,9 @@ def raised(scratch: Path) -> list[Path]:
         if drop_in.exists():
             drop_in.write_text(drop_in.read_text() + "# higher\n")
         subprocess.run(
-            ["dpkg-deb", "--root-owner-group", "-b", tree, target], check=True, capture_output=True
+            ["dpkg-deb", "--root-owner-group", "-Znone", "-b", tree, target],
+            check=True,
+            capture_output=True,
         )
         made.append(target)
     return made
