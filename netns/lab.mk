@@ -36,8 +36,8 @@ images: lab-deps
 # that no core is idle.
 .PHONY: check
 check: lab-deps ## everything that has to hold: what CI runs
-	$(MAKE) --jobs=4 --output-sync=target \
-		packages images etcd-test lint lab-test lint-certificates lint-alerts
+	$(MAKE) --jobs=5 --output-sync=target \
+		packages images etcd-test lint lint-certificates lint-alerts lab-test
 	$(MAKE) --jobs=2 image-test scenarios
 
 .PHONY: bench
