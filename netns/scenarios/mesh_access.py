@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from netns import image, mesh, underlay
+from netns import image, inside, mesh, underlay
 from netns.lab import Lab
 from netns.process import PATIENCE_SECONDS
 from netns.scenario import Report
@@ -22,35 +22,16 @@ A, B, C = names(3)
 CHANNEL, SSH, ETCD = 4780, 22, (2379, 2380, 2381)
 DONE, REFUSED, INCOMPLETE = 0, 3, 4
 MANUAL = Path(__file__).parents[2] / "docs" / "install.md"
+INSIDE = Path(inside.__file__).parent
+RAISE = (INSIDE / "invite_tunnel.py").read_text()
+ASK = (INSIDE / "join_requests.py").read_text()
+WRONG_SECRET = (INSIDE / "wrong_token.py").read_text()
 
 LISTENERS = f"""
 import socket, time
 listening = [socket.create_server(("::", port), family=socket.AF_INET6) for port in {ETCD}]
 print("listening", flush=True)
 time.sleep(600)
-"""
-
-# What somebody with a token can do without keel's commands: raise the temporary tunnel. Everything
-# goes into it, so that the inviter's own firewall has to say no.
-RAISE = """
-import sys
-from keel.entrypoints.compositionroot import compose
-from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.invite.token import derive, parse_token
-from keel.mesh.reconcile import apply
-
-host = compose(verbose=False, stderr=sys.stderr)
-wanted = apply.load(host).network.wireguard
-token = parse_token(open("/root/token").read())
-prefix = prefix_of(token.mesh)
-keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
-host.wireguard.raise_interface(
-    wanted.interface, port=wanted.port, mtu=wanted.mtu, private=keys.pair.private
-)
-host.wireguard.set_address(wanted.interface, keys.address, prefix)
-with open("/root/psk", "w") as file:
-    file.write(__import__("base64").b64encode(keys.preshared.reveal()).decode())
-print(token.wireguard, token.endpoints[0], token.address)
 """
 
 TRY = """
@@ -68,58 +49,6 @@ def connects(target):
 targets = [(host, int(port)) for host, port in json.loads(sys.argv[1])]
 with ThreadPoolExecutor(len(targets)) as pool:
     print(json.dumps([t for t, open in zip(targets, pool.map(connects, targets)) if open]))
-"""
-
-ASK = """
-import http.client, json, sys
-from msgspec import structs
-from datetime import UTC, datetime
-from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.invite.messages import JoinRequest, seal_request
-from keel.mesh.membership.keypairs import signing_pair, wg_pair
-from keel.mesh.invite.token import derive, parse_token
-from keel.types import Capability, Nonce, Secret, parse_name
-
-token = parse_token(open("/root/token").read())
-keys = derive(
-    token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix_of(token.mesh)
-)
-signing = signing_pair(Secret(b"s" * 32))
-request = JoinRequest(
-    mesh=token.mesh,
-    invite=token.invite,
-    nonce=Nonce("00" * 16),
-    ed25519=signing.public,
-    wireguard=wg_pair(Secret(b"w" * 32)).public,
-    name=parse_name("guest"),
-    capability=Capability.NONE,
-    time=datetime.now(UTC),
-)
-wrong = structs.replace(keys, request=Secret(bytes(32)))
-bodies = {
-    "good": seal_request(request, keys, signing),
-    "wrong": seal_request(request, wrong, signing),
-}
-found = []
-connection = http.client.HTTPConnection(str(token.address), 4780, timeout=30)
-for path, body in json.loads(sys.argv[1]):
-    for _ in range(5):
-        try:
-            connection.request("POST", path, bodies[body])
-            answer = connection.getresponse()
-            found.append((answer.status, answer.read().decode()))
-            break
-        except OSError:
-            connection.close()
-print(json.dumps(found))
-"""
-
-WRONG_SECRET = """
-from msgspec import structs
-from keel.mesh.invite.token import encode_token, parse_token
-from keel.types import Secret
-token = parse_token(input())
-print(encode_token(structs.replace(token, secret=Secret(bytes(32)))))
 """
 
 
@@ -167,7 +96,8 @@ def wrong_secret(lab: Lab, pool: ThreadPoolExecutor) -> Future[mesh.Attempt]:
 
 
 def raise_tunnel(lab: Lab, report: Report, token: str) -> str:
-    """The temporary tunnel from c, by hand; returns the inviter's overlay address."""
+    """The temporary tunnel from c, by hand; returns the inviter's overlay address. Everything is
+    routed into it, so that the inviter's own firewall has to refuse."""
     lab.put(C, "/root/token", token, mode=0o600)
     made = lab.exec(C, ["python3", "-c", RAISE])
     key, endpoint, address = made.stdout.split()
