@@ -21,7 +21,7 @@ from keel.unitnames import ETCD_UNIT
 
 OWNER = "etcd"
 MASK_SECONDS = 20.0
-MAX_FILE_BYTES = 1 << 20
+MAX_LAID_BYTES = 1 << 20
 
 
 class EtcdUnit:
@@ -63,7 +63,7 @@ class EtcdUnit:
 
     def laid(self, name: str) -> Secret | None:
         """The content of an installed file."""
-        data = self._files.read(self._paths.etcd_config / name, max_bytes=MAX_FILE_BYTES)
+        data = self._files.read(self._paths.etcd_config / name, max_bytes=MAX_LAID_BYTES)
         return None if data is None else Secret(data)
 
     def write_drop_in(self, text: bytes) -> bool:

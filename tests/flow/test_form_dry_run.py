@@ -33,7 +33,13 @@ def bad(document):
 
 
 def golden(name, document, text):
-    wanted = json.dumps(document, indent=2, sort_keys=True) + "\n\n" + text + "\n"
+    """The document with a line for each check and step, then the text."""
+    rows = [
+        f"{key}: {json.dumps(row, sort_keys=True)}"
+        for key, value in sorted(document.items())
+        for row in (value if value and isinstance(value, list) else [value])
+    ]
+    wanted = "\n".join((*rows, "", text, ""))
     path = GOLDEN / f"{name}.txt"
     if os.environ.get("KEEL_GOLDEN") == "write":
         path.write_text(wanted)

@@ -36,7 +36,7 @@ def codes(*raws):
 def test_then_its_newest_self_record_speaks():
     newest = MESH.said("a", counter=3, roots=["b"])
     found = member("a", A, MESH.said("a", counter=2), newest)
-    assert (found.lived, found.said and found.said.counter) == (3, 3)
+    assert (found.lived, found.self_record and found.self_record.counter) == (3, 3)
     assert (found.capability, found.roots) == (Capability.ETCD, (key("b"),))
     assert "self.v1" in found.versions
 
