@@ -41,6 +41,8 @@ class KeelError(Exception):
     def __init__(self, summary: str, remedy: str) -> None:
         self._summary = summary
         self._remedy = remedy
+        self.rule = self.code
+        self.text = summary  # a PeerError's lacks the member's name
 
     def summary(self) -> str:
         return self._summary
@@ -109,7 +111,6 @@ class Refused(KeelError):
     def __init__(self, rule: str, text: str, remedy: str) -> None:
         super().__init__(text, remedy)
         self.rule = rule
-        self.text = text
 
 
 class BadValue(KeelError):

@@ -56,6 +56,10 @@ class Step(Struct, frozen=True, kw_only=True):
     why: str
 
 
+Row = tuple[bool, str, str, str]
+"""Whether a step is needed, and its action, subject and reason."""
+
+
 class Plan(Struct, frozen=True, kw_only=True):
     """The steps to take, in order, and what has to be waited for. False without steps."""
 
@@ -63,23 +67,16 @@ class Plan(Struct, frozen=True, kw_only=True):
     waiting: tuple[Waiting, ...] = ()
 
     @classmethod
-    def of(cls, *steps: tuple[bool, str, str, str]) -> Plan:
-        """A plan from rows of (needed, action, subject, why), with those that are needed."""
-        return cls(
-            steps=tuple(
-                Step(action=action, subject=subject, why=why)
-                for needed, action, subject, why in steps
-                if needed
-            )
-        )
-
-    def then(self, *others: Plan) -> Plan:
-        """This plan followed by the others."""
-        plans = (self, *others)
-        return Plan(
-            steps=tuple(step for plan in plans for step in plan.steps),
-            waiting=tuple(item for plan in plans for item in plan.waiting),
-        )
+    def of(cls, *parts: Plan | Row) -> Plan:
+        """These plans and the needed ones of these rows, in order."""
+        steps, waiting = list[Step](), list[Waiting]()
+        for part in parts:
+            if isinstance(part, Plan):
+                steps += part.steps
+                waiting += part.waiting
+            elif part[0]:
+                steps.append(Step(action=part[1], subject=part[2], why=part[3]))
+        return cls(steps=tuple(steps), waiting=tuple(waiting))
 
     def __bool__(self) -> bool:
         return bool(self.steps)

@@ -6,7 +6,7 @@ from keel.cli.commandtypes import Report, argument, changes, flag, reads, report
 from keel.errors import LockHeld, Refused
 from keel.mesh import etcdstate
 from keel.mesh.etcdcluster import defragmentation, leadership, memberplace, restart as restart_flow
-from keel.mesh.etcdconf import etcdctlenv
+from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring import notify
 from keel.mesh.node import specfile, store
@@ -28,7 +28,7 @@ _NO_CHANNEL = (
 def env(host: Host) -> Report:
     """Prints shell exports for etcdctl: endpoint, certificate, key and trusted root. The files are
     root's alone. As in: eval "$(keel mesh etcd env)"; etcdctl get k"""
-    variables = etcdctlenv.environment(host)
+    variables = localstatus.etcdctl_environment(host)
     runs = files.load_cluster(host).stage is not etcdstate.Stage.IDLE
     text = "\n".join(f"export {name}={shlex.quote(value)}" for name, value in variables.items())
     return report("keel.env/1", text, env=variables, notes=() if runs else _NO_ETCD)

@@ -70,7 +70,13 @@ def rotate_ca(
         plan = signer.preview(host, store.require(host), kind)
         return _with_plan(rotation, _idle_text(rotation), START, plan)
     if dry_run and step is not None:
-        return _with_plan(rotation, _text(rotation), step, signer.ENDS[step], notes=_hint(rotation))
+        return _with_plan(
+            rotation,
+            _text(rotation),
+            step,
+            signer.ENDS[step],
+            notes=(f"hint: {signer.NEXT[rotation.phase]}",),
+        )
     return _report(rotation)
 
 
@@ -126,7 +132,12 @@ def _idle_text(rotation: phases.RotationStatus) -> str:
 
 
 def _report(rotation: phases.RotationStatus) -> Report:
-    return report(SCHEMA, _text(rotation), **_fields(rotation), notes=_hint(rotation))
+    return report(
+        SCHEMA,
+        _text(rotation),
+        **_fields(rotation),
+        notes=(f"hint: {signer.NEXT[rotation.phase]}",),
+    )
 
 
 def _text(rotation: phases.RotationStatus) -> str:
@@ -138,10 +149,6 @@ def _text(rotation: phases.RotationStatus) -> str:
         if wait.remedy:
             lines.append(f"  {wait.waiting_for}# {wait.remedy}")
     return "\n".join(lines)
-
-
-def _hint(rotation: phases.RotationStatus) -> tuple[str, ...]:
-    return (f"hint: {signer.NEXT[rotation.phase]}",)
 
 
 def _generation(rotation: phases.RotationStatus) -> int:

@@ -27,7 +27,6 @@ from keel.mesh.reconcile.damage import run_with_repair
 from keel.ports import Host, Units
 from keel.system.channelserver import inherited_sockets
 from keel.system.workerserver import WorkerServer
-from keel.types import Capability
 from keel.unitnames import SYNC_UNIT, TEND_UNIT
 
 
@@ -52,7 +51,7 @@ def is_needed(host: Host, units: InProcessUnits) -> bool:
     if units.busy():
         return True
     try:
-        capable = selfrecord.own_capability(host, specfile.load(host)) is Capability.ETCD
+        capable = selfrecord.is_capable(host, specfile.load(host))
         return capable and files.load_cluster(host).stage is not Stage.FORMED
     except KeelError:
         return False  # the next pass reports it

@@ -8,7 +8,7 @@ from keel.errors import KeelError, LockHeld
 from keel.mesh.etcdca import enrol, signing
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Grant, savereceived
-from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Stage, files, reservationfile
 from keel.mesh.etcdstate.signer import signer_member, signer_of
@@ -40,7 +40,7 @@ def doors() -> Handlers:
 def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     """Make the etcd root and this node's own certificate, on a capable founder only."""
     genesis = node.roster.founding.genesis
-    if selfrecord.own_capability(host, spec) is not Capability.ETCD or node.key != genesis.ed25519:
+    if not selfrecord.is_capable(host, spec) or node.key != genesis.ed25519:
         return ()
     state = State(host, node)
     if signer_of(state) not in (None, node.key) or reservationfile.load(host) is not None:
@@ -74,7 +74,7 @@ def _hint(state: State) -> EtcdHint:
         member
         for member in state.node.view.members
         if member.key != state.node.key
-        and member.capability is Capability.ETCD
+        and member.capable
         and live_grant(ledger, member.key) is not None
     ]
     return EtcdHint.FORMS if len(ready) == 1 else EtcdHint.WAITING
@@ -83,7 +83,7 @@ def _hint(state: State) -> EtcdHint:
 def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) -> bytes | None:
     """The certificate request that a capable node sends with its join. The token's root is kept
     beside the pending key, because the grant may come from another node than the inviter."""
-    if selfrecord.own_capability(host, spec) is not Capability.ETCD:
+    if not selfrecord.is_capable(host, spec):
         return None
     if store.load(host) is None:
         key = files.make_key(host, host.paths.pending_etcd_key(token.mesh))
@@ -102,7 +102,7 @@ def before_confirmation(
     part: EtcdPart,
 ) -> None:
     """Store the grant and prepare etcd ahead of a bootstrap. Errors are left to after_join."""
-    if part.grant is None or selfrecord.own_capability(host, load_spec()) is not Capability.ETCD:
+    if part.grant is None or not selfrecord.is_capable(host, load_spec()):
         return
     with contextlib.suppress(KeelError):
         _store_grant(host, node, part.grant)
@@ -118,7 +118,7 @@ def after_join(
 ) -> tuple[str, ...]:
     """Store the inviter's grant and record, and run a tend. Returns sentences on what waits or
     failed; never raises, because the timer tries again."""
-    if selfrecord.own_capability(host, load_spec()) is not Capability.ETCD:
+    if not selfrecord.is_capable(host, load_spec()):
         return ()
     notes: list[str] = []
     try:
@@ -150,6 +150,6 @@ def _store_answer(host: Host, joined: Joined) -> None:
 
 
 def _store_grant(host: Host, node: Node, raw: bytes) -> None:
-    grant = codec.loads(Grant, raw, max_bytes=files.MAX_CRL_BYTES)
+    grant = codec.loads(Grant, raw, max_bytes=crls.MAX_CRL_BYTES)
     with store.locked(host):
         savereceived.store_grant(host, node, grant, trusted=True)

@@ -6,18 +6,20 @@ effect is idempotent and has a deadline.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv6Address
-from typing import TYPE_CHECKING, TypeAlias
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from msgspec import Struct
 
-from keel.outcome import Plan, Planned
+from keel import codec
+from keel.outcome import Plan, Planned, Row
 from keel.paths import Paths
 from keel.ports.etcd import EtcdAt, OpenMember, OpenSnapshot
-from keel.types import Endpoint, Secret, WgKey
+from keel.types import Endpoint, Nonce, Secret, WgKey
 
 if TYPE_CHECKING:
     from keel.system.channelclient import HttpChannel
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
     from keel.system.systemd import Systemd
     from keel.system.wireguard import WireGuardTools
 
+T = TypeVar("T")
 Clock: TypeAlias = "SystemClock"
 Console: TypeAlias = "StderrConsole"
 Files: TypeAlias = "DurableFiles"
@@ -56,6 +59,15 @@ class Deadline(Struct, frozen=True):
 
     def passed(self, clock: Clock) -> bool:
         return self.remaining(clock) <= 0.0
+
+
+def attempts(clock: Clock, seconds: float, *, pause: float) -> Iterator[None]:
+    """For a polling loop: yields at once, and after each pause until the time is over."""
+    deadline = Deadline.after(clock, seconds)
+    yield
+    while not deadline.passed(clock):
+        clock.sleep(pause)
+        yield
 
 
 class Access(Struct, frozen=True, kw_only=True):
@@ -159,11 +171,20 @@ class Host(Struct, frozen=True, kw_only=True):
     worker: WorkerCall
     dry_run: bool = False
 
-    def begin(self, plan: Plan) -> None:
-        """A command calls this after its checks and before its first change. A dry run ends
-        here."""
+    def begin(self, *steps: Plan | Row) -> None:
+        """Called after a command's checks and before its first change. A dry run ends here."""
         if self.dry_run:
-            raise Planned(plan)
+            raise Planned(Plan.of(*steps))
+
+    def load(self, cls: type[T], path: Path) -> T | None:
+        """A state file's record; None without the file, StateCorrupt if it does not parse."""
+        return codec.read_state(cls, path, self.files.read(path))
+
+    def save(self, path: Path, record: object) -> None:
+        self.files.write(path, codec.dumps(record))
+
+    def nonce(self) -> Nonce:
+        return Nonce(self.random.bytes(16).hex())
 
 
 CHANNEL_PORT = 4780

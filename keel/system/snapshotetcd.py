@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from keel.errors import DeadlinePassed, EtcdError, ProcFailed, Refused
 from keel.paths import Paths
-from keel.ports import Clock, Deadline, Files, Processes
+from keel.ports import Clock, Files, Processes, attempts
 from keel.ports.etcd import EtcdApi
 from keel.ports.etcderrors import Cause, cause_of
 from keel.types import LOCALHOST
@@ -21,7 +21,6 @@ UNIT = "keel-snapshot-etcd.service"
 RESTORE_SECONDS = 1800.0
 START_SECONDS = 120.0
 STOP_SECONDS = 60.0
-PAUSE_SECONDS = 0.2
 
 
 class SnapshotEtcd(Struct, frozen=True):
@@ -90,18 +89,14 @@ class SnapshotEtcd(Struct, frozen=True):
                 *(f"--peer-{option}" for option in tls),
             )
         )
-        deadline = Deadline.after(self.clock, START_SECONDS)
-        while True:
+        for _ in attempts(self.clock, START_SECONDS, pause=0.2):
             try:
                 client.count_keys()
+                return client
             except EtcdError as error:
                 if cause_of(error) is Cause.BARRED:
                     return client  # it is up, though user authentication keeps keel out
-                if deadline.passed(self.clock):
-                    raise DeadlinePassed("an etcd over the snapshot", "its first answer") from error
-                self.clock.sleep(PAUSE_SECONDS)
-            else:
-                return client
+        raise DeadlinePassed("an etcd over the snapshot", "its first answer")
 
     def _stop(self) -> None:
         # systemctl fails with status 5 if the transient unit is gone

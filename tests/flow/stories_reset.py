@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from keel.cli import etcdform
-from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate import Reset, Stage, files
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Process
 from tests.flow.arranged import arranged
@@ -65,7 +65,7 @@ def holds(world: World) -> None:
     for name in names:
         host = world.host(name)
         assert files.load_cluster(host).stage is Stage.FORMED
-        assert files.load_reset(host) is None
+        assert host.load(Reset, host.paths.etcd_reset) is None
         assert host.etcd_at(LOCALHOST).get(b"early") == b"kept"
         assert not files.load_failures(host).entries
 

@@ -92,7 +92,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_agai
         serial=pki.serial("foreign"),
         now=host.clock.now(),
     )
-    files.save_server(host, number, foreign)
+    host.files.write(host.paths.server(number) / "cert.pem", certs.pem(foreign))
     laid = startguard.files_to_install(State(host), node.address)
     assert laid["server.pem"] == laid["member.pem"]
     world.timers("b")

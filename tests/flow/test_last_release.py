@@ -12,6 +12,7 @@ import pytest
 from keel import codec
 from keel.cli import status
 from keel.mesh import etcd
+from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
@@ -162,7 +163,7 @@ def write_again(host):
     for invite in load_invites(host):
         save_invite(host, invite)
     files.save_cluster(host, files.load_cluster(host))
-    files.save_disk_age(host, files.load_disk_age(host))
+    host.save(host.paths.lived, files.load_disk_age(host))
     files.save_queue(host, files.load_queue(host))
     files.save_learner_log(host, files.load_learner_log(host))
     files.save_bootstrap_log(host, files.load_bootstrap_log(host))
@@ -172,7 +173,7 @@ def write_again(host):
         files.append_grant(host, line)
     files.save_roots(host, files.load_roots(host))
     number, authority = files.load_intermediate(host) or pytest.fail("no intermediate")
-    files.save_intermediate(host, number, authority.certificate)
+    host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(authority.certificate))
     files.save_leaves(host, files.load_leaves(host) or pytest.fail("no leaves"))
 
 

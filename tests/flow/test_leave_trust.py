@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import LockHeld, Refused
 from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdconf import etcdctlenv
+from keel.mesh.etcdconf import localstatus
 from keel.mesh.lifecycle import leave
 from keel.mesh.node import store
 from keel.mesh.wireguard.firewall import DELETE_TABLE
@@ -165,9 +165,9 @@ def test_etcdctl_gets_this_nodes_own_endpoint_and_newest_certificate(world):
     world.create("a")
     host = world.host("a")
     with raises(Refused, "no-certificate"):
-        etcdctlenv.environment(host)
+        localstatus.etcdctl_environment(host)
     world.tend("a")
-    found = etcdctlenv.environment(host)
+    found = localstatus.etcdctl_environment(host)
     assert found["ETCDCTL_ENDPOINTS"] == "https://[::1]:2379"
     assert found["ETCDCTL_CERT"] == found["ETCDCTL_KEY"] == str(host.paths.client_credential(1))
     assert Path(found["ETCDCTL_CACERT"]).exists()

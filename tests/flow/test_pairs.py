@@ -10,7 +10,7 @@ import pytest
 
 from keel.errors import KeelError, Refused
 from keel.mesh.etcdcluster import memberplace
-from keel.mesh.etcdconf import etcdctlenv
+from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdstate import files
 from keel.mesh.lifecycle.removalpolicy import Mode
 from keel.mesh.monitoring import notify
@@ -74,7 +74,7 @@ COMMANDS: dict[str, Command] = {
     "d: sync": lambda world: world.sync("d"),
     "a: up": lambda world: world.up("a"),
     "a: alert": lambda world: notify.deliver(world.host("a"), world.spec("a")),
-    "c: env": lambda world: etcdctlenv.environment(world.host("c")),
+    "c: env": lambda world: localstatus.etcdctl_environment(world.host("c")),
 }
 FIRST = ("a: form", "a: remove c", "c: leave", "d: join", "a: tend", "a: sync")
 FIRST_AFTER_LOSS = ("c: recover", "a: tend", "c: tend")

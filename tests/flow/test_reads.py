@@ -66,8 +66,7 @@ LOCAL_ETCD = {
 SYNC = {
     "under the lock, before a copy is written": "spec.yaml .spec.json genesis trust.json",
     "under the lock, before the interface is set": "window.json network.json " * 2,
-    "before and after ended invites are deleted": "invite invite",
-    "before and after the members answered": "liveness.json clocks.json clock.json clock.json",
+    "before and after the members answered": "liveness.json clock.json",
 }
 READ_AGAIN = {
     tend_without_status: TEND,

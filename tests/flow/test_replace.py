@@ -16,15 +16,7 @@ from keel.types import LOCALHOST
 from keel.unitnames import FAST_TIMER
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
-from tests.flow.growing import (
-    BORN,
-    grow,
-    learners,
-    off,
-    the_cluster,
-    three_voters,
-    voters,
-)
+from tests.flow.growing import BORN, grow, learners, off, the_cluster, three_voters, voters
 from tests.flow.held import warned
 from tests.flow.test_remove_cli import typed
 from tests.records import replace
@@ -204,7 +196,7 @@ def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):
     world.net.nodes["b"].units.stop(UNIT)
     world.net.clock.sleep(20)
     known = world.member("a", "b")
-    files.save_disk_age(host, Lived(counter=0))
+    host.save(host.paths.lived, Lived(counter=0))
     recover(world, "b")
     assert files.load_disk_age(host).counter >= known.lived
 

@@ -20,8 +20,8 @@ from keel.mesh.etcdbackup import snapshots
 from keel.mesh.etcdcluster import reset as etcdreset, resetrecord
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Ask, savereceived
-from keel.mesh.etcdmsg.resetmessages import LOG, LogAnswer
-from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdmsg.clustermessages import LOG, LogAnswer
+from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET as RESET_RECORD, SELF, ResetRecord, SelfRecord
@@ -335,7 +335,7 @@ def test_once_the_signer_has_signed_the_timer_goes_on(world, point):
     node.new_life()
     world.timers("a", seconds=10.0, rounds=4)
     assert (voters(world), cluster(world).data) == ("a", {b"early": b"kept"})
-    assert files.load_reset(node.host) is None
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is None
 
 
 def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
@@ -348,10 +348,10 @@ def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
     node.new_life()
     etcdreset.resume(State(node.host, world.loaded("a")))
     localetcd.reconcile(node.host, world.loaded("a"))
-    assert files.load_reset(node.host) is not None
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is not None
     cluster(world).compacted = 1 << 62
     world.timers("a", seconds=10.0, rounds=3)
-    assert files.load_reset(node.host) is None
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is None
 
 
 def test_the_signer_looks_for_itself_and_signs_the_same_again(world):
@@ -415,7 +415,7 @@ def test_a_reset_that_was_cut_off_is_over_once_another_member_made_one(tmp_path)
         assert {one.cluster.id for one in led(world)} == {cluster(world).id}
         world.timers(*"ab", seconds=10.0)
     assert len(cluster(world).voters()) == 2
-    assert files.load_reset(node.host) is None
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is None
 
 
 def test_of_two_survivors_one_begins_again(tmp_path):

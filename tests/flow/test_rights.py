@@ -5,7 +5,7 @@ import os
 import pytest
 
 from keel.cli import status as cli
-from keel.mesh.monitoring import permissions
+from keel.mesh.monitoring import status
 from keel.system.files import DurableFiles
 from tests.flow.world import World
 
@@ -32,7 +32,7 @@ def one(world, name, pattern):
 
 
 def test_everything_is_installed_as_it_has_to_be(world):
-    assert {name: permissions.exposed(world.host(name)) for name in "abcd"} == dict.fromkeys(
+    assert {name: status.exposed_directories(world.host(name)) for name in "abcd"} == dict.fromkeys(
         "abcd", ()
     )
 
@@ -43,7 +43,7 @@ def test_a_secret_that_others_may_read_is_a_warning(world, kind):
     before = path.stat().st_mode & 0o7777
     os.chmod(path, before | 0o040)
     try:
-        (found,) = permissions.exposed(world.host("a"))
+        (found,) = status.exposed_directories(world.host("a"))
         assert found.subject == str(path)
         assert "lets others use it" in found.text
         assert f"chmod {before:o} {path}" in found.remedy
@@ -58,7 +58,7 @@ def test_a_secret_that_is_somebody_elses_is_a_warning(world, kind):
     before = node.disk.owners.get(name)
     node.disk.owners[name] = "nobody"
     try:
-        (found,) = permissions.exposed(node.host)
+        (found,) = status.exposed_directories(node.host)
         assert (found.subject, "it belongs to nobody" in found.text) == (str(path), True)
         assert f"chown {before or 'root'}:" in found.remedy
     finally:
@@ -74,9 +74,9 @@ def test_a_data_disk_behind_a_link_is_judged_by_itself(world):
     there.rename(disk)
     there.symlink_to(disk)
     try:
-        assert permissions.exposed(node.host) == ()
+        assert status.exposed_directories(node.host) == ()
         disk.chmod(0o755)
-        assert [found.subject for found in permissions.exposed(node.host)] == [str(there)]
+        assert [found.subject for found in status.exposed_directories(node.host)] == [str(there)]
     finally:
         there.unlink()
         disk.chmod(0o700)

@@ -46,7 +46,7 @@ def refusal_of(error: KeelError) -> Refusal:
     """The error as another node may see it."""
     generic = error.for_others_remedy or _SEE_THERE
     return Refusal(
-        rule=error.rule if isinstance(error, Refused) else error.code,
+        rule=error.rule,
         text=_printable(error.for_others or error.summary()),
         remedy=_printable(error.remedy() if error.for_others is None else generic),
     )

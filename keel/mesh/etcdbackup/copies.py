@@ -17,7 +17,7 @@ from keel.errors import BadValue, DeadlinePassed, ProcFailed, Refused, StateCorr
 from keel.mesh.etcdbackup import retention, snapshots
 from keel.mesh.etcdbackup.snapshots import DATA, ENCRYPTED
 from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
-from keel.outcome import Done, Incomplete, Plan
+from keel.outcome import Done, Incomplete
 from keel.ports import Host
 from keel.publicrecord import StateRecord
 from keel.spec.model import Backup, DirectoryCopy, SnapshotCopy
@@ -69,7 +69,7 @@ def copy(
     ):
         newest = _newest(host)  # another run may have taken and copied one while this one waited
         due, file = _lacking(wanted, load(host), newest), snapshots.path(host, newest)
-        host.begin(Plan.of(*((True, "copy", _label(target), str(file)) for target in due)))
+        host.begin(*((True, "copy", _label(target), str(file)) for target in due))
         for name in host.files.names(host.paths.snapshots):
             if name.endswith(ENCRYPTED):  # left by an interrupted run
                 host.files.remove(host.paths.snapshots / name)
@@ -103,8 +103,7 @@ def refuse_failing(wanted: Backup, copied: Copies) -> None:
 
 
 def load(host: Host) -> Copies:
-    path = host.paths.snapshot_copies
-    return codec.read_state(Copies, path, host.files.read(path)) or Copies()
+    return host.load(Copies, host.paths.snapshot_copies) or Copies()
 
 
 def _newest(host: Host) -> datetime:
@@ -148,7 +147,7 @@ def _record(host: Host, copied: Copied) -> None:
     kept = load(host)
     others = tuple(last for last in kept.places if last.place != copied.place)
     state = replace(kept, places=(*others, copied))
-    host.files.write(host.paths.snapshot_copies, codec.dumps(state))
+    host.save(host.paths.snapshot_copies, state)
 
 
 def make_key(host: Host, file: Path) -> WgKey:
@@ -177,4 +176,4 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
 def _begin_new_file(host: Host, file: Path) -> None:
     if host.files.exists(file):
         raise Refused("file-taken", f"{file} is there already", "name a new file")
-    host.begin(Plan.of((True, "write", str(file), "a new file, root's alone")))
+    host.begin((True, "write", str(file), "a new file, root's alone"))

@@ -16,7 +16,6 @@ from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.publicrecord import StateRecord
 from keel.spec.model import Spec
-from keel.types import Capability
 from keel.unitnames import BACKUP_UNIT
 
 NAME = "snapshot"
@@ -54,7 +53,7 @@ def snapshot_daily(state: State) -> StepResult:
 
 def is_turn(host: Host, node: Node) -> bool:
     """Whether this member's turn has come since its last snapshot."""
-    capable = [m.address for m in node.view.members if m.capability is Capability.ETCD]
+    capable = [m.address for m in node.view.members if m.capable]
     turn = retention.last_turn({*capable, node.address}, node.address, host.clock.now())
     newest = snapshots.newest(host)
     return newest is None or newest < turn
@@ -68,7 +67,7 @@ def take(host: Host, spec: Spec) -> datetime:
         if not host.dry_run:
             failure = Failure(time=host.clock.now(), text=error.summary(), remedy=error.remedy())
             host.files.make_dir(host.paths.snapshots)
-            host.files.write(host.paths.snapshot_failure, codec.dumps(failure))
+            host.save(host.paths.snapshot_failure, failure)
         raise
     host.files.remove(host.paths.snapshot_failure)
     return taken
@@ -90,8 +89,7 @@ def before_change(host: Host) -> None:
 
 
 def load_failure(host: Host) -> Failure | None:
-    path = host.paths.snapshot_failure
-    return codec.read_state(Failure, path, host.files.read(path))
+    return host.load(Failure, host.paths.snapshot_failure)
 
 
 def _is_serving_voter(host: Host) -> bool:

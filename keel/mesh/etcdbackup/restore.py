@@ -54,11 +54,10 @@ def plan(host: Host, file: Path) -> Plan:
                 lost.append(Step(action=action, subject=printable(change.key), why=why))
     back = counts.pop("back", 0)
     more = counts.total() - len(lost)
-    return Plan(steps=tuple(lost)).then(
-        Plan.of(
-            (more > 0, "set-back", f"{more} more keys", "newer as well"),
-            (back > 0, "write-back", f"{back} keys", "deleted since"),
-        )
+    return Plan.of(
+        Plan(steps=tuple(lost)),
+        (more > 0, "set-back", f"{more} more keys", "newer as well"),
+        (back > 0, "write-back", f"{back} keys", "deleted since"),
     )
 
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdbackup import raftlog, snapshots
 from keel.mesh.etcdbackup.raftlog import RaftLog
-from keel.mesh.etcdmsg.resetmessages import LogAnswer
+from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.ports import Host
 from keel.ports.etcdids import member_name, peer_url
 from keel.types import EtcdClusterId

@@ -12,12 +12,10 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import codec
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdbackup import retention
 from keel.mesh.etcdbackup.retention import Snapshot
-from keel.mesh.etcdconf import etcdctlenv, localstatus
-from keel.outcome import Plan
+from keel.mesh.etcdconf import localstatus
 from keel.ports import Deadline, Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import Alarm, Cause, cause_of
@@ -84,7 +82,7 @@ def take(
         names = [str(path(host, snapshot.taken)) for snapshot in (*first, *later)]
         steps = [(True, "delete", name, "it makes room") for name in names]
         steps.append((True, "take-snapshot", str(path(host, new.taken)), f"{size >> 20} MB"))
-        host.begin(Plan.of(*steps))
+        host.begin(*steps)
         host.files.make_dir(host.paths.snapshots)
         _delete(host, first)
         taken = _save(host, status, deadline)
@@ -100,7 +98,7 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
     taken = _unused_time(host)
     partial = path(host, taken, PARTIAL)
     host.console.waiting(f"taking a snapshot of etcd: {status.db_size_bytes >> 20} MB")
-    environment = etcdctlenv.environment(host)
+    environment = localstatus.etcdctl_environment(host)
     names = ("ENDPOINTS", "CACERT", "CERT", "KEY")
     options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]
     argv = ("etcdctl", *options, "snapshot", "save", str(partial))
@@ -156,7 +154,7 @@ def adopt(
 
 
 def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
-    host.files.write(path(host, taken, NOTE), codec.dumps(note))
+    host.save(path(host, taken, NOTE), note)
     host.files.rename(path(host, taken, PARTIAL), path(host, taken))
 
 
@@ -222,7 +220,7 @@ def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
     """None also for a damaged note: the snapshot itself may be good."""
     file = path(host, taken, NOTE)
     try:
-        return codec.read_state(SnapshotNote, file, host.files.read(file))
+        return host.load(SnapshotNote, file)
     except StateCorrupt:
         return None
 

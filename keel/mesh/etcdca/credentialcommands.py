@@ -15,7 +15,7 @@ from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
-from keel.mesh.etcdstate.credentialnotes import CredentialNote
+from keel.mesh.etcdstate.files import CredentialNote
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
 from keel.mesh.node import store
@@ -113,11 +113,10 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
         if waiting := localetcd.until_clock_trusted(host, node, credentials.describe(name)):
             raise _not_now(waiting)
         what = "a new directory with certificate, key and roots, root's alone"
-        plan = Plan.of(
+        host.begin(
             (True, "sign", name, "a certificate for a year"),
             (True, "write", str(to), what),
         )
-        host.begin(plan)
         key = files.new_key(host, signer.algorithm(State(host), programs=True))
         leaf = credentials.request_certificate(host, node, name, key)
         if isinstance(leaf, Waiting):
@@ -187,11 +186,10 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
                 raise unknown_program(name, why and f", as far as it knows: {why}")
             note = CredentialNote(since=host.clock.now())
         directory = host.paths.installed_credential(name)
-        plan = Plan.of(
+        host.begin(
             (True, "revoke", name, "etcd takes none of its certificates any more"),
             (host.files.exists(directory), "remove", str(directory), "certificate, key and roots"),
         )
-        host.begin(plan)
         files.save_credential(host, name, replace(note, revoked=True))
         return credentials.reconcile(host, node, name)
 

@@ -14,14 +14,14 @@ from keel.mesh.etcdca.credentialcommands import unknown_program
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.credentialnotes import CredentialNote
+from keel.mesh.etcdstate.files import CredentialNote
 from keel.mesh.etcdstate.signer import roots, signing_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
 from keel.mesh.membership.records import Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, Waiting
+from keel.outcome import Waiting
 from keel.ports import Host
 
 COMMAND = "keel mesh etcd credentials"
@@ -67,7 +67,7 @@ def acknowledge(host: Host, name: str, fingerprint: str) -> None:
     with store.between_passes(host):
         note = _check_acknowledgement(host, name, fingerprint)
         why = "its new files are in place"
-        host.begin(Plan.of((not note.acknowledged, "acknowledge", name, why)))
+        host.begin((not note.acknowledged, "acknowledge", name, why))
         files.save_credential(host, name, replace(note, acknowledged=True))
 
 

@@ -26,7 +26,7 @@ from keel.mesh.etcdpki import Credential, certs, chain
 from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdpki.profile import BACKDATED, Kind
 from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.credentialnotes import CredentialNote
+from keel.mesh.etcdstate.files import CredentialNote
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
@@ -158,7 +158,7 @@ def ask_signer(
     signer = signer_member(state)
     if signer is None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
-    if f"{CREDENTIALS}.v1" not in signer.versions:
+    if not signer.speaks(CREDENTIALS):
         why = "its keel is older and signs none: upgrade it there"
         return Waiting(what=what, waiting_for=signer.display, why=why)
     if signer.key == node.key:
@@ -183,11 +183,6 @@ def _revoke(host: Host, node: Node, name: str, note: CredentialNote) -> Waiting 
         return answer
     host.files.remove(host.paths.credentials / name)
     return None
-
-
-def remove_installed(host: Host) -> None:
-    """Remove the installed files of all programs."""
-    host.files.remove(host.paths.installed_credentials)
 
 
 def render_files(
@@ -242,7 +237,7 @@ def fetch_programs(
 ) -> Mapping[SigningKey, Mapping[str, Program]]:
     """Ask members for their programs, by name. Members that do not answer are left out."""
     others = [m for m in node.view.members if m.key in members and m.key != node.key]
-    able = [member for member in others if f"{CREDENTIALS}.v1" in member.versions]
+    able = [member for member in others if member.speaks(CREDENTIALS)]
     answers = rpc.poll(
         host, node, able, Ask(), messages.HELD, ProgramsAnswer, timeout_seconds=PROBE_SECONDS
     )

@@ -11,13 +11,12 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
-from keel.types import Capability
 
 Answers = Mapping[Member, ProbeAnswer]
 
 
 def capable_others(node: Node) -> tuple[Member, ...]:
-    return tuple(member for member in others(node) if member.capability is Capability.ETCD)
+    return tuple(member for member in others(node) if member.capable)
 
 
 def probe_capable(state: State) -> Answers:

@@ -22,7 +22,6 @@ from keel.mesh.etcdstate.signer import signing_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.addressing import address_of
 from keel.mesh.node.clockcheck import refuse_wrong_clock
-from keel.outcome import Plan
 from keel.ports import Host
 from keel.types import Fingerprint, Secret
 
@@ -39,7 +38,7 @@ class Offline(Struct, frozen=True, kw_only=True):
 def make(host: Host, name: str, source: Path, ask: Callable[[], Secret], to: Path) -> Offline:
     """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase."""
     credentialcommands.refuse_existing(host, to)
-    host.begin(Plan.of((True, "write", str(to), "certificate for a week, key and roots")))
+    host.begin((True, "write", str(to), "certificate for a week, key and roots"))
     refuse_wrong_clock(host)
     export = signerexport.decrypt(host, source, ask())
     root, trusted = _choose_root(host, source, export)

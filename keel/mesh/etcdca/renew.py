@@ -98,7 +98,7 @@ def renew_client_port(state: State) -> StepResult:
     signer = signer_member(state)
     if state.cluster.stage is not Stage.FORMED or signer is None:
         return nothing(CLIENT_PORT, "no etcd of keel's serves here, or there is no signer")
-    if f"{CREDENTIALS}.v1" not in signer.versions:
+    if not signer.speaks(CREDENTIALS):
         return nothing(CLIENT_PORT, f"{signer.display} runs a keel that does not sign it yet")
     if state.server is not None:
         leaf = state.server[1].leaf
@@ -116,7 +116,7 @@ def renew_client_port(state: State) -> StepResult:
     if isinstance(result, Waiting):
         return waits(CLIENT_PORT, result)
     with state.locked():
-        files.save_server(host, number, result)
+        host.files.write(host.paths.server(number) / "cert.pem", certs.pem(result))
     return done(CLIENT_PORT, f"{signer.display} signed the certificate of etcd's client port")
 
 

@@ -14,7 +14,7 @@ from cryptography import x509
 from keel.errors import DiskTrouble, PeerError, PkiRejected, Refused
 from keel.mesh import etcdconf
 from keel.mesh.channel import rpc
-from keel.mesh.channel.handlertypes import Request
+from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdconf.localetcdplan import until_clock
@@ -36,7 +36,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.types import Nonce, SigningKey
+from keel.types import SigningKey
 from keel.unitnames import SYNC_UNIT
 
 REVOKE = "revoke"
@@ -116,7 +116,7 @@ def issue(
     record = CrlRecord(
         mesh=node.mesh, ed25519=node.key, generation=generation, number=number, der=der
     )
-    store.merge_into(host, node, (dsse.encode(dsse.seal(CRL, record, node.identity.signing)),))
+    store.merge_into(host, node, (node.seal(CRL, record),))
     files.save_crl(host, der)
     host.units.start(SYNC_UNIT, block=False)
     return number
@@ -195,10 +195,10 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
         by=node.key,
         reason=Reason.CESSATION,
         time=host.clock.now(),
-        nonce=Nonce(host.random.bytes(16).hex()),
+        nonce=host.nonce(),
     )
     request = Revoke(
-        revocation=dsse.encode(dsse.seal(KIND_REVOCATION, body, node.identity.signing)),
+        revocation=node.seal(KIND_REVOCATION, body),
         records=tuple(node.roster.raws[record] for record in node.view.removed.get(key, ())),
     )
     try:

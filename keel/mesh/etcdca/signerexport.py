@@ -25,7 +25,6 @@ from keel.mesh.node import store
 from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
-from keel.outcome import Plan
 from keel.ports import Host
 from keel.types import Fingerprint, MeshId, Secret, parse_hex
 
@@ -46,7 +45,7 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     authority = signing.require_authority(host)
     if host.files.exists(file):
         raise Refused("file-taken", f"{file} is there already", "name a new file")
-    host.begin(Plan.of((True, "write", str(file), "the root's key and the ledger, encrypted")))
+    host.begin((True, "write", str(file), "the root's key and the ledger, encrypted"))
     passphrase = ask()
     if len(passphrase.reveal()) < MIN_PASSPHRASE:
         raise Refused(
@@ -60,13 +59,12 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
     exported = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
-    host.files.write(host.paths.signer_exported, codec.dumps(exported))
+    host.save(host.paths.signer_exported, exported)
 
 
 def last_export(host: Host) -> Exported | None:
     """The last export, if it is of the root that signs now."""
-    path = host.paths.signer_exported
-    last = codec.read_state(Exported, path, host.files.read(path))
+    last = host.load(Exported, host.paths.signer_exported)
     root = State(host).authority if last else None
     return last if last and root and last.root == certs.fingerprint(root.certificate) else None
 
@@ -84,7 +82,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     /var/lib/keel/etcd. Returns the old signer's name."""
     gone = _require_signer_gone(host, node)
     instead = f"with the same root, instead of {gone}; nothing restarts"
-    host.begin(Plan.of((True, "sign", "this node", instead)))
+    host.begin((True, "sign", "this node", instead))
     state = decrypt(host, source, ask()) if ask else signerstate.collect(host, node, source)
     with State(host).locked() as current:
         node = current.node
@@ -137,12 +135,10 @@ def begin_new_root(host: Host, node: Node) -> None:
     root = f"g{signerrecord.next_epoch(host, node)}"
     loads = "each loads both roots; one at a time, the leader last"
     host.begin(
-        Plan.of(
-            (True, "make-root", root, "it is trusted beside the old one, whose key is lost"),
-            (True, "restart", "every etcd", loads),
-            (True, "sign", "this node", "every certificate anew, without restarts"),
-            (True, "wait", "the operator", "`keel mesh etcd rotate-ca drop-old` ends the old root"),
-        )
+        (True, "make-root", root, "it is trusted beside the old one, whose key is lost"),
+        (True, "restart", "every etcd", loads),
+        (True, "sign", "this node", "every certificate anew, without restarts"),
+        (True, "wait", "the operator", "`keel mesh etcd rotate-ca drop-old` ends the old root"),
     )
     with State(host).locked() as current:
         node = current.node

@@ -9,7 +9,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadSignature, BadValue, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.channel.handlertypes import Request
+from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import signerrecord, signerstate, signing
 from keel.mesh.etcdca.signerstate import SignerState
 from keel.mesh.etcdmsg import RotationAnswer
@@ -22,9 +22,8 @@ from keel.mesh.membership.records import HANDOVER
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
-from keel.outcome import Plan, Waiting
+from keel.outcome import Waiting
 from keel.ports import Host
-from keel.types import Capability
 
 HAND_OVER = "hand-over"
 SIGN_ON = "sign-on"
@@ -64,11 +63,9 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
     has_keys = bool(host.files.names(host.paths.roots))
     keys = "the roots' keys, and what was signed with them"
     host.begin(
-        Plan.of(
-            (not resumes, "hand-over", to.display, keys),
-            (not resumes, "sign-over", to.display, "it signs from then on, for all members"),
-            (has_keys, "destroy", str(host.paths.roots), "the copy that is left here"),
-        )
+        (not resumes, "hand-over", to.display, keys),
+        (not resumes, "sign-over", to.display, "it signs from then on, for all members"),
+        (has_keys, "destroy", str(host.paths.roots), "the copy that is left here"),
     )
     if not resumes:
         record = _hand_over(host, node, to)
@@ -135,7 +132,7 @@ def _check_move(host: Host, node: Node, to: Member) -> None:
     signing.require_signer(host)
     if to.key == node.key:
         raise Refused("signer-here", "this node signs already", "name another member")
-    if to.capability is not Capability.ETCD or f"{HANDOVER}.v1" not in to.versions:
+    if not to.capable or not to.speaks(HANDOVER):
         raise Refused(
             "signer-unfit",
             f"{to.display} runs no etcd, or an older keel that cannot take over",

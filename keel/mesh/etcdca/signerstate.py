@@ -81,7 +81,7 @@ def authorities(state: SignerState) -> tuple[Authority, ...]:
 
 
 def stage(host: Host, state: SignerState) -> None:
-    host.files.write(host.paths.signer_state, codec.dumps(state))
+    host.save(host.paths.signer_state, state)
 
 
 def install(host: Host) -> None:

@@ -41,7 +41,7 @@ from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.ports.etcderrors import NAMELESS
 from keel.ports.etcdids import id_text
-from keel.types import Capability, EtcdMemberId, SigningKey
+from keel.types import EtcdMemberId, SigningKey
 
 NAME = "membership"
 SCALING = "the cluster's growth"
@@ -70,7 +70,7 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
     members = memberlist.identify(node, etcd.members, memberlist.health_of(host, node, answers))
     listed = memberlist.addresses(etcd.members)
     queued = []
-    if any(m.capability is Capability.ETCD and m.address not in listed for m in node.view.members):
+    if any(m.capable and m.address not in listed for m in node.view.members):
         ready = bootstrap.candidates(State(host, node), answers)  # a grant may be revoked by now
         queued = [candidate for candidate in ready if candidate.member.address not in listed]
     log = _update_log(host, members)

@@ -38,7 +38,7 @@ from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host, Meanwhile
-from keel.types import Capability, EtcdMemberId, FormationId, Nonce, SigningKey
+from keel.types import EtcdMemberId, FormationId, SigningKey
 
 NAME = "birth"
 CLUSTER = "cluster"
@@ -162,7 +162,7 @@ def candidates(state: State, answers: Answers) -> list[Candidate]:
         if (granted := first_granted(ledger, member.key)) is not None
         and live_grant(ledger, member.key) is not None
         and member.key not in node.blocked
-        and member.capability is Capability.ETCD
+        and member.capable
         and stages.get(member.key) is not Stage.FORMED
     )
     return [
@@ -234,7 +234,7 @@ def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
 
 
 def _reserve(host: Host, view: BootstrapView, start: StartBootstrap) -> BootstrapLog:
-    formation, nonce = FormationId(host.random.bytes(8).hex()), Nonce(host.random.bytes(16).hex())
+    formation, nonce = FormationId(host.random.bytes(8).hex()), host.nonce()
     log = bootstrapplan.reserve(view, start, formation=formation, nonce=nonce, now=host.clock.now())
     files.save_bootstrap_log(host, log)
     return log
@@ -267,7 +267,7 @@ def sign(
     replaces: EtcdMemberId | None = None,
 ) -> bytes:
     """Sign a record under the next epoch; by default of the formed cluster's first members."""
-    log = bootstraps.next_epoch(files.load_bootstrap_log(host))
+    log = replace(files.load_bootstrap_log(host), epoch=files.load_bootstrap_log(host).epoch + 1)
     attempt = bootstraps.attempt_of(log, formation or log.formed)
     files.save_bootstrap_log(host, log)
     return signing.sign_record(

@@ -18,8 +18,8 @@ from keel.mesh.etcdcluster.learnerpromotion import MAX_LAG
 from keel.mesh.etcdcluster.memberlist import NoQuorum
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.node.store import Node
-from keel.outcome import Plan, StepResult, done, nothing, waits
-from keel.ports import Deadline, Host
+from keel.outcome import StepResult, done, nothing, waits
+from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import Alarm, alarm_in
 from keel.spec.model import Spec
@@ -33,7 +33,6 @@ COMPACT_SECONDS = 120.0
 DEFRAGMENT_SECONDS = 300.0
 """250 MB take some seconds, on a slow disk far more."""
 CATCH_UP_SECONDS = 60.0
-PAUSE_SECONDS = 0.5
 BRING_BACK = "bring it back first: `keel mesh etcd status` says what it lacks"
 
 
@@ -62,11 +61,9 @@ def defragment(host: Host, spec: Spec, node: Node) -> Freed:
     alarms = {alarm_in(error) for db in before for error in db.status.errors}
     full = sorted(member for member, alarm in filter(None, alarms) if alarm is Alarm.FULL)
     host.begin(
-        Plan.of(
-            (bool(full), "compact", "old revisions", "a database is at its quota"),
-            *((True, "defragment", db.name, _used(db.status)) for db in before),
-            (bool(full), "disarm", "the alarm", "there is room again"),
-        )
+        (bool(full), "compact", "old revisions", "a database is at its quota"),
+        *((True, "defragment", db.name, _used(db.status)) for db in before),
+        (bool(full), "disarm", "the alarm", "there is room again"),
     )
     if full:  # else left to etcd's hourly compaction: it makes lagging watchers start over
         host.console.waiting("compacting old revisions")
@@ -178,15 +175,12 @@ def _free_bytes(host: Host) -> int:
 
 def _defragment(host: Host, address: IPv6Address, leader: IPv6Address) -> None:
     host.etcd_at(address).defragment(timeout_seconds=DEFRAGMENT_SECONDS)
-    deadline = Deadline.after(host.clock, CATCH_UP_SECONDS)
-    while True:
+    for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=0.5):
         with contextlib.suppress(EtcdError):
             status, leading = host.etcd_at(address).status(), host.etcd_at(leader).status()
             if status.leader and leading.raft_index - status.applied_index <= MAX_LAG:
                 return
-        if deadline.passed(host.clock):
-            raise DeadlinePassed("the defragmentation", "the member to catch up")
-        host.clock.sleep(PAUSE_SECONDS)
+    raise DeadlinePassed("the defragmentation", "the member to catch up")
 
 
 def _used(status: EtcdStatus) -> str:

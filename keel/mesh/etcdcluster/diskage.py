@@ -42,7 +42,7 @@ def count_disk_age(state: State) -> StepResult:
         age = files.load_disk_age(host)
         if not counted:
             age = replace(age, counter=age.counter + 1)
-            files.save_disk_age(host, age)
+            host.save(host.paths.lived, age)
             # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.save_hint(host, host.paths.disk_age_counted, stamp)
@@ -55,8 +55,7 @@ def count_disk_age(state: State) -> StepResult:
 
 def is_restored(host: Host, node: Node) -> bool:
     """Whether the roster has brought back a self record with a higher age than this disk's."""
-    me = node.view.by_key(node.key)
-    return me is not None and me.lived > files.load_disk_age(host).counter
+    return node.published_age > files.load_disk_age(host).counter
 
 
 def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
@@ -96,8 +95,7 @@ def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
 
 def _is_published(host: Host, node: Node) -> bool:
     """Whether the self record has the count. A node that is catching up signs none."""
-    me = node.view.by_key(node.key)
-    return me is None or me.lived >= files.load_disk_age(host).counter
+    return node.me is None or node.published_age >= files.load_disk_age(host).counter
 
 
 def _counted_lately(host: Host, start: str) -> bool:

@@ -7,11 +7,9 @@ from keel.mesh.etcdcluster.memberlist import NoQuorum
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
-from keel.outcome import Plan
-from keel.ports import Deadline, Host
+from keel.ports import Host, attempts
 
 MOVE_SECONDS = 15.0
-PAUSE_SECONDS = 0.5
 
 
 def move(host: Host, node: Node, name: str) -> bool:
@@ -30,13 +28,12 @@ def move(host: Host, node: Node, name: str) -> bool:
             "`keel mesh etcd status` names those that are",
         )
     leads = listed.leader == target.id
-    host.begin(Plan.of((not leads, "move-leader", name, "it is a voter and hears the leader")))
+    host.begin((not leads, "move-leader", name, "it is a voter and hears the leader"))
     if leads:
         return False
-    leader, deadline = host.etcd_at(listed.leader_at), Deadline.after(host.clock, MOVE_SECONDS)
+    leader = host.etcd_at(listed.leader_at)
     leader.move_leader(target.id)
-    while leader.status().leader != target.id:
-        if deadline.passed(host.clock):
-            raise DeadlinePassed("the change of the leader", name)
-        host.clock.sleep(PAUSE_SECONDS)
-    return True
+    for _ in attempts(host.clock, MOVE_SECONDS, pause=0.5):
+        if leader.status().leader == target.id:
+            return True
+    raise DeadlinePassed("the change of the leader", name)

@@ -64,7 +64,7 @@ class MemberList(Struct, frozen=True, kw_only=True):
 
     @property
     def leader_at(self) -> IPv6Address:
-        leader = by_id(self.members, self.leader)
+        leader = next((m for m in self.members if m.id == self.leader), None)
         return self.at if leader is None or leader.address is None else leader.address
 
 
@@ -158,7 +158,7 @@ def remove(
         host,
         others,
         lambda api: api.remove(member_id),
-        lambda members: by_id(members, member_id) is None,
+        lambda members: next((m for m in members if m.id == member_id), None) is None,
         what,
     )
 
@@ -218,10 +218,6 @@ def disarm_gone(host: Host, listed: MemberList) -> tuple[int, ...]:
 
 def by_address(members: Members, address: IPv6Address) -> EtcdMember | None:
     return next((m for m in members if m.address == address), None)
-
-
-def by_id(members: Members, member_id: int) -> EtcdMember | None:
-    return next((m for m in members if m.id == member_id), None)
 
 
 def addresses(members: Members) -> tuple[IPv6Address, ...]:

@@ -27,7 +27,7 @@ from keel.mesh.node.store import Node
 from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.types import Capability, SigningKey
+from keel.types import SigningKey
 from keel.unitnames import ETCD_UNIT
 
 PLACE = "place"
@@ -89,7 +89,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
     """Ask the signer for a new place and store its record; the tend then starts etcd."""
     with store.between_passes(host):  # a tend would repeat the request meanwhile
         refuse_removed(host, node)
-        if selfrecord.own_capability(host, spec) is not Capability.ETCD:
+        if not selfrecord.is_capable(host, spec):
             raise Refused(
                 "replace-not-capable",
                 "this node can't run etcd",
@@ -135,10 +135,10 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with store.locked(host):
         # catch up with the disk age that peers remember, or the guard would call this disk restored
-        me, age = node.view.by_key(node.key), files.load_disk_age(host)
-        remembered = max(selfrecord.disk_age_in(node, answer.newest_of_you), me.lived if me else 0)
+        age = files.load_disk_age(host)
+        remembered = max(selfrecord.disk_age_in(node, answer.newest_of_you), node.published_age)
         if remembered > age.counter:
-            files.save_disk_age(host, replace(age, counter=remembered))
+            host.save(host.paths.lived, replace(age, counter=remembered))
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)
         files.save_queue(host, etcdstate.dequeue(queue, Wanted.REPLACE, node.key))

@@ -35,7 +35,7 @@ from keel.mesh.node.pendingchange import Means
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
-from keel.ports import Deadline, Host
+from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import DataState, EtcdMember
 from keel.ports.etcdids import peer_url
 from keel.types import Capability, EtcdMemberId, SigningKey
@@ -99,7 +99,7 @@ def check_removal(
 def leave_last_of_two(host: Host, node: Node) -> None:
     """Take this leaving node out of etcd if another removal has made it one of two voters since
     check_removal. `node` is from before the leave; the others answer no probe by now."""
-    me = node.view.by_key(node.key)
+    me = node.me
     members = _read_members(host, node, {}) if _in_cluster(State(host)) else ()
     if me is None or isinstance(members, Waiting):
         return
@@ -113,7 +113,7 @@ def _refuse_concurrent(
 ) -> None:
     """Two removals on either side of a partition could end the cluster together. So the member
     nearest to the founder may go ahead, and any other only while it reaches the nearer ones."""
-    me = node.view.by_key(node.key)
+    me = node.me
     if me is None or subject.key == me.key:
         return
     rivals = {
@@ -230,14 +230,12 @@ def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiti
     if not _in_cluster(State(host)):
         return f"etcd: the cluster's members take {name} out of their list by themselves"
     host.console.waiting(f"taking {name} out of etcd's list of members")
-    deadline = Deadline.after(host.clock, SETTLE_SECONDS)
-    while waiting := take_out_removed(State(host, node)).waiting:
-        if deadline.passed(host.clock):
-            what = quorumpolicy.end_of(name_of(node.roster, key))
-            return next((wait for wait in waiting if wait.what == what), waiting[0])
-        host.clock.sleep(PAUSE_SECONDS)
-    was_listed = node.roster.founding.address_of(key) in _recorded(State(host))
-    return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
+    for _ in attempts(host.clock, SETTLE_SECONDS, pause=PAUSE_SECONDS):
+        if not (waiting := take_out_removed(State(host, node)).waiting):
+            was_listed = node.roster.founding.address_of(key) in _recorded(State(host))
+            return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
+    what = quorumpolicy.end_of(name_of(node.roster, key))
+    return next((wait for wait in waiting if wait.what == what), waiting[0])
 
 
 def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
@@ -336,7 +334,7 @@ def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMem
     possible = [
         EtcdMember(id=0, peer_urls=(peer_url(member.address),))
         for member in node.view.members
-        if member.capability is Capability.ETCD
+        if member.capable
         and member.key != node.key
         and (member not in answers or answers[member].stage is not Stage.IDLE)
     ]

@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec import Struct
 
-from keel import codec
 from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
@@ -19,11 +18,12 @@ from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, resetrecord
 from keel.mesh.etcdconf import localetcd, localstatus
 from keel.mesh.etcdmsg import Ask, savereceived
-from keel.mesh.etcdmsg.resetmessages import KNOWN, LOG, AskReset, LogAnswer, ResetAnswer
+from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, find
+from keel.mesh.membership.members import Member, find, list_names
+from keel.mesh.membership.records import RESET
 from keel.mesh.node import store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.removed import refuse_removed
@@ -107,7 +107,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
         return Survey(members=members, refusal=refusal)
     sign = (True, "sign-record", "the signer", "it ends the old cluster for whoever returns")
     add = ((m != me, "add-learner", m.display, "when it answers; by the tend") for m in listed)
-    return Survey(members=members, plan=SAVE.then(Plan.of(sign), SWITCH, Plan.of(*add)))
+    return Survey(members=members, plan=Plan.of(SAVE, sign, SWITCH, *add))
 
 
 def _refuse_answers(
@@ -117,15 +117,15 @@ def _refuse_answers(
     answers: Answers,
     logs: Collection[Member],
 ) -> None:
-    if old := _names(m for m in listed if m in answers and KNOWN not in m.versions):
+    if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
         raise Refused(
             "reset-too-old",
             f"the keel on {old} is too old to take part",
             "upgrade it there first, then run this again",
         )
-    if alive := _names(m for m in gone if m in (me, *answers)):
+    if alive := list_names(m for m in gone if m in (me, *answers)):
         raise Refused("reset-not-dead", f"{alive} answers, so it is not dead", "leave its name out")
-    if unread := _names(m for m in listed if m in answers and m not in logs):
+    if unread := list_names(m for m in listed if m in answers and m not in logs):
         raise Refused(
             "reset-unread",
             f"{unread} did not say how far its data goes, which may be the newest",
@@ -136,7 +136,7 @@ def _refuse_answers(
         options = " ".join(sorted(f"--dead {m.display}" for m in silent))
         raise Refused(
             "reset-silent",
-            f"{_names(silent)} did not answer, and may only be off",
+            f"{list_names(silent)} did not answer, and may only be off",
             "bring back whom you can: with most of them etcd serves again by itself. If they are"
             f" gone for good: `keel mesh etcd reset {options}`",
         )
@@ -150,7 +150,7 @@ def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
     if len(alive) * 2 > len(voters):
         raise Refused(
             "reset-has-quorum",
-            f"most of the voters are there, and elect a leader by themselves: {_names(alive)}",
+            f"most of the voters are there, and elect a leader by themselves: {list_names(alive)}",
             "see that etcd runs there: `keel mesh etcd status`, then `keel mesh etcd tend`",
         )
     if newest != me:
@@ -218,7 +218,7 @@ def save_only(host: Host, *, dry_run: bool = False) -> Salvaged | Plan:
 
 def _in_progress(host: Host, node: Node) -> Reset | None:
     """The reset that was signed for this member, unless it is finished or superseded."""
-    begun = files.load_reset(host)
+    begun = host.load(Reset, host.paths.etcd_reset)
     newest = resetrecord.newest(State(host, node)) if begun else None
     if begun and newest and newest.epoch > savereceived.parse_record(begun.record).epoch:
         return None
@@ -237,7 +237,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
         if not etcdstate.matches(files.read_marker(host), new_cluster):
             host.units.stop(ETCD_UNIT)
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
-            host.files.write(host.paths.etcd_marker, codec.dumps(etcdstate.marker_for(new_cluster)))
+            host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
         if host.files.exists(host.paths.etcd_next_data):
             host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
         files.save_record(host, signed.record)
@@ -259,7 +259,7 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
         with store.locked(host):
             savereceived.check_reset(host, node, raw)
             begun = Reset(record=raw, revision=saved.revision + REVISION_BUMP, keys=saved.keys)
-            files.save_reset(host, begun)
+            host.save(host.paths.etcd_reset, begun)
     except KeelError:
         if was_active:
             host.units.start(ETCD_UNIT, block=False)
@@ -314,7 +314,7 @@ def _read_logs(
 ) -> dict[Member, LogAnswer | None]:
     """How far the log goes here and on each member that answers; None for one without data."""
     host.console.waiting("comparing what the members hold")
-    requests = {member: Ask() for member in members if KNOWN in member.versions}
+    requests = {member: Ask() for member in members if member.speaks(RESET)}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
     logs: dict[Member, LogAnswer | None] = {me: salvage.inspect_data(host)}
     for member, reply in replies.items():
@@ -338,7 +338,3 @@ def _refuse_without_signer(state: State, answers: Answers) -> None:
         " all that this member holds; make a new mesh, and bring it back there:"
         " `keel mesh etcd restore`",
     )
-
-
-def _names(members: Iterable[Member]) -> str:
-    return ", ".join(sorted(m.display for m in members))

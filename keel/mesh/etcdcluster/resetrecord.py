@@ -8,25 +8,25 @@ from collections.abc import Iterable
 
 from keel.errors import Refused
 from keel.mesh import etcdstate
-from keel.mesh.channel.handlertypes import Request
+from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import bootstrap, bootstrapplan, memberlist
 from keel.mesh.etcdmsg import savereceived, seal_by_root
-from keel.mesh.etcdmsg.resetmessages import ResetAnswer
+from keel.mesh.etcdmsg.clustermessages import ResetAnswer
 from keel.mesh.etcdmsg.verifygrants import read_reset
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import RecordState, bootstraps, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog, BootstrapMember
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import RESET, ResetRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
-from keel.types import FormationId, Nonce
+from keel.types import FormationId
 from keel.unitnames import SYNC_UNIT
 
 NAME = "reset"
@@ -56,7 +56,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
         if log.formed != formation:
             _refuse_older(host, node, log, survivor, answers)
             alone = (BootstrapMember(address=survivor.address, key=survivor.key),)
-            nonce, now = Nonce(host.random.bytes(16).hex()), host.clock.now()
+            nonce, now = host.nonce(), host.clock.now()
             attempt = bootstrapplan.new_attempt(node.mesh, formation, nonce, alone, now=now)
             files.save_bootstrap_log(host, bootstraps.note_leader(log, attempt))
             files.save_learner_log(host, LearnerLog())
@@ -96,7 +96,7 @@ def has_ended(state: State) -> bool:
 
 
 def refuse_living(with_leader: Iterable[Member]) -> None:
-    if names := ", ".join(sorted(m.display for m in with_leader)):
+    if names := list_names(with_leader):
         raise Refused(
             "reset-has-leader",
             f"etcd has a leader, as {names} says: the cluster lives",

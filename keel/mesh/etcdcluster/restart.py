@@ -9,9 +9,9 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import KeelError, PeerError
+from keel.errors import KeelError
 from keel.mesh.channel import rpc
-from keel.mesh.channel.handlertypes import Request
+from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import healthprobe
 from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
@@ -20,7 +20,7 @@ from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.node.store import Node, others
 from keel.outcome import Plan, Waiting
-from keel.ports import Deadline, Host
+from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdStatus
 from keel.unitnames import ETCD_UNIT
 
@@ -123,22 +123,20 @@ def _restart(host: Host) -> None:
     before = host.units.state(ETCD_UNIT).invocation_id
     host.console.waiting("etcd restarts")
     host.units.restart(ETCD_UNIT, block=False)
-    deadline = Deadline.after(host.clock, SERVES_SECONDS)
-    while host.units.state(ETCD_UNIT).invocation_id == before and not deadline.passed(host.clock):
-        host.clock.sleep(POLL_SECONDS)
+    for _ in attempts(host.clock, SERVES_SECONDS, pause=POLL_SECONDS):
+        if host.units.state(ETCD_UNIT).invocation_id != before:
+            return
 
 
 def _until_served(host: Host, act: Callable[[], None]) -> Waiting | None:
     act()
-    deadline = Deadline.after(host.clock, SERVES_SECONDS + ALONE_SECONDS)
-    while not _serves(host):
-        if deadline.passed(host.clock):
-            why = "it does not serve yet: `journalctl -u etcd`"
-            return Waiting(what="etcd here", waiting_for="a leader", why=why)
+    for _ in attempts(host.clock, SERVES_SECONDS + ALONE_SECONDS, pause=POLL_SECONDS):
+        if _serves(host):
+            host.files.remove(host.paths.restart)
+            return None
         host.console.waiting("etcd starts: this takes a minute where no other member answers")
-        host.clock.sleep(POLL_SECONDS)
-    host.files.remove(host.paths.restart)
-    return None
+    why = "it does not serve yet: `journalctl -u etcd`"
+    return Waiting(what="etcd here", waiting_for="a leader", why=why)
 
 
 def _serves(host: Host) -> bool:
@@ -154,16 +152,13 @@ def _ask_voters(host: Host, node: Node, own: EtcdStatus) -> Waiting | None:
         return Waiting(what=WHAT, waiting_for="the other voters", why=why)
     voters = {m.address: m.name for m in own.members if not m.learner and m.id != own.member_id}
     peers = [peer for peer in others(node) if peer.address in voters]
-    asked = {peer: Ask() for peer in peers if f"{RESTART}.v1" in peer.versions}
+    asked = {peer: Ask() for peer in peers if peer.speaks(RESTART)}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)
     # an older keel does not know the question, but restarts nothing by itself either
     probes = healthprobe.probe(State(host, node), [peer for peer in peers if peer not in asked])
     reasons = {peer: None if probe.sees_leader else NOT_SERVING for peer, probe in probes.items()}
     for member, reply in replies.items():
-        if isinstance(reply, KeelError):
-            reasons[member] = reply.text if isinstance(reply, PeerError) else reply.summary()
-        else:
-            reasons[member] = reply.body.why
+        reasons[member] = reply.text if isinstance(reply, KeelError) else reply.body.why
     for address, name in voters.items():
         peer = next((peer for peer in peers if peer.address == address), None)
         if peer is None:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import credentials, credentialsigning, revocation, signing, stalesigner
 from keel.mesh.etcdca.healthprobe import ask, capable_others, probe_capable
 from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
@@ -24,7 +23,7 @@ from keel.mesh.etcdpki.chain import check_grant, issuer_of
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
@@ -37,11 +36,7 @@ NEEDS_MAJORITY = (
 )
 
 
-def give_evidence(request: Request) -> TellAnswer:
-    return _own_evidence(request.host)
-
-
-def _own_evidence(host: Host) -> TellAnswer:
+def own_evidence(host: Host) -> TellAnswer:
     """What this member has that the signer signed."""
     granted = files.load_intermediate(host)
     return TellAnswer(
@@ -61,7 +56,7 @@ def catch_up(state: State) -> StepResult:
     others = capable_others(node)
     evidence = rpc.poll(host, node, others, Tell(), TELL, TellAnswer)
     # a signer with an imported copy of the CA has itself received things that the copy lacks
-    evidence |= {m: _own_evidence(host) for m in node.view.members if m.key == node.key}
+    evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
     kept = credentials.fetch_programs(host, node, {m.key for m in evidence})
     credentialsigning.recover_ledger(host, node, kept)
     unready = _until_root_loaded(host, evidence)
@@ -70,7 +65,7 @@ def catch_up(state: State) -> StepResult:
         knows_all = note.giver in {m.key for m in evidence}
         silent = [] if knows_all else [m for m in others if m.key not in note.heard]
         if silent and len(silent) * 2 >= len(others):
-            names = ", ".join(sorted(member.display for member in silent))
+            names = list_names(silent)
             waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
             return waits(NAME, waiting, is_open=True)
         if unready is not None:

@@ -105,7 +105,8 @@ def plan(host: Host, node: Node, survey: Upgrade) -> Plan:
         (True, "take-snapshot", "etcd's data", "it is the way back"),
         (bool(survey.packages), "install", f"etcd {survey.gets}", "it starts with the restart"),
         (heir is not None, "move-leader", heir or "", "etcd here leads, and is the last"),
-    ).then(restart.preview(host, node))
+        restart.preview(host, node),
+    )
 
 
 def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 
 from cryptography import x509
 
-from keel import codec
 from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcdconf import localetcdplan, localstatus, startguard
@@ -24,7 +23,6 @@ from keel.outcome import Plan, Waiting
 from keel.ports import Host, UnitState
 from keel.spec import etcdoverrides
 from keel.spec.model import Overlay, Spec
-from keel.types import Capability
 from keel.unitnames import ETCD_UNIT
 
 MAX_STEPS = 16
@@ -55,7 +53,7 @@ def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
     wanted = startguard.files_to_install(state, node.address)
     view = MemberView(
         address=node.address,
-        capable=selfrecord.own_capability(host, spec) is Capability.ETCD,
+        capable=selfrecord.is_capable(host, spec),
         confirmed=not host.files.exists(host.paths.pending_join(node.mesh)),
         change_pending=store.change_is_pending(host),
         clock_off=state.clock_is_off,
@@ -119,7 +117,7 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
         case Action.MARK_DATA:
             marker = etcdstate.marker_for(files.load_cluster(host))
-            host.files.write(host.paths.etcd_marker, codec.dumps(marker))
+            host.save(host.paths.etcd_marker, marker)
         case Action.WRITE_DROP_IN:
             host.overlay.write_drop_in(_drop_in(host, spec, node))
         case Action.INSTALL_FILES:

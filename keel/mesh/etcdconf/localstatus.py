@@ -1,16 +1,19 @@
-"""Asks this node's own etcd for its status."""
+"""Asks this node's own etcd for its status, and says what etcdctl needs to reach it."""
 
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError
+from keel.errors import EtcdError, Refused
 from keel.mesh.etcdconf import datahash
+from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.etcdstate.numbered import newest_leaves
+from keel.mesh.node import store
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
+from keel.ports.etcdids import client_url
 from keel.types import LOCALHOST, EtcdMemberId
 
 STATUS_SECONDS = 5.0
@@ -88,3 +91,22 @@ def had_leader(host: Host, address: IPv6Address) -> bool:
         return host.etcd_at(address).had_leader(timeout_seconds=STATUS_SECONDS)
     except EtcdError:
         return False
+
+
+def etcdctl_environment(host: Host) -> dict[str, str]:
+    store.require(host)
+    leaves = files.load_leaves(host)
+    if leaves is None:
+        raise Refused(
+            "no-certificate",
+            "this node has no certificate for etcd yet",
+            "`keel mesh etcd tend` issues it, or says what it waits for; then run this again",
+        )
+    credential = str(host.paths.client_credential(leaves.number))  # certificate and key in one file
+    return {
+        "ETCDCTL_API": "3",
+        "ETCDCTL_ENDPOINTS": client_url(LOCALHOST),
+        "ETCDCTL_CACERT": str(host.paths.etcd_trust),
+        "ETCDCTL_CERT": credential,
+        "ETCDCTL_KEY": credential,
+    }

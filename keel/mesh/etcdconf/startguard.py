@@ -20,14 +20,13 @@ from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import Cluster, Lived, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from keel.ports import Deadline, Host, UnitState
+from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import DataState, EtcdAt, EtcdMember
 from keel.publicrecord import StateRecord
 from keel.spec import etcdoverrides
 from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
 
-POLL_SECONDS = 0.25
 LIST_SECONDS = 6.0
 """As long as a first connection may take over a bad link."""
 
@@ -66,14 +65,14 @@ def guard(
         view, foreign=foreign if unit is None else etcdoverrides.find_unit_override(unit.runs)
     )
     if view.cluster.stage is not Stage.IDLE and view.foreign is None:  # else refused anyway
-        deadline = Deadline.after(host.clock, address_seconds)
-        while not host.overlay.address_usable(view.address) and not deadline.passed(host.clock):
-            host.clock.sleep(POLL_SECONDS)
+        for _ in attempts(host.clock, address_seconds, pause=0.25):
+            if host.overlay.address_usable(view.address):
+                break
     view = replace(view, address_present=host.overlay.address_usable(view.address))
     allowed = judge_start(_ask_peers(host, view, peers), host.clock.now())
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
-        host.files.write(host.paths.etcd_marker, codec.dumps(allowed.marker))
+        host.save(host.paths.etcd_marker, allowed.marker)
     is_empty = view.data is not DataState.PRESENT  # else etcd reads no initial state
     wanted = files_to_install(State(host), view.address, allowed.state if is_empty else None)
     if wanted:  # the record may be lost; systemd reads etcd.env after this guard has ended
@@ -219,7 +218,7 @@ def _observe(host: Host) -> StartView:
             "this node lacks its certificate for the cluster, or the roots or the CRL beside it",
             "run `keel mesh etcd tend`, which gets what is missing",
         )
-    age = codec.read_state(Lived, host.paths.lived, host.files.read(host.paths.lived)) or Lived()
+    age = host.load(Lived, host.paths.lived) or Lived()
     return StartView(
         address=address,
         address_present=False,

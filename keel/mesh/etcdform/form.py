@@ -44,7 +44,7 @@ from keel.mesh.reconcile import tend
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.outcome import Done, Incomplete, Plan, Result
 from keel.ports import Host
-from keel.types import Capability, SigningKey
+from keel.types import SigningKey
 from keel.unitnames import SYNC_UNIT
 
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
@@ -116,7 +116,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
         note(f"enrolled {', '.join(enrolled)}")
     remaining = Plan(waiting=plan.waiting)
     if failed:
-        missing = tuple(f"{name}: {_reason(error)}" for name, error in failed.items())
+        missing = tuple(f"{name}: {error.text}" for name, error in failed.items())
         remedy = "run `keel mesh etcd form` again; it goes on where it stopped"
         return Incomplete(value=remaining, missing=missing, remedy=remedy)
     reserved = [by_name[name] for name in due[Action.RESERVE] if name in by_name]
@@ -145,7 +145,7 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
                     f"bring {name} back, or form without it: --without {name}",
                 ) from error
             rule = error.rule if isinstance(error, Refused) else error.reason
-            raise Refused(rule, f"{name}: {_reason(error)}", error.remedy()) from error
+            raise Refused(rule, f"{name}: {error.text}", error.remedy()) from error
 
 
 def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bool) -> None:
@@ -203,11 +203,6 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
     return failed
 
 
-def _reason(error: KeelError) -> str:
-    """The error's text without the member's name."""
-    return error.text if isinstance(error, PeerError) else error.summary()
-
-
 def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str, Member]]:
     """Probe the other members. Returns the planner's view, and the members by name."""
     node = store.require(host)
@@ -241,7 +236,7 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
         name=member.display,
         key=member.key,
         address=member.address,
-        capable=member.capability is Capability.ETCD,
+        capable=member.capable,
         has_self_record=member.self_record is not None,
         answer=reply.body if isinstance(reply, Answered) else None,
         why=reply.text if isinstance(reply, PeerError) else "no answer",
@@ -269,7 +264,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         name=node.name,
         key=node.key,
         address=node.address,
-        capable=selfrecord.own_capability(host, state.spec) is Capability.ETCD,
+        capable=selfrecord.is_capable(host, state.spec),
         change_pending=store.change_is_pending(host),
         root=root,
         trusts_a_root=bool(state.roots),

@@ -85,7 +85,7 @@ def decide(view: FormView) -> Plan:
     ready = sorted(filter(is_capable, view.peers), key=lambda peer: peer.name)
     if view.formed:
         missing = [peer for peer in ready if peer.address not in view.listed]
-        return _enrol(view, missing).then(_queue(missing))
+        return Plan.of(_enrol(view, missing), _queue(missing))
     if 1 + len(ready) < BOOTSTRAP_SIZE:
         unready = _names(peer for peer in view.peers if peer not in ready)
         raise Refused(
@@ -100,15 +100,16 @@ def decide(view: FormView) -> Plan:
         *((not view.established, Action.RESERVE, name, why) for _, name in everybody),
         (view.root is None, Action.MAKE_ROOT, "etcd root g1", "this mesh has none"),
         (not view.granted, Action.GRANT_SELF, view.name, "the signer carries the cluster as well"),
-    ).then(_enrol(view, ready))
+        _enrol(view, ready),
+    )
     if view.begun:
-        return plan.then(Plan(waiting=(UNDER_WAY,)))
+        return Plan.of(plan, Plan(waiting=(UNDER_WAY,)))
     # the order in which the tend will choose
     by_grant = sorted(ready, key=lambda peer: (peer.granted_since or NEVER, peer.address))
     later = by_grant[BOOTSTRAP_SIZE - 1 :]
     first = _names((view, *(peer for peer in ready if peer not in later)))
     start = Plan.of((True, Action.BOOTSTRAP, first, "there is no cluster and three are ready"))
-    return plan.then(start, _queue(later))
+    return Plan.of(plan, start, _queue(later))
 
 
 def _enrol(view: FormView, peers: Iterable[Peer]) -> Plan:

@@ -7,8 +7,8 @@ from ipaddress import IPv6Address
 from keel import VERSION, codec
 from keel.errors import PeerError
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.channel.handlertypes import Request
 from keel.mesh.channel.messages import Answered
+from keel.mesh.channel.rpc import Request
 from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, DiskCheck, WorkerRequest
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdform import preflight

@@ -1,7 +1,9 @@
-"""Requests and answers of /v1/etcd about grants and etcd's members.
+"""Requests and answers of /v1/etcd about grants, etcd's members and a reset.
 
 Fields of type bytes hold DER for a certificate or CRL, and otherwise an encoded envelope.
 """
+
+from datetime import datetime
 
 from msgspec import Struct
 
@@ -16,6 +18,7 @@ from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"
 PROBE_SECONDS = 8.0  # two round trips and a lost packet, within the 15 s that a joiner waits
+LOG = "log"
 
 
 class Ask(Struct, frozen=True, kw_only=True):
@@ -151,3 +154,25 @@ class RotationAnswer(Struct, frozen=True, kw_only=True):
 
     epoch: int
     why: str | None = None
+
+
+class LogAnswer(Struct, frozen=True, kw_only=True):
+    """The end of a member's Raft log. `revision` and `records` are the database's, and may lag."""
+
+    term: int
+    index: int
+    member: int
+    voters: tuple[int, ...]
+    revision: int
+    records: int
+    written: datetime
+
+
+class AskReset(Struct, frozen=True, kw_only=True):
+    """Asks the signer for a new cluster, made from the sender's data."""
+
+    formation: FormationId
+
+
+class ResetAnswer(Struct, frozen=True, kw_only=True):
+    record: bytes  # a cluster record that names only the sender

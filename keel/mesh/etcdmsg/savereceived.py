@@ -16,7 +16,7 @@ from keel.mesh.etcdmsg import (
     Grant,
 )
 from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_grant, check_record
-from keel.mesh.etcdpki import bundle
+from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Cluster, Marker, Stage, Wanted, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
@@ -25,7 +25,7 @@ from keel.mesh.membership.keypairs import SigningPair
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import EtcdMemberId, FormationId, MeshId, Nonce, Secret, SigningKey
+from keel.types import EtcdMemberId, FormationId, MeshId, Secret, SigningKey
 
 
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:
@@ -36,7 +36,7 @@ def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes
         address=address,
         ed25519=pair.public,
         csr=etcdpki.new_request(key, address),
-        nonce=Nonce(host.random.bytes(16).hex()),
+        nonce=host.nonce(),
     )
     return dsse.encode(dsse.seal(KIND_ENROLMENT, body, pair))
 
@@ -61,7 +61,9 @@ def store_grant(host: Host, node: Node, grant: Grant, *, trusted: bool) -> Check
     if crl is None or crl.number < checked.crl_number:
         files.save_crl(host, grant.crl)
     files.save_signer_statement(host, grant.holder)
-    files.save_intermediate(host, number, checked.intermediate)  # last: without it, all is redone
+    host.files.write(
+        host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate)
+    )  # last: without it, all is redone
     return checked
 
 
@@ -147,9 +149,9 @@ def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
         formation=formation,
         ed25519=node.key,
         time=host.clock.now(),
-        nonce=Nonce(host.random.bytes(16).hex()),
+        nonce=host.nonce(),
     )
-    return dsse.encode(dsse.seal(KIND_GIVEN_UP, statement, node.identity.signing))
+    return node.seal(KIND_GIVEN_UP, statement)
 
 
 def current_record(state: State) -> ClusterRecord | None:

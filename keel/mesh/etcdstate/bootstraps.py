@@ -91,10 +91,6 @@ def note_leader(log: BootstrapLog, formation: BootstrapAttempt) -> BootstrapLog:
     return replace(log, formed=formation.formation, formations=(*past, formation))
 
 
-def next_epoch(log: BootstrapLog) -> BootstrapLog:
-    return replace(log, epoch=log.epoch + 1)
-
-
 def attempt_of(log: BootstrapLog, formation: FormationId | None) -> BootstrapAttempt:
     for attempt in log.formations:
         if attempt.formation == formation:

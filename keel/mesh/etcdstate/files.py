@@ -5,6 +5,7 @@ A damaged file raises StateCorrupt and is never taken for an empty one. No key i
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -19,21 +20,20 @@ from keel.mesh.channel.workerapi import WorkerRequest
 from keel.mesh.etcdpki import Credential, bundle, certs, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority
 from keel.mesh.etcdpki.ledger import GrantLine, Ledger, read_ledger
-from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Reset, Restored, Stage
+from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Restored, Stage
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
-from keel.mesh.etcdstate.credentialnotes import CredentialNote
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.etcdstate.numbered import newest, newest_complete, newest_leaves
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
 from keel.ports import Host
+from keel.publicrecord import StateRecord
 from keel.types import Fingerprint, NodeName, Secret, parse_hex
 
 T = TypeVar("T")
 
 MAX_LEDGER_BYTES = 64 << 20
-MAX_CRL_BYTES = crls.MAX_CRL_BYTES
 
 
 class Leaves(Struct, frozen=True, kw_only=True):
@@ -42,27 +42,35 @@ class Leaves(Struct, frozen=True, kw_only=True):
     client: Credential
 
 
+class CredentialNote(StateRecord, frozen=True, kw_only=True):
+    """credentials/NAME/note.json: a member's record of a program's certificate."""
+
+    since: datetime
+    owner: str | None = None  # the local user; None if the files were exported for use elsewhere
+    certificate: bytes | None = None
+    told: str = ""  # digest of the files for which the program's command last succeeded
+    tried: datetime | None = None  # when that command last failed
+    revoked: bool = False  # the signer has yet to be asked to revoke it
+    acknowledged: bool = False  # the operator confirmed that the exported files are in use
+
+    @property
+    def leaf(self) -> x509.Certificate | None:
+        return None if self.certificate is None else certs.parse_certificate(self.certificate)
+
+
 def prepare(host: Host) -> None:
     host.files.make_dir(host.paths.etcd)
 
 
 def load_cluster(host: Host) -> Cluster:
-    cluster = _load(host, Cluster, host.paths.etcd_cluster)
+    cluster = host.load(Cluster, host.paths.etcd_cluster)
     if cluster is None and host.files.exists(host.paths.lived):
         raise StateCorrupt(host.paths.etcd_cluster, "missing, though etcd served here")
     return cluster or Cluster()
 
 
 def save_cluster(host: Host, cluster: Cluster) -> None:
-    host.files.write(host.paths.etcd_cluster, codec.dumps(cluster))
-
-
-def load_reset(host: Host) -> Reset | None:
-    return _load(host, Reset, host.paths.etcd_reset)
-
-
-def save_reset(host: Host, reset: Reset) -> None:
-    host.files.write(host.paths.etcd_reset, codec.dumps(reset))
+    host.save(host.paths.etcd_cluster, cluster)
 
 
 def load_record(host: Host) -> bytes | None:
@@ -103,7 +111,7 @@ def load_crl(host: Host) -> bytes | None:
 
 def read_crl(host: Host) -> bytes | None:
     """The file's bytes, even if they are damaged."""
-    return host.files.read(host.paths.etcd_crl, max_bytes=MAX_CRL_BYTES)
+    return host.files.read(host.paths.etcd_crl, max_bytes=crls.MAX_CRL_BYTES)
 
 
 def save_crl(host: Host, der: bytes) -> None:
@@ -184,19 +192,11 @@ def load_server(host: Host) -> tuple[int, Credential] | None:
     return number, Credential(leaf=pair.certificate, chain=(), key=pair.key)
 
 
-def save_server(host: Host, number: int, certificate: x509.Certificate) -> None:
-    host.files.write(host.paths.server(number) / "cert.pem", certs.pem(certificate))
-
-
 def _load_granted(host: Host, kind: str) -> tuple[int, Authority] | None:
     number = newest_complete(host, kind)
     directory = host.paths.etcd / kind / str(number)
     authority = _load_authority(host, directory, "cert.pem", "key.pem") if number else None
     return None if authority is None else (number, authority)
-
-
-def save_intermediate(host: Host, number: int, certificate: x509.Certificate) -> None:
-    host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(certificate))
 
 
 def load_leaves(host: Host) -> Leaves | None:
@@ -236,40 +236,40 @@ def append_grant(host: Host, line: GrantLine) -> None:
 
 
 def load_bootstrap_log(host: Host) -> BootstrapLog:
-    return _load(host, BootstrapLog, host.paths.reservation) or BootstrapLog()
+    return host.load(BootstrapLog, host.paths.reservation) or BootstrapLog()
 
 
 def save_bootstrap_log(host: Host, log: BootstrapLog) -> None:
-    host.files.write(host.paths.reservation, codec.dumps(log))
+    host.save(host.paths.reservation, log)
 
 
 def load_restored(host: Host) -> Restored | None:
-    return _load(host, Restored, host.paths.holder_restored)
+    return host.load(Restored, host.paths.holder_restored)
 
 
 def save_restored(host: Host, restored: Restored) -> None:
-    host.files.write(host.paths.holder_restored, codec.dumps(restored))
+    host.save(host.paths.holder_restored, restored)
 
 
 def load_queue(host: Host) -> Queue:
-    return _load(host, Queue, host.paths.etcd_queue) or Queue()
+    return host.load(Queue, host.paths.etcd_queue) or Queue()
 
 
 def save_queue(host: Host, queue: Queue) -> None:
     prepare(host)
-    host.files.write(host.paths.etcd_queue, codec.dumps(queue))
+    host.save(host.paths.etcd_queue, queue)
 
 
 def load_learner_log(host: Host) -> LearnerLog:
-    return _load(host, LearnerLog, host.paths.learner_log) or LearnerLog()
+    return host.load(LearnerLog, host.paths.learner_log) or LearnerLog()
 
 
 def save_learner_log(host: Host, log: LearnerLog) -> None:
-    host.files.write(host.paths.learner_log, codec.dumps(log))
+    host.save(host.paths.learner_log, log)
 
 
 def load_credential(host: Host, name: str) -> CredentialNote | None:
-    return _load(host, CredentialNote, host.paths.credential_note(name))
+    return host.load(CredentialNote, host.paths.credential_note(name))
 
 
 def load_credentials(host: Host) -> dict[NodeName, CredentialNote]:
@@ -282,7 +282,7 @@ def load_credentials(host: Host) -> dict[NodeName, CredentialNote]:
 def save_credential(host: Host, name: str, note: CredentialNote) -> None:
     path = host.paths.credential_note(name)
     host.files.make_dir(path.parent)
-    host.files.write(path, codec.dumps(note))
+    host.save(path, note)
 
 
 def load_failures(host: Host) -> Failures:
@@ -295,21 +295,18 @@ def save_failures(host: Host, failures: Failures) -> None:
 
 
 def load_disk_age(host: Host) -> Lived:
-    age = _load(host, Lived, host.paths.lived)
-    if age is None and load_cluster(host).stage is Stage.FORMED:
-        node = store.require(host)
-        me = node.view.by_key(node.key)
-        if me is not None and me.lived:
-            raise StateCorrupt(host.paths.lived, "missing, though the others were told its count")
+    age = host.load(Lived, host.paths.lived)
+    if (
+        age is None
+        and load_cluster(host).stage is Stage.FORMED
+        and store.require(host).published_age
+    ):
+        raise StateCorrupt(host.paths.lived, "missing, though the others were told its count")
     return age or Lived()
 
 
-def save_disk_age(host: Host, lived: Lived) -> None:
-    host.files.write(host.paths.lived, codec.dumps(lived))
-
-
 def read_marker(host: Host) -> Marker | None:
-    return _load(host, Marker, host.paths.etcd_marker)
+    return host.load(Marker, host.paths.etcd_marker)
 
 
 def load_marker(host: Host) -> Marker | None:
@@ -339,10 +336,6 @@ def _parse(host: Host, path: Path, parser: Callable[[bytes], T]) -> T | None:
     raw = host.files.read(path)
     with parsing(path):
         return None if raw is None else parser(raw)
-
-
-def _load(host: Host, cls: type[T], path: Path) -> T | None:
-    return codec.read_state(cls, path, host.files.read(path))
 
 
 def _load_authority(host: Host, directory: Path, certificate: str, key: str) -> Authority | None:

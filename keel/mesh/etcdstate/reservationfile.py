@@ -2,7 +2,6 @@
 
 from datetime import timedelta
 
-from keel import codec
 from keel.errors import Refused
 from keel.mesh.etcdstate import Reservation, Stage, files
 from keel.mesh.etcdstate.signer import signer_of
@@ -13,13 +12,13 @@ from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.types import Capability, SigningKey
+from keel.types import SigningKey
 
 RESERVED_FOR = timedelta(minutes=10)
 
 
 def load(host: Host) -> Reservation | None:
-    return codec.read_state(Reservation, host.paths.forming, host.files.read(host.paths.forming))
+    return host.load(Reservation, host.paths.forming)
 
 
 def in_force(host: Host) -> Reservation | None:
@@ -33,7 +32,7 @@ def in_force(host: Host) -> Reservation | None:
 def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
     """Make or renew the reservation for `by`. Hold the lock."""
     refuse_wrong_clock(host)
-    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
+    capable = selfrecord.is_capable(host, spec)
     if capable and by != node.key and not may_ask(node.trust, by):
         raise Refused(
             "reserve-not-trusted",
@@ -68,7 +67,7 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
         )
     reservation = Reservation(by=by, since=now, until=now + RESERVED_FOR)
     files.prepare(host)
-    host.files.write(host.paths.forming, codec.dumps(reservation))
+    host.save(host.paths.forming, reservation)
     return reservation
 
 

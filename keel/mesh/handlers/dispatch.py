@@ -9,10 +9,10 @@ from msgspec import Struct, field
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import catchup, exchange, messages
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
-from keel.mesh.channel.handlertypes import Handler, Request
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
 from keel.mesh.channel.messages import Message
 from keel.mesh.channel.refusals import plain, refusal_of
+from keel.mesh.channel.rpc import Handler, Request
 from keel.mesh.etcdca import enrol
 from keel.mesh.etcdcluster import bootstrap
 from keel.mesh.invite.files import load_invites
@@ -26,7 +26,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.types import Capability, SigningKey
+from keel.types import SigningKey
 from keel.unitnames import SYNC_UNIT
 
 JOIN = "join"  # etcd's part of a join is limited like a kind of message
@@ -119,7 +119,7 @@ def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnsw
         host.units.start(SYNC_UNIT, block=False)
     elif body.record is not None:
         merge_records(host, spec, (body.record,), sender)
-    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
+    capable = selfrecord.is_capable(host, spec)
     return HelloAnswer(
         digest=roster.digest(store.require(host).roster),
         etcd=etcdstatus.own_role(host),

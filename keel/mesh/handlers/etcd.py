@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from keel import codec
 from keel.errors import Refused
 from keel.mesh import etcdmsg
-from keel.mesh.channel.handlertypes import Handler, Request
 from keel.mesh.channel.limits import SLOW, STARTS_PASS
+from keel.mesh.channel.rpc import Handler, Request
 from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, WorkerRequest
 from keel.mesh.etcdca import (
     credentials,
@@ -28,7 +28,7 @@ from keel.mesh.etcdcluster import (
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import measure
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
-from keel.mesh.etcdmsg.resetmessages import LOG, AskReset, LogAnswer
+from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
@@ -49,46 +49,36 @@ from keel.unitnames import FAST_TIMER, SYNC_UNIT
 def kinds() -> Mapping[str, Handler]:
     """The handler of each kind of message under /v1/etcd."""
     return {
-        etcdmsg.PROBE: Handler(body=etcdmsg.Probe, handle=_probe),
-        bootstrap.CLUSTER: Handler(
-            body=etcdmsg.TakeRecord, handle=_store_record, bound=STARTS_PASS
+        etcdmsg.PROBE: Handler(etcdmsg.Probe, _probe),
+        bootstrap.CLUSTER: Handler(etcdmsg.TakeRecord, _store_record, STARTS_PASS),
+        enrol.ENROLL: Handler(etcdmsg.Enroll, _enroll, STARTS_PASS),
+        enrol.GRANT: Handler(etcdmsg.TakeGrant, _store_grant, STARTS_PASS),
+        bootstrap.GIVE_UP: Handler(etcdmsg.GiveUp, _give_up, SLOW),
+        stalesigner.TELL: Handler(
+            etcdmsg.Tell, lambda request: signercatchup.own_evidence(request.host)
         ),
-        enrol.ENROLL: Handler(body=etcdmsg.Enroll, handle=_enroll, bound=STARTS_PASS),
-        enrol.GRANT: Handler(body=etcdmsg.TakeGrant, handle=_store_grant, bound=STARTS_PASS),
-        bootstrap.GIVE_UP: Handler(body=etcdmsg.GiveUp, handle=_give_up, bound=SLOW),
-        stalesigner.TELL: Handler(body=etcdmsg.Tell, handle=signercatchup.give_evidence),
-        RESTART: Handler(body=Ask, handle=restart.answer),
-        signermove.HAND_OVER: Handler(body=signermove.HandOver, handle=signermove.handle_hand_over),
-        signermove.SIGN_ON: Handler(
-            body=signermove.SignOn, handle=signermove.handle_sign_on, bound=STARTS_PASS
-        ),
+        RESTART: Handler(Ask, restart.answer),
+        signermove.HAND_OVER: Handler(signermove.HandOver, signermove.handle_hand_over),
+        signermove.SIGN_ON: Handler(signermove.SignOn, signermove.handle_sign_on, STARTS_PASS),
         credentialmessages.SIGN: Handler(
-            body=credentialmessages.SignCredential, handle=_credentials, bound=STARTS_PASS
+            credentialmessages.SignCredential, _credentials, STARTS_PASS
         ),
         credentialmessages.REVOKE: Handler(
-            body=credentialmessages.RevokeCredential, handle=_credentials, bound=STARTS_PASS
+            credentialmessages.RevokeCredential, _credentials, STARTS_PASS
         ),
-        credentialmessages.LIST: Handler(body=Ask, handle=_credentials),
-        credentialmessages.HELD: Handler(
-            body=Ask, handle=lambda req: credentials.report_programs(req.host)
-        ),
-        ROTATION: Handler(body=Ask, handle=member.answer),
-        revocation.REVOKE: Handler(
-            body=etcdmsg.Revoke, handle=revocation.handle_revoke, bound=STARTS_PASS
-        ),
-        formmessages.RESERVE: Handler(body=formmessages.Reserve, handle=_reserve),
-        formmessages.ENROLMENT: Handler(body=Ask, handle=_enrolment),
-        formmessages.ENROLLED: Handler(
-            body=etcdmsg.TakeGrant, handle=_store_form_grant, bound=STARTS_PASS
-        ),
-        formmessages.REPORT: Handler(body=formmessages.Measure, handle=measure.answer, bound=SLOW),
-        memberplace.PLACE: Handler(
-            body=etcdmsg.AskPlace, handle=_queue_position, bound=STARTS_PASS
-        ),
-        memberplace.REPLACE: Handler(body=etcdmsg.AskReplace, handle=_replace, bound=SLOW),
-        LOG: Handler(body=Ask, handle=_log, bound=SLOW),
-        TYPED: Handler(body=Ask, handle=_typed),
-        resetrecord.NAME: Handler(body=AskReset, handle=resetrecord.answer, bound=SLOW),
+        credentialmessages.LIST: Handler(Ask, _credentials),
+        credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
+        ROTATION: Handler(Ask, member.answer),
+        revocation.REVOKE: Handler(etcdmsg.Revoke, revocation.handle_revoke, STARTS_PASS),
+        formmessages.RESERVE: Handler(formmessages.Reserve, _reserve),
+        formmessages.ENROLMENT: Handler(Ask, _enrolment),
+        formmessages.ENROLLED: Handler(etcdmsg.TakeGrant, _store_form_grant, STARTS_PASS),
+        formmessages.REPORT: Handler(formmessages.Measure, measure.answer, SLOW),
+        memberplace.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
+        memberplace.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
+        LOG: Handler(Ask, _log, SLOW),
+        TYPED: Handler(Ask, _typed),
+        resetrecord.NAME: Handler(AskReset, resetrecord.answer, SLOW),
     }
 
 
@@ -206,8 +196,7 @@ def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
     with store.locked(host):
         node = selfrecord.refresh(host, request.spec, store.require(host))
         _authorize_form(host, node, request.member.key)
-        _, key = files.request_key(host)
-        raw = savereceived.enrolment(host, node.mesh, node.identity.signing, key)
+        raw = enrol.enrolment(host, node)
     return formmessages.EnrolmentAnswer(enrolment=raw, record=selfrecord.newest(node) or b"")
 
 

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from keel import codec
 from keel.errors import BadValue, StateCorrupt
 from keel.mesh.invite.invitestate import InviteState, parse_invite
 from keel.mesh.node.store import read_all
@@ -23,11 +22,7 @@ def load_invite(host: Host, invite: InviteId) -> InviteState | None:
 
 def save_invite(host: Host, invite: InviteState) -> None:
     host.files.make_dir(host.paths.invites)
-    host.files.write(host.paths.invite(invite.invite), codec.dumps(invite))
-
-
-def forget_invite(host: Host, invite: InviteId) -> None:
-    host.files.remove(host.paths.invite(invite))
+    host.save(host.paths.invite(invite.invite), invite)
 
 
 def _parse(path: Path, raw: bytes) -> InviteState:

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from keel import codec
 from keel.mesh.invite.messages import Admitted
 from keel.ports import Host
 from keel.publicrecord import StateRecord
@@ -16,12 +15,11 @@ class PendingJoin(StateRecord, frozen=True, kw_only=True):
 
 
 def load(host: Host, mesh: MeshId) -> PendingJoin | None:
-    path = _file(host, mesh)
-    return codec.read_state(PendingJoin, path, host.files.read(path))
+    return host.load(PendingJoin, _file(host, mesh))
 
 
 def save(host: Host, mesh: MeshId, pending: PendingJoin) -> None:
-    host.files.write(_file(host, mesh), codec.dumps(pending))
+    host.save(_file(host, mesh), pending)
 
 
 def _file(host: Host, mesh: MeshId) -> Path:

@@ -11,13 +11,13 @@ from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import start_units
 from keel.mesh.wireguard import tunnel
-from keel.outcome import Done, Plan
+from keel.outcome import Done, Row
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.types import Capability, NodeName, Nonce, parse_name
+from keel.types import NodeName, parse_name
 
 
-def install_units_step(host: Host) -> tuple[bool, str, str, str]:
+def install_units_step(host: Host) -> Row:
     """The plan's step for a keel that was not installed from its package."""
     packaged = host.files.exists(host.paths.packaged)
     return not packaged, "lay-units", "/usr/local", "no package of keel's brought them"
@@ -28,12 +28,12 @@ def create(host: Host, spec: Spec) -> Done[Node]:
     with store.locked(host):
         refuse_pending(host)
         before = store.load(host)
-        etcd = selfrecord.own_capability(host, spec) is Capability.ETCD
+        etcd = selfrecord.is_capable(host, spec)
         if before is None:
             own_name(host, spec)  # these three may refuse, before anything is made
             host.wireguard.show(spec.network.wireguard.interface)
             refuse_wrong_clock(host)  # etcd's root would expire by it
-            plan = Plan.of(
+            host.begin(
                 install_units_step(host),
                 (True, "make-keys", "this node", "a signing and a WireGuard key"),
                 (True, "found-mesh", "genesis", "the founder admits itself"),
@@ -42,8 +42,7 @@ def create(host: Host, spec: Spec) -> Done[Node]:
             )
         else:
             refuse_removed(host, before)
-            plan = Plan()
-        host.begin(plan)
+            host.begin()
         host.installation.complete(etcd=etcd)
         node = before or _found_mesh(host, spec)
         node = selfrecord.refresh(host, spec, node)
@@ -85,7 +84,7 @@ def _found_mesh(host: Host, spec: Spec) -> Node:
         wireguard=identity.wireguard.public,
         capability=selfrecord.own_capability(host, spec),
         time=host.clock.now(),
-        nonce=Nonce(host.random.bytes(16).hex()),
+        nonce=host.nonce(),
     )
     store.save_trust(host, TrustStore())
     lastpass.note_tend(host)

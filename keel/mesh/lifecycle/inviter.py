@@ -8,7 +8,7 @@
      after this disk is restored from an older backup.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
@@ -20,11 +20,12 @@ from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
 from keel.mesh.invite import checks, invitestate, messages
 from keel.mesh.invite.checks import JoinView
-from keel.mesh.invite.files import forget_invite, load_invite, load_invites, save_invite
+from keel.mesh.invite.files import load_invite, load_invites, save_invite
 from keel.mesh.invite.invitestate import Claim, InviteState, Phase
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
-from keel.mesh.membership import dsse, members, recordbuilder, roster
+from keel.mesh.membership import members, recordbuilder, roster
+from keel.mesh.membership.members import list_names
 from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.clockcheck import clock_is_off, refuse_wrong_clock
@@ -32,7 +33,7 @@ from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
 from keel.mesh.wireguard import commitconfirm, tunnel
-from keel.outcome import Done, Plan
+from keel.outcome import Done
 from keel.ports import Deadline, Host
 from keel.spec.model import Spec
 from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
@@ -86,10 +87,8 @@ def make_invite(
         ends = codec.format_time(state.expires)
         why = "it reaches this node's channel and nothing else"
         host.begin(
-            Plan.of(
-                (True, "make-invite", "one node", f"good until {ends}"),
-                (True, "add-peer", "who has the token", why),
-            )
+            (True, "make-invite", "one node", f"good until {ends}"),
+            (True, "add-peer", "who has the token", why),
         )
         save_invite(host, state)
         tunnel.bring_up(host, spec, node, (*invites, state))
@@ -141,15 +140,13 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
     with commitconfirm.changing(host) as node:
         state = invitestate.find_invite(load_invites(host), wanted)
         cancelled = invitestate.cancel_invite(state, host.clock.now())
-        claim, others = state.claim, ", ".join(sorted(peer.display for peer in store.others(node)))
+        claim, others = state.claim, list_names(store.others(node))
         removes = claim is not None and node.view.by_key(claim.ed25519) is None
         why = "it claimed the invite and is no member yet"
         host.begin(
-            Plan.of(
-                (True, "cancel-invite", state.invite, "nobody joins with it any more"),
-                (removes, "sign-removal", claim.name if claim else "", why),
-                (removes and bool(others), "tell-members", others, "by the sync that follows"),
-            )
+            (True, "cancel-invite", state.invite, "nobody joins with it any more"),
+            (removes, "sign-removal", claim.name if claim else "", why),
+            (removes and bool(others), "tell-members", others, "by the sync that follows"),
         )
         if claim is not None and removes:
             node, _ = store.merge_into(host, node, (claim.admission,))
@@ -218,20 +215,20 @@ def confirm(
 
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     """Delete the invites that are due, and return the rest. Hold the lock."""
-    due = due_to_forget(host, node)
+    invites = load_invites(host)
+    due = due_to_forget(host, node, invites)
     for state in due:
-        forget_invite(host, state.invite)
-    return tuple(state for state in load_invites(host) if state not in due)
+        host.files.remove(host.paths.invite(state.invite))
+    return tuple(state for state in invites if state not in due)
 
 
-def due_to_forget(host: Host, node: Node) -> tuple[InviteState, ...]:
+def due_to_forget(host: Host, node: Node, invites: Iterable[InviteState]) -> list[InviteState]:
     """The invites that ended a day ago; none while the clock is wrong or in doubt."""
-    now = host.clock.now()
-    due = tuple(state for state in load_invites(host) if invitestate.may_forget(state, now))
-    if host.files.exists(host.paths.behind) or clock_is_off(host) or not due:
-        return ()
+    due = [state for state in invites if invitestate.may_forget(state, host.clock.now())]
+    if not due or host.files.exists(host.paths.behind) or clock_is_off(host):
+        return []
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
-    return () if needs_ntp and not host.machine.clock_synchronized() else due
+    return [] if needs_ntp and not host.machine.clock_synchronized() else due
 
 
 def _join_view(node: Node) -> JoinView:
@@ -295,7 +292,7 @@ def _new_claim(node: Node, request: JoinRequest, now: datetime) -> Claim:
         address=admission.address,
         capability=request.capability,
         time=now,
-        admission=dsse.encode(dsse.seal(ADMISSION, admission, node.identity.signing)),
+        admission=node.seal(ADMISSION, admission),
         endpoints=request.endpoints,
         enrolment=request.enrolment,
     )

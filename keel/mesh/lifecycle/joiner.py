@@ -34,10 +34,10 @@ from keel.mesh.node.store import Identity, Node
 from keel.mesh.node.units import start_units
 from keel.mesh.wireguard import tunnel
 from keel.mesh.wireguard.wgconf import FULL_PACKET, find_peer
-from keel.outcome import Done, Plan
+from keel.outcome import Done
 from keel.ports import Deadline, Host, WgDevice, WgPeer
 from keel.spec.model import Spec
-from keel.types import Capability, MeshId, Nonce, SigningKey
+from keel.types import MeshId, SigningKey
 
 FIRST_CONTACT_SECONDS = 60.0
 """Twelve handshakes of WireGuard's, five seconds each: enough on any link that works at all."""
@@ -118,10 +118,8 @@ def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
         names = host.files.names(host.paths.pending_joins)
         interface, alone = spec.network.wireguard.interface, store.load(host) is None
         host.begin(
-            Plan.of(
-                (bool(names) and alone, "lower", interface, "that of a join that was cut off"),
-                *((True, "discard-pending", name, "its keys go with it") for name in names),
-            )
+            (bool(names) and alone, "lower", interface, "that of a join that was cut off"),
+            *((True, "discard-pending", name, "its keys go with it") for name in names),
         )
         if names and alone:
             with contextlib.suppress(Refused):  # not a WireGuard interface, so not the join's
@@ -177,7 +175,7 @@ def _first_contact(
         admitted = _redeem(host, spec, token, keys, identity, request)
     except KeelError as error:
         _undo_first_contact(host, spec)
-        if before is not None and isinstance(error, Refused) and error.rule == KEY_REMOVED:
+        if before is not None and error.rule == KEY_REMOVED:
             removed.note(host)
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
@@ -229,7 +227,7 @@ def _redeem(
         )
         host.wireguard.set_peer(spec.network.wireguard.interface, peer)
         tries += 1
-        body = new_request(nonce=Nonce(host.random.bytes(16).hex()), time=host.clock.now())
+        body = new_request(nonce=host.nonce(), time=host.clock.now())
         request = messages.seal_request(body, keys, identity.signing)
         timeout = _try_seconds(host, deadline)
         try:
@@ -259,7 +257,7 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
             trust = before.trust
             records = roster.merge(records, before.roster.raws.values()).roster
         node = Node(identity=identity, roster=records, view=members.view(records), trust=trust)
-        if node.view.by_key(node.key) is None:
+        if node.me is None:
             raise PeerError("the inviter", "not-admitted", "its answer does not admit this node")
         store.adopt_pending_keys(host, token.mesh)
         store.save_trust(host, trust)
@@ -276,7 +274,7 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
 
 def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     with store.locked(host):
-        host.installation.complete(etcd=selfrecord.own_capability(host, spec) is Capability.ETCD)
+        host.installation.complete(etcd=selfrecord.is_capable(host, spec))
         tunnel.bring_up(host, spec, node, load_invites(host))
     start_units(host)
 

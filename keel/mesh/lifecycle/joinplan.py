@@ -16,7 +16,6 @@ from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Plan
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.types import Capability
 
 
 def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tuple[str, ...]:
@@ -67,7 +66,7 @@ def plan(
     directory = host.paths.pending_join(token.mesh)
     has_keys = node is not None or host.files.exists(directory / "wireguard.key")
     name, ends = create.own_name(host, spec), codec.format_time(token.expires)
-    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
+    capable = selfrecord.is_capable(host, spec)
     where = ", ".join(map(str, token.endpoints)) or "the inviter"
     return Plan.of(
         *((True, "discard-pending", mesh, "its keys go with it") for mesh in given_up),

@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from keel.errors import Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcdca import credentials
 from keel.mesh.etcdcluster import memberremoval, quorumpolicy
 from keel.mesh.etcdcluster.quorumpolicy import Override
 from keel.mesh.etcdstate.state import State
@@ -20,7 +19,7 @@ from keel.mesh.node import specfile, store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import stop_units
 from keel.mesh.wireguard import commitconfirm, firewall
-from keel.outcome import Done, Plan
+from keel.outcome import Done
 from keel.ports import Host
 from keel.spec.model import Spec
 
@@ -46,16 +45,14 @@ def leave(
     with joiner.locked(host):
         node = _check_may_leave(host)
         _check_quorum(host, node, typed, consent)
-        me, others = node.view.by_key(node.key), _to_tell(node)
+        me, others = node.me, _to_tell(node)
         names, in_cluster = ", ".join(peer.display for peer in others), _is_in_cluster(host)
         host.begin(
-            Plan.of(
-                (me is not None, "sign-removal", "this node", "its own word, which counts for all"),
-                (bool(others), "tell-members", names, "sync the rest"),
-                (in_cluster, "stop-etcd", "etcd", "the others take it out of their list"),
-                (True, "lower", "interface, firewall, units", "nobody reaches or hears this node"),
-                (True, "move-aside", str(host.paths.left), "keys and state are kept, not deleted"),
-            )
+            (me is not None, "sign-removal", "this node", "its own word, which counts for all"),
+            (bool(others), "tell-members", names, "sync the rest"),
+            (in_cluster, "stop-etcd", "etcd", "the others take it out of their list"),
+            (True, "lower", "interface, firewall, units", "nobody reaches or hears this node"),
+            (True, "move-aside", str(host.paths.left), "keys and state are kept, not deleted"),
         )
         with store.between_passes(host):
             return _leave(host, spec)
@@ -72,7 +69,7 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
             host.overlay.stop()
             host.overlay.set_data_aside(host.clock.now().strftime("left-%Y%m%dT%H%M%SZ"))
             host.overlay.lay({})
-        credentials.remove_installed(host)
+        host.files.remove(host.paths.installed_credentials)
         stop_units(host)
         host.wireguard.drop_interface(spec.network.wireguard.interface)
         host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
@@ -103,7 +100,7 @@ def _to_tell(node: Node) -> tuple[Member, ...]:
 
 
 def _check_quorum(host: Host, node: Node, typed: str | None, consent: Override | None) -> None:
-    me = node.view.by_key(node.key)
+    me = node.me
     if me is None or node.is_removed or not (_is_in_cluster(host) and store.others(node)):
         return
     if consent is not None and not host.dry_run:

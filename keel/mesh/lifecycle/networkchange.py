@@ -17,13 +17,13 @@ def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
     confirms = (True, "confirm", pendingchange.describe(pending), "no timer undoes it any more")
     match pending.change:
         case PeerRemoval() as change:
-            host.begin(Plan.of(confirms).then(remove.plan_confirmed(host, change)))
+            host.begin(confirms, remove.plan_confirmed(host, change))
             done = remove.carry_out(host, spec, pending, change)
             return Done(value=done.value, changed=done.changed)
         case SettingsChange() as change:
             names = pendingchange.differences(change.before, change.after)
             keeps = (True, "keep-settings", ", ".join(names), "they hold from here on")
-            host.begin(Plan.of(confirms, keeps))
+            host.begin(confirms, keeps)
             with commitconfirm.committing(host, spec, pending):
                 netsettings.save(host, change.after)
             return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
@@ -53,7 +53,6 @@ def plan_mesh_up(host: Host, spec: Spec) -> Plan:
     )
     return Plan.of(
         (was_down, "ask-first", "this node", "it was away: it obeys nobody before it heard others"),
-    ).then(
         tunnel.plan(host, spec, node, load_invites(host)),
-        Plan.of((signs, "sign-self", "this node", "its own record says how it is now")),
+        (signs, "sign-self", "this node", "its own record says how it is now"),
     )

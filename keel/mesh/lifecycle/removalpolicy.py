@@ -85,12 +85,12 @@ def is_done(view: RemovalView, means: Means) -> bool:
 
 def plan(view: RemovalView, means: Means) -> Plan:
     opens, name = not view.blocked, view.name
-    window = Plan.of(
+    return Plan.of(
         (opens, "arm-window", name, "undone after 120 s unless it is confirmed"),
         (opens, "drop-peer", name, "this node hears and reaches it no more"),
         (opens, "confirm", name, "most members have to answer as before, or the operator"),
+        plan_confirmed(view, means),
     )
-    return window.then(plan_confirmed(view, means))
 
 
 def plan_confirmed(view: RemovalView, means: Means) -> Plan:

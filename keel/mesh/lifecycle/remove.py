@@ -158,7 +158,7 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     """Sign or block, unless that is done. Return the node and the records to send. If the right to
     remove was lost meanwhile, only a block remains. Hold the lock."""
     subject, means = removing.subject, removing.means
-    live = node.view.by_key(node.key) is not None
+    live = node.me is not None
     right = recordbuilder.right_to_remove(node.roster, node.key, subject)
     by_right = means is Means.REMOVAL and live and right is not Right.NONE
     if by_right or subject in node.view.removed:

@@ -9,7 +9,7 @@ from keel.mesh.membership.truststore import Origin, TrustRoot
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.removed import refuse_removed
 from keel.mesh.wireguard import commitconfirm
-from keel.outcome import Done, Plan
+from keel.outcome import Done
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.unitnames import SYNC_UNIT
@@ -45,12 +45,10 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
         changes = wanted != before
         signs = changes and selfrecord.due(host, spec, replace(node, trust=wanted)) is not None
         host.begin(
-            Plan.of(
-                (lifts, "lift-block", member.display, "this node hears and reaches it again"),
-                (adds, "add-root", member.display, "it may ask this node for acts"),
-                (not add and changes, "drop-root", member.display, "it stays a member"),
-                (signs, "sign-self", "this node", "the others learn whom it trusts"),
-            )
+            (lifts, "lift-block", member.display, "this node hears and reaches it again"),
+            (adds, "add-root", member.display, "it may ask this node for acts"),
+            (not add and changes, "drop-root", member.display, "it stays a member"),
+            (signs, "sign-self", "this node", "the others learn whom it trusts"),
         )
         if not changes:
             return Done(value=member)

@@ -10,7 +10,7 @@
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -50,6 +50,10 @@ class Member(Struct, frozen=True, kw_only=True):
         return (self.self_record or self.admission).capability
 
     @property
+    def capable(self) -> bool:
+        return self.capability is Capability.ETCD
+
+    @property
     def endpoints(self) -> tuple[Endpoint, ...]:
         return self.self_record.endpoints if self.self_record else ()
 
@@ -61,9 +65,9 @@ class Member(Struct, frozen=True, kw_only=True):
     def lived(self) -> int:
         return self.self_record.lived if self.self_record else 0
 
-    @property
-    def versions(self) -> tuple[str, ...]:
-        return self.self_record.versions if self.self_record else ()
+    def speaks(self, kind: str) -> bool:
+        """Whether its keel knows this kind of record or message."""
+        return self.self_record is not None and f"{kind}.v1" in self.self_record.versions
 
 
 class RosterWarning(Struct, frozen=True):
@@ -138,6 +142,10 @@ def find(view: View, text: str) -> Member:
             "name the one you mean by its address",
         )
     return matches[0]
+
+
+def list_names(members: Iterable[Member]) -> str:
+    return ", ".join(sorted(member.display for member in members))
 
 
 def name_of(roster: Roster, key: SigningKey) -> str:

@@ -77,7 +77,7 @@ class Event(TypedCommand, frozen=True, kw_only=True):
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
     """Every member's latest commands, and the names of those that are silent or too old to ask."""
     host.console.waiting("asking the members what was typed there")
-    asked = [member for member in others(node) if f"{TYPED}.v1" in member.versions]
+    asked = [member for member in others(node) if member.speaks(TYPED)]
     answers = rpc.poll(host, node, asked, Ask(), TYPED, TypedAnswer)
     logs = {node.name: read(host)}
     logs |= {member.display: answer.commands for member, answer in answers.items()}

@@ -28,7 +28,7 @@ from keel.outcome import Waiting
 from keel.ports import Host, UnitState
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcdids import id_text
-from keel.types import Capability, EtcdClusterId, FormationId, SigningKey
+from keel.types import EtcdClusterId, FormationId, SigningKey
 
 OPERATOR = "the operator"
 ROOT, INTERMEDIATE = "root", "intermediate"
@@ -181,7 +181,7 @@ def _collect(
         MemberList() if stage is Stage.IDLE else memberlist.best_known(host, local.status, voters)
     )
     roles = {**roles, node.key: _role(stage, local.status)}
-    capable = selfrecord.own_capability(host, state.spec) is Capability.ETCD
+    capable = selfrecord.is_capable(host, state.spec)
     phase = _phase(state, local.status, known, capable)
     signer = signer_member(state)
     signer_name = signer.display if signer else "a signer of the etcd root"
@@ -250,7 +250,7 @@ def _phase(state: State, status: EtcdStatus | None, known: MemberList, capable: 
         case Stage.IDLE if state.intermediate is not None:
             return Phase.READY
         case Stage.IDLE:
-            count = sum(member.capability is Capability.ETCD for member in node.view.members)
+            count = sum(member.capable for member in node.view.members)
             return Phase.WAITING if signer_of(state) or count >= BOOTSTRAP_SIZE else Phase.NONE
         case Stage.STARTING if own_entry and own_entry.learner:
             return Phase.LEARNER

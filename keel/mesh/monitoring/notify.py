@@ -108,7 +108,7 @@ def deliver(
         return Done(value=())
     node = store.require(host)
     texts = {labels[key]: "; ".join(notice.text for notice in due[key]) for key in due}
-    host.begin(Plan.of(*((True, "tell", label, text) for label, text in texts.items())))
+    host.begin(*((True, "tell", label, text) for label, text in texts.items()))
     channels = {_identify(channel)[0]: channel for channel in spec.monitor.channels}
     sends = {key: partial(_send, host, node, channels[key], due[key], now) for key in due}
     accepted, missing = [], []

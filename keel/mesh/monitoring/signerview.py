@@ -17,7 +17,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
-from keel.types import Capability, SigningKey
+from keel.types import SigningKey
 
 
 class SignerView(Struct, frozen=True, kw_only=True):
@@ -45,7 +45,7 @@ def describe_signer(host: Host, node: Node) -> SignerView:
     member, record = node.view.by_key(key), state.signing_record
     here = key == node.key
     answers = broadcast.ping(host, node, (member,)) if member is not None and not here else {}
-    capable = [other.key for other in others(node) if other.capability is Capability.ETCD]
+    capable = [other.key for other in others(node) if other.capable]
     export = signerexport.last_export(host)
     ends, ends_of = _first_expiry(state, capable) or (None, None)
     return SignerView(

@@ -15,7 +15,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite import pendingjoin
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import etcdstatus, liveness, livenessfile, permissions
+from keel.mesh.monitoring import etcdstatus, liveness, livenessfile
 from keel.mesh.monitoring.etcdstatus import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.warningcatalog import Warning, warn
@@ -26,7 +26,7 @@ from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.spec.model import Spec
-from keel.types import Capability, SigningKey
+from keel.types import SigningKey
 
 
 class MemberReport(Struct, frozen=True, kw_only=True):
@@ -112,7 +112,7 @@ def collect(
     small = broadcast.small_only(host, node, suspects)
     hellos = {member.key: hello for member, hello in rpc.bodies({**answers, **small}).items()}
     untended = {key: hello.tend_silent_seconds for key, hello in hellos.items()}
-    if selfrecord.own_capability(host, spec) is Capability.ETCD:
+    if selfrecord.is_capable(host, spec):
         untended[node.key] = lastpass.silent_seconds(host)
     digests = {hello.digest for hello in hellos.values()}
     change = store.load_pending_change(host)
@@ -142,7 +142,7 @@ def _local_warnings(
     host: Host, spec: Spec, node: Node, change: PendingChange | None
 ) -> Iterator[Warning]:
     """The warnings that follow from this node's files alone."""
-    yield from permissions.exposed(host)
+    yield from exposed_directories(host)
     for damaged in setaside.list_damaged(host):
         yield warn("state-damaged", subject=damaged.path, detail=damaged.became)
     if failure := lastpass.failed_sync(host):
@@ -158,3 +158,21 @@ def _local_warnings(
         what, ends, why = pendingchange.describe(change), codec.time_text(change.ends), change.why
         who = f"only your word confirms it: {why}" if why else "most members have to answer"
         yield warn("window-open", detail=f"{what} is undone at {ends}; {who}")
+
+
+def exposed_directories(host: Host) -> tuple[Warning, ...]:
+    """Repairs nothing: a key that others could read may have been read; a person judges that."""
+    paths, warnings = host.paths, []
+    owners = dict.fromkeys((paths.mesh, paths.etcd), "root")
+    owners |= dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.etcd_config), "etcd")
+    for path, owner in owners.items():
+        access = host.files.access(path)
+        if access and access.owner != owner:
+            why = f"it belongs to {access.owner}, not to {owner}"
+        elif access and access.mode & 0o077:
+            why = f"its mode {access.mode:04o} lets others use it"
+        else:
+            continue
+        remedy = f"`chown {owner}: {path} && chmod 700 {path}`; who could read it may have"
+        warnings.append(warn("file-exposed", subject=str(path), detail=why, remedy=remedy))
+    return tuple(warnings)

@@ -37,13 +37,12 @@ def document(
     spec: Spec, mesh: MeshReport, etcd: EtcdReport, capability: Capability, now: datetime
 ) -> Document:
     node = mesh.node
-    me = node.view.by_key(node.key)
     digest, prefix = roster.digest(node.roster), node.prefix.compressed
     fields: Document = {
         "schema": "keel.status/1",
         "mesh": {"id": node.mesh, "prefix": prefix, "digest": digest},
         "self": {
-            "name": me.display if me else None,
+            "name": node.me.display if node.me else None,
             "address": node.address,
             "mode": spec.installation.mode,
             "capable": capability is Capability.ETCD,
@@ -77,7 +76,7 @@ def _member(report: MemberReport, now: datetime) -> Document:
         "rx_age_at_most_seconds": _seconds(report.silent_at_most),
         "handshake_age_seconds": _seconds(None if handshake is None else now - handshake),
         "clock_offset_seconds": _seconds(report.clock_offset, 3),
-        "capable": report.member.capability is Capability.ETCD,
+        "capable": report.member.capable,
     }
 
 

@@ -10,7 +10,7 @@ from keel.errors import Refused
 from keel.mesh.node import clockskew, store
 from keel.mesh.node.clockskew import ACCEPT, SET_RIGHT, HighestTime, Offsets, Verdict
 from keel.mesh.node.store import Node, others
-from keel.outcome import Done, Plan
+from keel.outcome import Done
 from keel.ports import Host
 
 UNCONFIRMED = (
@@ -53,7 +53,7 @@ def accept_clock(host: Host) -> Done[ClockReport]:
     if report.remedy == SET_RIGHT:
         raise Refused("clock-contradicted", report.why, SET_RIGHT)
     now = codec.time_text(report.now)
-    host.begin(Plan.of((True, "accept-clock", now, "from here on no time before it is believed")))
+    host.begin((True, "accept-clock", now, "from here on no time before it is believed"))
     save_highest_time(host, report.now)
     return Done(value=inspect_clock(host), changed=(f"clock {now} accepted",))
 
@@ -68,10 +68,10 @@ def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> N
 
 def advance_highest_time(host: Host) -> None:
     """Advance the highest time seen, if the members or NTP confirm the clock."""
-    highest = load_highest_time(host)
-    now, verdict = host.clock.now(), judge_clock(host)
+    highest, now = load_highest_time(host), host.clock.now()
     if highest is not None and now - highest.time < clockskew.LIMIT:
         return
+    verdict = judge_clock(host)
     ntp = verdict.heard == 0 and host.machine.clock_synchronized()
     if clockskew.vouched(verdict, ntp=ntp):
         save_highest_time(host, now)
@@ -79,11 +79,11 @@ def advance_highest_time(host: Host) -> None:
 
 def save_highest_time(host: Host, now: datetime) -> None:
     with store.locked(host):
-        host.files.write(host.paths.clock, codec.dumps(HighestTime(time=now)))
+        host.save(host.paths.clock, HighestTime(time=now))
 
 
 def load_highest_time(host: Host) -> HighestTime | None:
-    return codec.read_state(HighestTime, host.paths.clock, host.files.read(host.paths.clock))
+    return host.load(HighestTime, host.paths.clock)
 
 
 def judge_clock(host: Host) -> Verdict:

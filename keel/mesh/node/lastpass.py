@@ -48,10 +48,6 @@ def note_failed_sync(host: Host, error: KeelError) -> None:
         store.save_hint(host, host.paths.sync_failed, text.encode())
 
 
-def note_sync(host: Host) -> None:
-    host.files.remove(host.paths.sync_failed)
-
-
 def failed_sync(host: Host) -> tuple[str, str] | None:
     """The error and its remedy."""
     raw = host.files.read(host.paths.sync_failed)

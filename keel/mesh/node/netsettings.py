@@ -5,7 +5,6 @@ An edit of the spec takes effect only as a confirmed change. Until then the time
 
 from msgspec.structs import replace
 
-from keel import codec
 from keel.mesh.node import store
 from keel.mesh.node.pendingchange import Settings, settings_of
 from keel.ports import Host
@@ -14,13 +13,12 @@ from keel.spec.model import Spec
 
 def load(host: Host) -> Settings | None:
     """None before the interface was first brought up."""
-    path = host.paths.settings
-    return codec.read_state(Settings, path, host.files.read(path))
+    return host.load(Settings, host.paths.settings)
 
 
 def save(host: Host, settings: Settings) -> None:
     if load(host) != settings:
-        host.files.write(host.paths.settings, codec.dumps(settings))
+        host.save(host.paths.settings, settings)
 
 
 def in_force(host: Host, spec: Spec) -> Spec:

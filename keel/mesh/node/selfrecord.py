@@ -17,6 +17,10 @@ def own_capability(host: Host, spec: Spec) -> Capability:
     return capability(spec, overlay_installed=host.overlay.installed())
 
 
+def is_capable(host: Host, spec: Spec) -> bool:
+    return own_capability(host, spec) is Capability.ETCD
+
+
 def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
     """Those in the spec, or else the machine's global addresses."""
     wanted = spec.network.wireguard
@@ -26,7 +30,7 @@ def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
 def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:
     """The next self record, if one is needed. None while this node is catching up: its disk may be
     from a backup, and its next counter used already."""
-    me = node.view.by_key(node.key)
+    me = node.me
     if me is None or host.files.exists(host.paths.behind):
         return None
     wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
@@ -52,7 +56,7 @@ def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
     body = due(host, spec, node, lived=lived)
     if body is None:
         return node
-    record = dsse.encode(dsse.seal(SELF, body, node.identity.signing))
+    record = node.seal(SELF, body)
     return store.merge_into(host, node, (record,))[0]
 
 

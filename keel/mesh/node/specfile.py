@@ -16,7 +16,7 @@ from keel.mesh.node import netsettings, store
 from keel.ports import Host
 from keel.spec import model, parse
 from keel.spec.model import Installation, Monitor, Network, Overlay, Overlays, Spec, TcpBound
-from keel.types import Capability, Mode
+from keel.types import Mode
 
 NEW_SPEC = b"# This node's spec; keel.spec(5) describes it. Check it with `keel spec check`.\n"
 
@@ -42,11 +42,11 @@ def read_or_recover(host: Host) -> Spec:
 def _from_state(host: Host, error: SpecError) -> Spec:
     """Rebuild a member's spec from its state. On any other node, raise the error."""
     node = store.load(host)
-    me = node.view.by_key(node.key) if node else None
+    me = node.me if node else None
     settings = netsettings.load(host)
     if me is None or settings is None:
         raise error
-    capable = me.capability is Capability.ETCD
+    capable = me.capable
     spec = Spec(
         installation=Installation(mode=Mode.CLOUD_ADVANCED if capable else Mode.CLOUD),
         node=model.Node(name=me.name),
@@ -129,8 +129,8 @@ def _refuse_emptied(host: Host, spec: Spec) -> None:
     if spec.installation.stated:
         return
     node = store.load(host)
-    me = node.view.by_key(node.key) if node else None
-    if me is not None and me.capability is Capability.ETCD:
+    me = node.me if node else None
+    if me is not None and me.capable:
         raise SpecError(
             "installation.mode",
             "it is not there any more, though this node is a capable member by it: put the spec"

@@ -28,7 +28,7 @@ from keel.mesh.membership.truststore import TrustStore
 from keel.mesh.node.pendingchange import PendingChange
 from keel.paths import Paths
 from keel.ports import Host
-from keel.types import MeshId, Nonce, Secret, SigningKey, parse_wg_key
+from keel.types import MeshId, Secret, SigningKey, parse_wg_key
 
 T = TypeVar("T")
 
@@ -71,9 +71,18 @@ class Node(Struct, frozen=True, kw_only=True):
         return address_of(self.mesh, self.key)
 
     @property
+    def me(self) -> Member | None:
+        """None once this node is removed."""
+        return self.view.by_key(self.key)
+
+    @property
+    def published_age(self) -> int:
+        """The disk age in this node's newest self record."""
+        return self.me.lived if self.me else 0
+
+    @property
     def name(self) -> str:
-        me = self.view.by_key(self.key)
-        return me.display if me else members.name_of(self.roster, self.key)
+        return self.me.display if self.me else members.name_of(self.roster, self.key)
 
     @property
     def is_removed(self) -> bool:
@@ -82,6 +91,10 @@ class Node(Struct, frozen=True, kw_only=True):
     @property
     def blocked(self) -> frozenset[SigningKey]:
         return frozenset(block.key for block in self.trust.blocks) | self.suspended
+
+    def seal(self, kind: str, body: object) -> bytes:
+        """An envelope signed by this node."""
+        return dsse.encode(dsse.seal(kind, body, self.identity.signing))
 
 
 def locked(host: Host) -> AbstractContextManager[None]:
@@ -110,7 +123,7 @@ def load(host: Host) -> Node | None:
     except StateCorrupt as error:
         raise StateCorrupt(paths.root / error.path, error.problem) from error
     pending = load_pending_change(host)
-    trust = codec.read_state(TrustStore, paths.trust, host.files.read(paths.trust))
+    trust = host.load(TrustStore, paths.trust)
     if trust is None:
         raise StateCorrupt(paths.trust, missing)
     return Node(
@@ -190,7 +203,7 @@ def save_genesis(host: Host, genesis: bytes) -> None:
 
 
 def save_trust(host: Host, trust: TrustStore) -> None:
-    host.files.write(host.paths.trust, codec.dumps(trust))
+    host.save(host.paths.trust, trust)
     keep_copies(host)
 
 
@@ -228,7 +241,7 @@ def sign(
     existing ones if the subject is removed already. Hold the lock."""
     if subject in node.view.removed:
         return node, tuple(node.roster.raws[record] for record in node.view.removed[subject])
-    nonce = Nonce(host.random.bytes(16).hex())
+    nonce = host.nonce()
     signed = make(node.roster, node.identity.signing, subject, now=host.clock.now(), nonce=nonce)
     raw = dsse.encode(signed)
     return merge_into(host, node, (raw,))[0], (raw,)
@@ -273,12 +286,11 @@ def change_is_pending(host: Host) -> bool:
 
 
 def load_pending_change(host: Host) -> PendingChange | None:
-    path = host.paths.window
-    return codec.read_state(PendingChange, path, host.files.read(path))
+    return host.load(PendingChange, host.paths.window)
 
 
 def save_pending_change(host: Host, pending: PendingChange) -> None:
-    host.files.write(host.paths.window, codec.dumps(pending))
+    host.save(host.paths.window, pending)
 
 
 def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:

@@ -58,7 +58,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
 def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
     """The differences in settings that a member cannot change. Apply leaves them alone."""
     node = store.load(host)
-    me = node.view.by_key(node.key) if node else None
+    me = node.me if node else None
     if me is None:
         return ()
     rows: list[tuple[str, str, str]] = [("node.name", me.name, spec.node.name or me.name)]
@@ -91,7 +91,7 @@ def _plan(host: Host, spec: Spec, node: Node) -> Plan:
     writes = any(step.action == localetcdplan.Action.WRITE_DROP_IN for step in etcd.steps)
     due = spec.etcd_enabled and startguard.restart_due(host, about_to_change=writes)
     restarts = Plan.of((due, "restart", ETCD_UNIT, "once no other voter objects: newer settings"))
-    return diff.decide(spec, _observe(host, spec, node)).then(etcd, restarts)
+    return Plan.of(diff.decide(spec, _observe(host, spec, node)), etcd, restarts)
 
 
 def apply(host: Host) -> Done[Applied]:

@@ -59,12 +59,12 @@ def _from_copy(host: Host, damage: StateCorrupt) -> bytes:
     return raw
 
 
-def _catch_up(host: Host, _found: StateCorrupt) -> None:
+def _catch_up(host: Host, _damage: StateCorrupt) -> None:
     """The lost record may be a removal, so obey nobody until rosters were exchanged."""
     catchup.mark_behind(host)
 
 
-def _pause_signing(host: Host, _found: StateCorrupt) -> None:
+def _pause_signing(host: Host, _damage: StateCorrupt) -> None:
     stalesigner.suspend_signing(host)
 
 
@@ -73,11 +73,11 @@ def _whole_lines(host: Host, damage: StateCorrupt) -> bytes:
     return ledger.readable_lines(setaside.readable(host, damage.path) or b"")
 
 
-def _restart_catch_up(host: Host, _found: StateCorrupt) -> bytes:
+def _restart_catch_up(host: Host, _damage: StateCorrupt) -> bytes:
     return codec.dumps(Restored(since=host.clock.now()))
 
 
-def _statement(host: Host, _found: StateCorrupt) -> bytes | None:
+def _statement(host: Host, _damage: StateCorrupt) -> bytes | None:
     """The roster's newest statement that a trusted root signed."""
     node, roots = store.require(host), files.load_roots(host)
     signed = []
@@ -95,7 +95,7 @@ def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
     return raw
 
 
-def _pin_root(host: Host, _found: StateCorrupt) -> None:
+def _pin_root(host: Host, _damage: StateCorrupt) -> None:
     """Accept only the statement's root with the next grant. Without one the token's pin stays."""
     with contextlib.suppress(StateCorrupt):
         root = signer.newest_root(State(host))
@@ -115,7 +115,7 @@ def _drop_certificate(host: Host, damage: StateCorrupt) -> None:
     host.files.remove(damage.path.with_name("cert.pem"))
 
 
-def _cluster(host: Host, _found: StateCorrupt) -> bytes:
+def _cluster(host: Host, _damage: StateCorrupt) -> bytes:
     """Rebuild from the record and the data marker, as FORMED: in that stage etcd never starts over
     an empty directory. A marker without its record stops the start by itself."""
     raw, marker = files.load_record(host), files.read_marker(host)
@@ -138,17 +138,14 @@ def _cluster(host: Host, _found: StateCorrupt) -> bytes:
     )
 
 
-def _marker(host: Host, _found: StateCorrupt) -> bytes | None:
+def _marker(host: Host, _damage: StateCorrupt) -> bytes | None:
     """Only a formed member knows whose data it has. Without a marker etcd does not start."""
     cluster = files.load_cluster(host)
     return codec.dumps(etcdstate.marker_for(cluster)) if cluster.stage is Stage.FORMED else None
 
 
-def _disk_age(host: Host, _found: StateCorrupt) -> bytes:
-    """The count in this node's self record."""
-    node = store.require(host)
-    me = node.view.by_key(node.key)
-    return codec.dumps(Lived(counter=me.lived if me else 0))
+def _disk_age(host: Host, _damage: StateCorrupt) -> bytes:
+    return codec.dumps(Lived(counter=store.require(host).published_age))
 
 
 ASKED_AGAIN = "it is asked for again"

@@ -18,6 +18,7 @@ from keel.mesh.invite import pendingjoin
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import InviteState
 from keel.mesh.lifecycle import inviter, joiner
+from keel.mesh.membership.members import list_names
 from keel.mesh.monitoring import alertwatch, livenessfile
 from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import lastpass, netsettings, removed, selfrecord, specfile, store
@@ -28,7 +29,7 @@ from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
 from keel.spec.model import Spec
-from keel.types import Capability, Endpoint, RecordHash
+from keel.types import Endpoint, RecordHash
 from keel.unitnames import CHANNEL_SOCKET
 
 ROUNDS = 8
@@ -54,7 +55,7 @@ def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     except KeelError as error:
         lastpass.note_failed_sync(host, error)
         raise
-    lastpass.note_sync(host)
+    host.files.remove(host.paths.sync_failed)
     if missing:
         remedy = "look at `keel mesh status`; the timer tries again every minute"
         return Incomplete(value=synced, missing=missing, remedy=remedy)
@@ -67,7 +68,7 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
         host.console.say(f"{undone} was undone: its command and its timer are gone")
     spec = netsettings.in_force(host, spec)
     node = _reconcile_local(host, spec)
-    if selfrecord.own_capability(host, spec) is Capability.ETCD:
+    if selfrecord.is_capable(host, spec):
         alertwatch.report_silent_tend(host)
     _finish_join(host, node)
     was_away = host.files.exists(host.paths.behind)
@@ -92,9 +93,9 @@ def plan(host: Host, spec: Spec) -> Plan:
     if undo := commitconfirm.plan_undo_abandoned(host):
         return undo
     node, spec = store.require(host), netsettings.in_force(host, spec)
-    ended = inviter.due_to_forget(host, node)
+    ended = inviter.due_to_forget(host, node, load_invites(host))
     invites = tuple(invite for invite in load_invites(host) if invite not in ended)
-    names = ", ".join(sorted(member.display for member in others(node)))
+    names = list_names(others(node))
     joining = pendingjoin.load(host, node.mesh) is not None
     peer_names = tunnel.peer_names(node, invites, host.clock.now())
     device = host.wireguard.show(spec.network.wireguard.interface)
@@ -107,7 +108,7 @@ def plan(host: Host, spec: Spec) -> Plan:
     after.append((joining, "confirm", "the inviter", "the join that was begun here ends with it"))
     after.append((bool(names), "exchange-records", names, "each learns what it lacks"))
     first = Plan.of(*before, (outdated, "sign-self", "this node", "it says how it is now"))
-    return first.then(tunnel.plan(host, spec, node, invites), Plan.of(*after))
+    return Plan.of(first, tunnel.plan(host, spec, node, invites), *after)
 
 
 def _reconcile_local(host: Host, spec: Spec) -> Node:

@@ -9,7 +9,7 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from keel.errors import Internal, KeelError, Refused, StateCorrupt
+from keel.errors import Internal, KeelError, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import credentials, enrol, renew, revocation, signerrecord
@@ -35,7 +35,6 @@ from keel.mesh.reconcile.damage import run_with_repair
 from keel.mesh.rotation import member, signer
 from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
-from keel.types import Capability
 from keel.unitnames import ETCD_UNIT, FAST_TIMER
 
 STAGES = {
@@ -73,7 +72,7 @@ class Pass:
             result = run_with_repair(self.host, lambda: self._call(name))
         except KeelError as error:
             # the signer refuses so while it catches up, and that step reports what it waits for
-            if _code(error) != "holder-restored":
+            if error.rule != "holder-restored":
                 self._record(name, error)
                 return StepResult(name=name, result=Result.FAILED, text=error.summary())
             result = nothing(name, error.summary())
@@ -105,7 +104,7 @@ class Pass:
     def _record(self, step: str, error: KeelError | None) -> None:
         """Replace the step's entry in failures.json. An unchanged code keeps its `since`."""
         failures = before = _load_failures(self.host)
-        code = _code(error) if error else ""
+        code = error.rule if error else ""
         for entry in before.entries:
             if entry.subject == step and entry.code != code:
                 failures = etcdstate.mend(failures, code=entry.code, subject=step)
@@ -128,7 +127,7 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         results: tuple[StepResult, ...]
         if node.is_removed:
             results = (this.run(REMOVED), this.run(notify.NAME))
-        elif selfrecord.own_capability(host, this.state.spec) is not Capability.ETCD:
+        elif not selfrecord.is_capable(host, this.state.spec):
             unable = nothing("etcd", "this node cannot run etcd")
             results = (unable, this.run(enrol.RELAY), this.run(notify.NAME))
         else:
@@ -157,10 +156,6 @@ def _merge(before: StepResult, after: StepResult) -> StepResult:
         return after
     text = f"{before.text}; {after.text}" if after.result is Result.DONE else before.text
     return replace(before, text=text, waiting=after.waiting, open=before.open or after.open)
-
-
-def _code(error: KeelError) -> str:
-    return error.rule if isinstance(error, Refused) else error.code
 
 
 def _load_failures(host: Host) -> etcdstate.Failures:
@@ -193,7 +188,7 @@ def _reconcile_etcd(this: Pass) -> StepResult:
 
 def _stop_removed(state: State) -> StepResult:
     """Nothing of a removed member may serve or be used any more."""
-    credentials.remove_installed(state.host)
+    state.host.files.remove(state.host.paths.installed_credentials)
     memberremoval.stop_removed(state.host, state.node)
 
 

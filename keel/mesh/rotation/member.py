@@ -11,7 +11,7 @@ from cryptography import x509
 from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.channel.handlertypes import Request
+from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import credentials
 from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
 from keel.mesh.etcdcluster import restart

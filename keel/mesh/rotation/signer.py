@@ -4,11 +4,12 @@ A silent member is waited for until it is removed. Members are asked without the
 taken only if the signing record has not changed meanwhile.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
+from pathlib import Path
 
-from keel.errors import KeelError, PeerError, Refused
+from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import credentialgate, healthprobe, revocation, signerrecord, signing
@@ -17,20 +18,20 @@ from keel.mesh.etcdcluster import memberlist
 from keel.mesh.etcdcluster.memberlist import NoQuorum
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
-from keel.mesh.etcdpki.certs import Algorithm, generation_of
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki.certs import Algorithm, Authority, generation_of
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots, signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
-from keel.mesh.rotation import generations, laststatus, member, phases
+from keel.mesh.rotation import laststatus, member, phases
 from keel.mesh.rotation.phases import Action, Phase, RotationStatus
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.types import Capability
 
 NAME = "rotation"
 FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
@@ -75,7 +76,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
 
 def _is_open(host: Host, record: SigningRecord) -> bool:
     both_trusted = len(record.roots) > 1
-    return bool(both_trusted or generations.retired_keys(host, record) or laststatus.load(host))
+    return bool(both_trusted or _retired_keys(host, record) or laststatus.load(host))
 
 
 def is_at_rest(status: RotationStatus) -> bool:
@@ -130,7 +131,7 @@ def start(
     daily.before_change(host)
     with _deciding(host, record) as node:
         old = signing.require_signer(host).certificate
-        new = generations.make(host, node, algorithm)
+        new = _make_root(host, node, algorithm)
         decide(host, node, signs=generation_of(old), roots=(new.certificate, old))
 
 
@@ -160,14 +161,14 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     # An older keel, even without etcd, takes a record with an RSA signature for a damaged one.
     affected = node.view.members if algorithm is Algorithm.RSA4096 else listed
     others = [peer for peer in affected if peer.key != node.key]
-    if older := [peer for peer in others if f"{ROTATION}.v1" not in peer.versions]:
+    if older := [peer for peer in others if not peer.speaks(ROTATION)]:
         raise Refused(
             "rotation-older-keel",
-            f"{_names(older)} runs a keel that knows no second root",
+            f"{list_names(older)} runs a keel that knows no second root",
             "upgrade keel there first",
         )
     _refuse_unhealthy(host, node, listed)
-    names, number = _names(listed), generations.next_number(host, node)
+    names, number = list_names(listed), _next_generation(host, node)
     return Plan.of(
         (True, "make-root", f"g{number}", "it is trusted beside the old one"),
         (True, "restart", names, "each etcd loads both roots; one at a time, the leader last"),
@@ -225,17 +226,13 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
     leader and waits for nobody. Repeated before all members followed, it makes no further root."""
     _require_signer(State(host, node))
     record = files.load_signing_record(host)
-    resumes = (
-        record and record.direction is Direction.NOW and generations.retired_keys(host, record)
-    )
-    names = _names(peer for peer in node.view.members if peer.capability is Capability.ETCD)
-    number = generations.next_number(host, node)
+    resumes = record and record.direction is Direction.NOW and _retired_keys(host, record)
+    names = list_names(peer for peer in node.view.members if peer.capable)
+    number = _next_generation(host, node)
     host.begin(
-        Plan.of(
-            (not resumes, "make-root", f"g{number}", "nobody trusts another one any more"),
-            (True, "renew", names, "the new root signs every certificate"),
-            (True, "restart", names, "all at once: nobody can write for some seconds"),
-        )
+        (not resumes, "make-root", f"g{number}", "nobody trusts another one any more"),
+        (True, "renew", names, "the new root signs every certificate"),
+        (True, "restart", names, "all at once: nobody can write for some seconds"),
     )
     if typed != node.name:
         raise Refused(
@@ -247,7 +244,7 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
         kick_tend(host)
     else:
         with _deciding(host, record) as node:
-            root = generations.make(host, node, None)
+            root = _make_root(host, node, None)
             # First, while the old CRL still verifies: the new one must keep its entries.
             revocation.issue(host, node, root=root)
             new = root.certificate
@@ -307,7 +304,7 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
             decide(host, node, signs=old, roots=both[-1:], direction=Direction.BACK)
             return "the old root signs alone again"
         case Action.DESTROY:
-            for key in generations.retired_keys(host, record):
+            for key in _retired_keys(host, record):
                 host.files.remove(key)
             laststatus.forget(host)
             return "the root that went has no key here any more"
@@ -347,7 +344,7 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
     if unhealthy := [peer for peer in listed if peer.key not in healthy]:
         raise Refused(
             "rotation-unhealthy",
-            f"not every member of etcd serves without an alarm: {_names(unhealthy)}",
+            f"not every member of etcd serves without an alarm: {list_names(unhealthy)}",
             "look at `keel mesh etcd status`; a member that is gone for good goes by"
             " `keel mesh remove`",
         )
@@ -359,7 +356,7 @@ def _lagging_members(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
     except Refused as error:
         return (Waiting(what=member.WHAT, waiting_for="etcd's list", why=error.summary()),)
     others = [peer for peer in listed if peer.key != node.key]
-    asks = {peer: Ask() for peer in others if f"{ROTATION}.v1" in peer.versions}
+    asks = {peer: Ask() for peer in others if peer.speaks(ROTATION)}
     replies = rpc.call_all(
         host, node, asks, ROTATION, RotationAnswer, timeout_seconds=PROBE_SECONDS
     )
@@ -367,7 +364,7 @@ def _lagging_members(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
     def reason(peer: Member) -> str | None:
         reply = replies.get(peer)
         if isinstance(reply, KeelError):
-            return reply.text if isinstance(reply, PeerError) else reply.summary()
+            return reply.text
         if reply is None and peer.key != node.key:
             return "its keel knows no second root: upgrade it there"
         report = member.verify_progress(host, node) if reply is None else reply.body
@@ -380,5 +377,31 @@ def _lagging_members(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
     )
 
 
-def _names(members: Iterable[Member]) -> str:
-    return ", ".join(sorted(peer.display for peer in members))
+def _next_generation(host: Host, node: Node) -> int:
+    """Above every root on this disk or in this node's records: a number is never reused."""
+    published = [
+        certs.generation_of(root)
+        for entry in node.roster.entries.values()
+        if isinstance(entry.body, SigningRecord) and entry.signer == node.key
+        for root in roots(entry.body)
+    ]
+    return 1 + max(1, *published, *_generations_on_disk(host))
+
+
+def _make_root(host: Host, node: Node, algorithm: Algorithm | None) -> Authority:
+    """Make the next root, by default with the current key type. Hold the lock."""
+    current = signing.require_signer(host).certificate
+    kind = algorithm or certs.algorithm_of(current)
+    return signing.make_generation(host, node, _next_generation(host, node), kind)
+
+
+def _retired_keys(host: Host, record: SigningRecord) -> list[Path]:
+    """The key files of roots that the record does not name."""
+    retired = _generations_on_disk(host) - set(map(certs.generation_of, roots(record)))
+    paths = [host.paths.generation(number) / "root.key" for number in sorted(retired)]
+    return [path for path in paths if host.files.exists(path)]
+
+
+def _generations_on_disk(host: Host) -> set[int]:
+    names = host.files.names(host.paths.roots)
+    return {int(name[1:]) for name in names if name.startswith("g") and name[1:].isdigit()}

@@ -12,7 +12,7 @@ from keel import codec
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.invite.files import load_invites
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.truststore import is_blocked
 from keel.mesh.node import netsettings, pendingchange, selfrecord, store
 from keel.mesh.node.pendingchange import (
@@ -27,7 +27,6 @@ from keel.mesh.wireguard import tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host
 from keel.spec.model import Spec
-from keel.types import Nonce
 
 UNDO_UNIT = "keel-window.service"
 LAST_PING_SECONDS = pendingchange.WINDOW_SECONDS - rpc.PING_SECONDS
@@ -86,7 +85,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
     with changing(host) as node:
         pending = pendingchange.begin(
             change(node),
-            id=Nonce(host.random.bytes(16).hex()),
+            id=host.nonce(),
             now=host.clock.now(),
             witnesses=[member.key for member in witnesses],
             sessions=host.machine.ssh_sessions(),
@@ -168,7 +167,7 @@ def plan_undo_abandoned(host: Host) -> Plan:
     if not _is_abandoned(host):
         return Plan()
     why = "interface, peers and firewall by the state below it"
-    return _plan_undo(host).then(Plan.of((True, "raise", "interface", why)))
+    return Plan.of(_plan_undo(host), (True, "raise", "interface", why))
 
 
 def undo_abandoned(host: Host, spec: Spec) -> str | None:
@@ -234,4 +233,4 @@ def _is_abandoned(host: Host) -> bool:
 
 
 def _names(members: Sequence[Member]) -> str:
-    return ", ".join(sorted(member.display for member in members)) or "nobody"
+    return list_names(members) or "nobody"

@@ -18,7 +18,7 @@ from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
 from keel.ports import Host, WgDevice, WgPeer
 from keel.spec.model import Spec, TcpBound
-from keel.types import Capability, Endpoint, RecordHash, SigningKey, WgKey
+from keel.types import Endpoint, RecordHash, SigningKey, WgKey
 from keel.unitnames import SYNC_UNIT
 
 
@@ -155,7 +155,7 @@ def endpoints_of(node: Node, member: Member) -> tuple[Endpoint, ...]:
 
 
 def _wants_tcp_bound(host: Host, spec: Spec) -> bool:
-    capable = selfrecord.own_capability(host, spec) is Capability.ETCD
+    capable = selfrecord.is_capable(host, spec)
     return capable and spec.network.tcp_bound is TcpBound.HOST
 
 
