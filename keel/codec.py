@@ -94,7 +94,7 @@ def to_json(value: object) -> Any:
             return base64.b64encode(value).decode()
         case datetime():
             return format_time(value)
-        case IPv6Address() | Endpoint():
+        case IPv6Address() | Endpoint() | Path():
             return str(value)
         case Struct():
             fields = structs.asdict(value)

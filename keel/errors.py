@@ -160,8 +160,8 @@ class PkiRejected(KeelError):
 class PeerError(KeelError):
     """A member answered wrongly, refused, or did not answer.
 
-    `signed_at` is the time in a signed refusal, which proves the member alive. `shut` means that the
-    TCP connection timed out, as it does behind a firewall.
+    `signed_at` is the time in a signed refusal, which proves the member alive. `shut`: the TCP
+    connection timed out, as it does behind a firewall.
     """
 
     code = "peer"
@@ -245,8 +245,7 @@ class PortTaken(KeelError):
 
 
 class StateCorrupt(KeelError):
-    """A state file cannot be read. All but keys can be replaced
-    (keel.mesh.reconcile.replacements)."""
+    """A state file cannot be read. keel.mesh.reconcile.replacements replaces all but keys."""
 
     code = "state-corrupt"
     exit = Exit.REFUSED

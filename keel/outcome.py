@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 from enum import StrEnum
-from typing import Generic, TypeVar
+from typing import ClassVar, Generic, TypeVar
 
 from msgspec import Struct
 
@@ -18,6 +18,8 @@ class Done(Struct, Generic[T], frozen=True, kw_only=True):
 
     value: T
     changed: tuple[str, ...] = ()
+    missing: ClassVar[tuple[str, ...]] = ()
+    exit: ClassVar[Exit] = Exit.DONE
 
 
 class Waiting(Struct, frozen=True, kw_only=True):
@@ -41,11 +43,7 @@ class Incomplete(Struct, Generic[T], frozen=True, kw_only=True):
     value: T
     missing: tuple[str, ...]
     remedy: str
-
-
-def exit_of(outcome: Done[T] | Waiting | Incomplete[T]) -> Exit:
-    """Waiting counts as success."""
-    return Exit.INCOMPLETE if isinstance(outcome, Incomplete) else Exit.DONE
+    exit: ClassVar[Exit] = Exit.INCOMPLETE
 
 
 class Step(Struct, frozen=True, kw_only=True):
@@ -54,6 +52,10 @@ class Step(Struct, frozen=True, kw_only=True):
     action: str
     subject: str
     why: str
+
+    @property
+    def text(self) -> str:
+        return f"{self.action} {self.subject}: {self.why}"
 
 
 Row = tuple[bool, str, str, str]

@@ -6,11 +6,12 @@ from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import Struct
 
-from keel.mesh.channel.messages import Message, seal_message
+from keel.mesh.channel.messages import MESSAGE_KIND, Message
 from keel.mesh.invite.checks import JoinView
 from keel.mesh.invite.invitestate import Claim, InviteState, Phase, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
 from keel.mesh.invite.token import EtcdHint, InviteKeys, Token, derive
+from keel.mesh.membership import dsse
 from keel.mesh.membership.keypairs import SigningPair, WgPair, signing_pair, wg_pair
 from keel.types import Capability, Endpoint, Fingerprint, InviteId, MeshId, NodeName, Nonce, Secret
 from tests import records
@@ -147,4 +148,4 @@ def message(key: SigningPair = PEER, **changes: object) -> Message:
 
 
 def sealed_message(key: SigningPair = PEER, **changes: object) -> bytes:
-    return seal_message(message(key, **changes), key)
+    return dsse.encode(dsse.seal(MESSAGE_KIND, message(key, **changes), key))

@@ -24,7 +24,7 @@ from keel import codec
 from keel.mesh.channel import broadcast, exchange, messages
 from keel.mesh.channel.exchange import HelloAnswer, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Answered, Message, Reply
-from keel.mesh.membership import roster
+from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.roster import Roster
 from keel.system.channelclient import HttpChannel
 from keel.system.clock import SystemClock
@@ -83,7 +83,7 @@ def sealed_ask(mine: Roster, ask: RosterRequest) -> bytes:
         nonce=Nonce("ab" * 16),
         body=codec.to_json(ask),
     )
-    return messages.seal_message(message, pair(FOUNDER))
+    return dsse.encode(dsse.seal(messages.MESSAGE_KIND, message, pair(FOUNDER)))
 
 
 def sealed_answer(mine: Roster, answer: RosterAnswer) -> bytes:
@@ -96,7 +96,7 @@ def sealed_answer(mine: Roster, answer: RosterAnswer) -> bytes:
         request="ab" * 32,
         body=codec.to_json(answer),
     )
-    return messages.seal_reply(reply, pair("m1"))
+    return dsse.encode(dsse.seal(messages.REPLY_KIND, reply, pair("m1")))
 
 
 def sync_sizes(count: int) -> dict[str, int]:
@@ -186,7 +186,7 @@ def _answer_all(count: int, told: Connection) -> None:
             request=messages.message_hash(request),
             body=body,
         )
-        raw = messages.seal_reply(reply, pair(name))
+        raw = dsse.encode(dsse.seal(messages.REPLY_KIND, reply, pair(name)))
         writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % len(raw) + raw)
         await writer.drain()
         writer.close()

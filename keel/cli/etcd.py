@@ -2,8 +2,10 @@
 
 import shlex
 
+from msgspec.structs import asdict
+
 from keel.cli.commandtypes import Report, argument, changes, flag, reads, report
-from keel.errors import LockHeld, Refused
+from keel.errors import LockHeld
 from keel.mesh import etcdstate
 from keel.mesh.etcdcluster import defragmentation, leadership, memberplace, restart as restart_flow
 from keel.mesh.etcdconf import localstatus
@@ -11,7 +13,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.monitoring import notify
 from keel.mesh.node import specfile, store
 from keel.mesh.reconcile import tend
-from keel.outcome import Incomplete, Waiting, exit_of
+from keel.outcome import Waiting
 from keel.ports import Host
 
 _NO_ETCD = (
@@ -42,8 +44,7 @@ def restart(host: Host) -> Report:
     with store.between_passes(host):
         waiting = restart_flow.restart(host, store.require(host))
     if waiting is not None:
-        remedy = "look at `keel mesh etcd status`; then the same command again"
-        raise Refused("restart-not-now", waiting.text, remedy)
+        raise restart_flow.not_now(waiting)
     return report("keel.restart/1", "etcd was restarted and serves", restarted=True)
 
 
@@ -54,15 +55,14 @@ def alert(host: Host, *, test: bool) -> Report:
     """Each channel of the spec is told of a warning once, reminded daily, and told when it is over.
     The tend starts this by itself (keel-mesh-alert.service)."""
     outcome = notify.deliver(host, specfile.load(host), is_trial=test)
-    missing = outcome.missing if isinstance(outcome, Incomplete) else ()
     nobody = test and not outcome.value
     return report(
         "keel.told/1",
         "\n".join(f"told {name}" for name in outcome.value) or "nobody was told anything",
         told=outcome.value,
-        missing=missing,
-        notes=missing or (_NO_CHANNEL if nobody else ()),
-        exit=exit_of(outcome),
+        missing=outcome.missing,
+        notes=outcome.missing or (_NO_CHANNEL if nobody else ()),
+        exit=outcome.exit,
     )
 
 
@@ -83,12 +83,8 @@ def defrag(host: Host) -> Report:
     free."""
     freed = defragmentation.defragment(host, specfile.load(host), store.require(host))
     before, after = freed.before_bytes / (1 << 20), freed.after_bytes / (1 << 20)
-    return report(
-        "keel.defrag/1",
-        f"etcd's databases have {after:.1f} MB now, and had {before:.1f} MB",
-        before_bytes=freed.before_bytes,
-        after_bytes=freed.after_bytes,
-    )
+    text = f"etcd's databases have {after:.1f} MB now, and had {before:.1f} MB"
+    return report("keel.defrag/1", text, **asdict(freed))
 
 
 @changes(

@@ -18,7 +18,6 @@ from keel.mesh.etcdbackup import (
     snapshots,
 )
 from keel.mesh.node import specfile, store
-from keel.outcome import Incomplete, exit_of
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
 
@@ -90,15 +89,14 @@ def _copy_newest(host: Host) -> Report:
     if not backup.copies:
         return report("keel.copied/1", "", took=(), missing=())
     outcome = copies.copy(host, backup, store.require(host).name)
-    missing = outcome.missing if isinstance(outcome, Incomplete) else ()
-    notes = [f"not copied to {failure}" for failure in missing]
+    notes = [f"not copied to {failure}" for failure in outcome.missing]
     return report(
         "keel.copied/1",
         "\n".join(f"copied to {place}" for place in outcome.value),
         took=outcome.value,
-        missing=missing,
+        missing=outcome.missing,
         notes=(*notes, f"hint: {copies.REMEDY}") if notes else (),
-        exit=exit_of(outcome),
+        exit=outcome.exit,
     )
 
 
@@ -174,10 +172,7 @@ def restore(host: Host, *, file: Path, dry_run: bool) -> Report:
         f"keys restored: {totals['back']} deleted since, {totals['changed']} changed since;"
         f" keys deleted: {totals['deleted']}"
     )
+    notes = (f"what the cluster held before is in {before}",)
     return report(
-        "keel.restore/1",
-        text if counts else "already so",
-        **totals,
-        before=str(before),
-        notes=(f"what the cluster held before is in {before}",),
+        "keel.restore/1", text if counts else "already so", **totals, before=before, notes=notes
     )

@@ -74,7 +74,12 @@ def credentials(
         raise UsageError("--run goes with --owner", command=COMMAND)
     if not any(chosen):
         return _list(host, name)
-    name = _require_name(name)
+    if name is None:
+        raise UsageError("name the program", command=COMMAND)
+    try:
+        name = parse_name(name)
+    except ValueError as error:
+        raise UsageError(str(error), command=COMMAND) from error
     if bundle:
         return _from_bundle(host, name, bundle, passphrase_file, out or absolute(name))
     node, answer = store.require(host), partial(report, "keel.credential/1")
@@ -128,26 +133,10 @@ def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to
 
 
 def _document(program: credentialcommands.ListedProgram) -> dict[str, Any]:
-    return {
-        "member": program.member,
-        "name": program.name,
-        "serial": program.serial,
-        "not_after": program.not_after,
-        "owner": program.owner,
-        "run": program.run,
-        **_files(program.path),
-    }
+    names = ("member", "name", "serial", "not_after", "owner", "run")
+    return {name: getattr(program, name) for name in names} | _files(program.path)
 
 
 def _files(directory: Path | None) -> dict[str, Any]:
     names = {"certificate": programs.CERTIFICATE, "key": programs.KEY, "ca": programs.TRUST}
     return {kind: str(directory / name) for kind, name in names.items() if directory}
-
-
-def _require_name(name: str | None) -> str:
-    if name is None:
-        raise UsageError("name the program", command=COMMAND)
-    try:
-        return parse_name(name)
-    except ValueError as error:
-        raise UsageError(str(error), command=COMMAND) from error

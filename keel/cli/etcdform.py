@@ -11,7 +11,7 @@ from keel.errors import Exit, UsageError
 from keel.mesh.etcdcluster import addlearners, reset as reset_flow, upgrade as upgrade_flow
 from keel.mesh.etcdform import form as form_flow, preflight
 from keel.mesh.node import store
-from keel.outcome import Done, Plan, Waiting, exit_of
+from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
 
 
@@ -49,7 +49,6 @@ def form(
     if dry_run:
         return _preview(form_flow.preview(host, without=without))
     outcome = form_flow.form(host, without=without)
-    missing = () if isinstance(outcome, Done) else outcome.missing
     shows = "`keel mesh etcd status` shows the cluster"
     hint = shows if isinstance(outcome, Done) else outcome.remedy
     changed = outcome.changed if isinstance(outcome, Done) else ()
@@ -58,10 +57,10 @@ def form(
         "keel.form/1",
         changes_text(changed) if isinstance(outcome, Done) else "not done yet",
         changed=changed,
-        missing=missing,
+        missing=outcome.missing,
         waiting=render.waiting_rows(waiting),
-        notes=(*missing, *(wait.text for wait in waiting), f"hint: {hint}"),
-        exit=exit_of(outcome),
+        notes=(*outcome.missing, *(wait.text for wait in waiting), f"hint: {hint}"),
+        exit=outcome.exit,
     )
 
 
@@ -114,7 +113,7 @@ def reset(
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))
     cluster = reset_flow.reset(host, node, dead)
-    keys = "all" if cluster.keys is None else f"{cluster.keys}"
+    keys = "all" if cluster.keys is None else cluster.keys
     return report(
         "keel.reset/1",
         f"etcd serves again, with {keys} keys and this member alone",

@@ -11,14 +11,14 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.membership import records
 from keel.mesh.node import store
 from keel.mesh.reconcile import tend
-from keel.mesh.rotation import phases, signer
+from keel.mesh.rotation import signer
+from keel.mesh.rotation.phases import Phase, RotationStatus
 from keel.outcome import Plan
 from keel.ports import Host
 
 COMMAND = "keel mesh etcd rotate-ca"
 START, DROP_OLD, ROLLBACK = "start", "drop-old", "rollback"
 SCHEMA = "keel.rotation/1"
-POLL_SECONDS = 0.5
 FOLLOW = flag("--follow", "stay until it is a person's turn, or over")
 
 
@@ -66,17 +66,15 @@ def rotate_ca(
     rotation = (
         _follow(host) if follow and not dry_run else signer.fetch_status(host, store.require(host))
     )
-    if rotation.phase is phases.Phase.IDLE and (step is None or dry_run):
+    if rotation.phase is Phase.IDLE and (step is None or dry_run):
         plan = signer.preview(host, store.require(host), kind)
-        return _with_plan(rotation, _idle_text(rotation), START, plan)
+        again = rotation.record is not None and rotation.record.direction is records.Direction.BACK
+        suffix = " again, as before the last rotation" if again else ""
+        text = f"no rotation is open: root g{_generation(rotation)} signs{suffix}"
+        return _with_plan(rotation, text, START, plan)
     if dry_run and step is not None:
-        return _with_plan(
-            rotation,
-            _text(rotation),
-            step,
-            signer.ENDS[step],
-            notes=(f"hint: {signer.NEXT[rotation.phase]}",),
-        )
+        hint = f"hint: {signer.NEXT[rotation.phase]}"
+        return _with_plan(rotation, _text(rotation), step, signer.ENDS[step], hint)
     return _report(rotation)
 
 
@@ -94,7 +92,7 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     return _report(_follow(host) if follow else signer.fetch_status(host, store.require(host)))
 
 
-def _follow(host: Host) -> phases.RotationStatus:
+def _follow(host: Host) -> RotationStatus:
     """Run tend passes until the rotation is over or needs the operator."""
     while True:
         rotation = signer.fetch_status(host, store.require(host))
@@ -105,33 +103,16 @@ def _follow(host: Host) -> phases.RotationStatus:
         host.console.waiting(f"{rotation.phase.value}{left and ': '}{left}")
         with suppress(LockHeld):  # another pass is at work with it already
             tend.tend(host)
-        host.clock.sleep(POLL_SECONDS)
+        host.clock.sleep(0.5)
 
 
-def _with_plan(
-    rotation: phases.RotationStatus,
-    text: str,
-    step: str,
-    plan: Plan,
-    *,
-    notes: tuple[str, ...] = (),
-) -> Report:
-    return report(
-        SCHEMA,
-        f"{text}\n`{COMMAND} {step}` would do this:\n{render.plan_text(plan)}",
-        **_fields(rotation),
-        steps=render.plan_fields(plan)["steps"],
-        notes=notes,
-    )
+def _with_plan(rotation: RotationStatus, text: str, step: str, plan: Plan, *notes: str) -> Report:
+    text += f"\n`{COMMAND} {step}` would do this:\n{render.plan_text(plan)}"
+    steps = render.plan_fields(plan)["steps"]
+    return report(SCHEMA, text, **_fields(rotation), steps=steps, notes=notes)
 
 
-def _idle_text(rotation: phases.RotationStatus) -> str:
-    again = rotation.record is not None and rotation.record.direction is records.Direction.BACK
-    suffix = " again, as before the last rotation" if again else ""
-    return f"no rotation is open: root g{_generation(rotation)} signs{suffix}"
-
-
-def _report(rotation: phases.RotationStatus) -> Report:
+def _report(rotation: RotationStatus) -> Report:
     return report(
         SCHEMA,
         _text(rotation),
@@ -140,7 +121,7 @@ def _report(rotation: phases.RotationStatus) -> Report:
     )
 
 
-def _text(rotation: phases.RotationStatus) -> str:
+def _text(rotation: RotationStatus) -> str:
     lines = [f"phase: {rotation.phase.value}"]
     if rotation.record is not None:
         lines.append(f"since: {codec.time_text(rotation.record.time)}")
@@ -151,11 +132,11 @@ def _text(rotation: phases.RotationStatus) -> str:
     return "\n".join(lines)
 
 
-def _generation(rotation: phases.RotationStatus) -> int:
+def _generation(rotation: RotationStatus) -> int:
     return 1 if rotation.record is None else rotation.record.signs
 
 
-def _fields(rotation: phases.RotationStatus) -> dict[str, Any]:
+def _fields(rotation: RotationStatus) -> dict[str, Any]:
     waiting = rotation.waiting
     commands = [{"command": wait.remedy or None} for wait in waiting]
     return {

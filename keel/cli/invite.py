@@ -14,6 +14,7 @@ from keel.mesh.lifecycle import inviter
 from keel.mesh.node import specfile, store
 from keel.ports import Deadline, Host
 
+COMMAND = "keel mesh invite"
 DEFAULT_LIFE = "24h"
 UNITS = {"s": 1, "m": 60, "h": 3600}
 
@@ -24,9 +25,7 @@ UNITS = {"s": 1, "m": 60, "h": 3600}
         flag("--wait", "wait until the new node has joined"),
         flag("--list", "show the invites known here"),
         argument(
-            "--cancel",
-            "ID",
-            "end the invite whose ID begins so; a node that claimed it is removed",
+            "--cancel", "ID", "end the invite whose ID begins so; a node that claimed it is removed"
         ),
     ),
     argument(
@@ -45,7 +44,7 @@ def invite(
     it on as you would a password."""
     if life is not None and (list or cancel is not None):
         raise UsageError(
-            "--life is for a new invite; --list and --cancel make none", command="keel mesh invite"
+            "--life is for a new invite; --list and --cancel make none", command=COMMAND
         )
     if list:
         yield _list(host)
@@ -101,7 +100,5 @@ def _row(state: invitestate.InviteState, now: datetime) -> dict[str, str]:
 def parse_life(text: str) -> timedelta:
     match = re.fullmatch(r"([0-9]{1,6})([smh])", text)
     if not match:
-        raise UsageError(
-            "--life: a time is a number and s, m or h, as in 30m", command="keel mesh invite"
-        )
+        raise UsageError("--life: a time is a number and s, m or h, as in 30m", command=COMMAND)
     return timedelta(seconds=int(match[1]) * UNITS[match[2]])

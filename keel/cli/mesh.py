@@ -11,12 +11,7 @@ from keel.cli.commandtypes import Report, argument, changes, changes_text, flag,
 from keel.cli.remove import CONSENTS
 from keel.mesh import etcd
 from keel.mesh.etcdcluster import quorumpolicy
-from keel.mesh.lifecycle import (
-    create as create_flow,
-    joiner,
-    leave as leave_flow,
-    networkchange,
-)
+from keel.mesh.lifecycle import create as create_flow, joiner, leave as leave_flow, networkchange
 from keel.mesh.monitoring import commandlog
 from keel.mesh.node import clockcheck, specfile, store
 from keel.mesh.reconcile import damage
@@ -118,15 +113,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
             else f"nobody was reached of {silent}: whichever of them still lists this"
             f" node takes it out with `keel mesh remove {name}`"
         )
-    root = None if left.root is None else str(left.root)
-    return report(
-        "keel.leave/1",
-        changes_text(done.changed),
-        told=left.told,
-        not_told=left.not_told,
-        root=root,
-        notes=notes,
-    )
+    return report("keel.leave/1", changes_text(done.changed), **asdict(left), notes=notes)
 
 
 @changes("keel mesh up")

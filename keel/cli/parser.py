@@ -71,7 +71,10 @@ def parse(tree: Group, argv: Sequence[str]) -> Invocation:
     if unknown:
         refuse_token(" ".join(unknown))
         raise suggest.unknown_arguments(path, unknown, parser.long_options())
-    _refuse_empty(parser, argv)
+    # An unset shell variable must not pass for an omitted option: that may be another command.
+    for previous, word in pairwise(("", *argv)):
+        if not word or re.fullmatch("--[^=]*=", word):
+            parser.error(f"nothing stands after `{word or previous}`: is a variable not set?")
     if isinstance(node, Group):
         parser.error(f"`{path}` needs a command after it: {_names(node)}")
     options = vars(values)
@@ -89,13 +92,6 @@ def _pop_options(words: list[str]) -> list[str]:
 
 def _names(group: Group) -> str:
     return ", ".join(child.name for child in group.children)
-
-
-def _refuse_empty(parser: Parser, argv: Sequence[str]) -> None:
-    """An unset shell variable must not pass for an omitted option: that may be another command."""
-    for previous, word in pairwise(("", *argv)):
-        if not word or re.fullmatch("--[^=]*=", word):
-            parser.error(f"nothing stands after `{word or previous}`: is a variable not set?")
 
 
 def refuse_token(text: str) -> None:

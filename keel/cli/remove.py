@@ -16,7 +16,7 @@ from keel.mesh.etcdcluster import quorumpolicy
 from keel.mesh.lifecycle import networkchange, removalpolicy, remove as remove_flow, trust
 from keel.mesh.node import pendingchange, specfile
 from keel.mesh.wireguard import commitconfirm
-from keel.outcome import Incomplete, exit_of
+from keel.outcome import Incomplete
 from keel.ports import Host
 
 CONSENTS = (
@@ -98,7 +98,7 @@ def report_pending(outcome: Incomplete[pendingchange.PendingChange]) -> Report:
         waiting=outcome.missing,
         undone_at=outcome.value.ends,
         notes=(*outcome.missing, f"hint: {outcome.remedy}"),
-        exit=exit_of(outcome),
+        exit=outcome.exit,
     )
 
 
@@ -109,9 +109,7 @@ def _exit_status(removed: remove_flow.Removed) -> Exit:
 
 def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
     """How far the removal has got, and what is left to do."""
-    lines = []
-    if removed.votes:
-        lines.append(removed.votes)
+    lines = [removed.votes] if removed.votes else []
     if removed.told:
         lines.append(f"told {', '.join(removed.told)}")
     if removed.not_told:

@@ -36,8 +36,7 @@ def error_document(error: KeelError) -> dict[str, str]:
     if isinstance(error, Refused):
         document["rule"] = error.rule
     if isinstance(error, PeerError):
-        document["member"] = error.member
-        document["rule"] = error.reason
+        document |= {"member": error.member, "rule": error.reason}
     return document
 
 
@@ -67,7 +66,7 @@ def table(headers: Sequence[str], rows: Iterable[Iterable[object] | Mapping[str,
 
 
 def plan_text(plan: Plan) -> str:
-    lines = [f"{step.action} {step.subject}: {step.why}" for step in plan.steps]
+    lines = [step.text for step in plan.steps]
     lines += [f"waits for {item.waiting_for}: {item.why}" for item in plan.waiting]
     return "\n".join(lines) if lines else "nothing to do"
 

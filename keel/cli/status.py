@@ -7,6 +7,7 @@ from typing import Any
 from keel.cli import render
 from keel.cli.commandtypes import Report, flag, reads
 from keel.errors import Exit
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status as status_flow, statusdocument
 from keel.mesh.node import selfrecord, specfile
 from keel.ports import Host
@@ -37,7 +38,7 @@ def etcd_status(host: Host) -> Report:
 def collect_document(host: Host) -> statusdocument.Document:
     """Collect the status of the mesh and of etcd, as the document keel.status/1."""
     spec = specfile.load(host)
-    mesh, etcd = status_flow.collect_all(host, spec)
+    mesh, etcd = status_flow.collect_from(State(host, spec=spec))
     capability = selfrecord.own_capability(host, spec)
     return statusdocument.document(spec, mesh, etcd, capability, host.clock.now())
 

@@ -1,10 +1,12 @@
 """`keel mesh sync`."""
 
+from msgspec.structs import asdict
+
 from keel.cli import render
 from keel.cli.commandtypes import Report, changes, report
 from keel.mesh.node import specfile
 from keel.mesh.reconcile import damage, sync as sync_flow
-from keel.outcome import Incomplete, exit_of
+from keel.outcome import Incomplete
 from keel.ports import Host
 
 
@@ -18,18 +20,17 @@ def sync(host: Host, *, dry_run: bool) -> Report:
         host, lambda: sync_flow.sync(host, specfile.read_or_recover(host))
     )
     value = outcome.value
-    missing = outcome.missing if isinstance(outcome, Incomplete) else ()
-    notes = (*missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()
-    if value.reached or missing:
+    notes = (*outcome.missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()
+    if value.reached or outcome.missing:
         reached = f"reached {', '.join(value.reached) or 'nobody'}"
     else:
         reached = "there is no other member to be asked"
+    text = f"{reached}; {value.learned} new records"
     return report(
         "keel.sync/1",
-        f"{reached}; {value.learned} new records",
-        reached=value.reached,
-        learned=value.learned,
-        missing=missing,
+        text,
+        **asdict(value),
+        missing=outcome.missing,
         notes=notes,
-        exit=exit_of(outcome),
+        exit=outcome.exit,
     )

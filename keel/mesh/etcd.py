@@ -49,9 +49,7 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
         return ()  # it became capable later: the others have to agree, by `keel mesh etcd form`
     before = state.intermediate
     with store.locked(host):
-        signing.make_root(host, node)
-        statement = files.load_signer_statement(host) or b""
-        node, _ = store.merge_locked(host, store.require(host), (statement,))
+        node = signing.publish_first_root(host)
     enrol.grant_self(host, node)
     return () if before else ("etcd/root g1 created",)
 

@@ -73,8 +73,8 @@ class GatewayClient:
         """`credential` is a PEM file with certificate and key, to use instead of keel's."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         presented = credential or self._files.client
-        with self._connect(self._ports.client, presented, deadline) as connection:
-            answer = self._call(connection, "maintenance/status", {}, deadline, StatusAnswer)
+        with self._connect(self._ports.client, presented, deadline) as sock:
+            answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
         return answer.to_status()
 
     def look(self, *, timeout_seconds: float = 20.0) -> EtcdStatus:
@@ -82,20 +82,19 @@ class GatewayClient:
         deadline = Deadline.after(self._clock, timeout_seconds)
         status, members = None, None
         try:
-            with self._connect(self._ports.client, self._files.client, deadline) as connection:
-                answer = self._call(connection, "maintenance/status", {}, deadline, StatusAnswer)
+            with self._connect(self._ports.client, self._files.client, deadline) as sock:
+                answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
                 status = answer.to_status()
                 if status.leader and not status.learner:
                     path, request = "cluster/member/list", {"linearizable": True}
-                    members = self._call(connection, path, request, deadline, Answer).members
+                    members = self._call(sock, path, request, deadline, Answer).members
         except EtcdError:
             if status is None:
                 raise
         return replace(status, members=members)
 
     def members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
-        """Linearizable."""
-        # not linearizable by default: a learner that was just added could be missing
+        """Linearizable, unlike etcd's default: a learner that was just added could be missing."""
         return self._post("cluster/member/list", {"linearizable": True}, timeout_seconds).members
 
     def listed(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
@@ -117,8 +116,7 @@ class GatewayClient:
 
     def move_leader(self, member_id: int) -> None:
         """Transfer the leadership to that voter. Only the leader accepts this call."""
-        request = {"targetID": str(member_id)}
-        self._post("maintenance/transfer-leadership", request)
+        self._post("maintenance/transfer-leadership", {"targetID": str(member_id)})
 
     def disarm(
         self, member_id: int, alarm: Alarm = Alarm.CORRUPT, *, timeout_seconds: float = 20.0
@@ -147,8 +145,7 @@ class GatewayClient:
         return DataHash(revision=revision, compacted=compacted, hash=answer.hash)
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 20.0) -> None:
-        request = {"key": key, "value": value}
-        self._post("kv/put", request, timeout_seconds)
+        self._post("kv/put", {"key": key, "value": value}, timeout_seconds)
 
     def get(self, key: bytes, *, timeout_seconds: float = 20.0) -> bytes | None:
         """Linearizable."""
@@ -157,8 +154,7 @@ class GatewayClient:
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
         """Revision 0 is the newest. Linearizable unless `local`."""
-        every = {"key": b"\0", "range_end": b"\0"}
-        request = {**every, "count_only": True, "serializable": local}
+        request = {"key": b"\0", "range_end": b"\0", "count_only": True, "serializable": local}
         answer = self._post("kv/range", {**request, "revision": str(revision)})
         return KeyCount(revision=revision or answer.header.revision, count=answer.count)
 
@@ -190,8 +186,8 @@ class GatewayClient:
         """Whether this etcd ever saw a leader, asked on the peer port: the client port is silent
         until the first one."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._connect(self._ports.peer, self._files.member, deadline) as connection:
-            answer = self._exchange(connection, deadline, Answer, "GET /version")
+        with self._connect(self._ports.peer, self._files.member, deadline) as sock:
+            answer = self._exchange(sock, deadline, Answer, "GET /version")
         # the first leader writes the cluster's version into the log; it stays there
         return answer.etcdcluster not in ("", NOT_DECIDED)
 
@@ -227,7 +223,7 @@ class GatewayClient:
         address = (self._address.compressed, port)
         with (
             _network_errors(f"no handshake with {self._address}"),
-            socket.create_connection(address, self._left(deadline)) as plain,
+            socket.create_connection(address, deadline.timeout(self._clock)) as plain,
             context.wrap_socket(plain) as secured,
         ):
             leaf = secured.getpeercert(binary_form=True) or b""
@@ -235,20 +231,20 @@ class GatewayClient:
 
     def _post(self, path: str, request: Json, timeout_seconds: float = 20.0) -> Answer:
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._connect(self._ports.client, self._files.client, deadline) as connection:
-            return self._call(connection, path, request, deadline, Answer)
+        with self._connect(self._ports.client, self._files.client, deadline) as sock:
+            return self._call(sock, path, request, deadline, Answer)
 
     def _call(
-        self, connection: ssl.SSLSocket, path: str, request: Json, deadline: Deadline, kind: type[T]
+        self, sock: ssl.SSLSocket, path: str, request: Json, deadline: Deadline, kind: type[T]
     ) -> T:
         body = msgspec.json.encode(request).decode()  # bytes become base64
-        return self._exchange(connection, deadline, kind, f"POST /v3/{path}", body)
+        return self._exchange(sock, deadline, kind, f"POST /v3/{path}", body)
 
     @contextmanager
     def _connect(self, port: int, credential: Path, deadline: Deadline) -> Iterator[ssl.SSLSocket]:
         address, context = self._address.compressed, self._context(credential)
         with _network_errors(f"no answer from {self._address}"):
-            timeout = min(CONNECT_SECONDS, self._left(deadline))
+            timeout = min(CONNECT_SECONDS, deadline.timeout(self._clock))
             with (
                 socket.create_connection((address, port), timeout=timeout) as plain,
                 context.wrap_socket(plain, server_hostname=address) as secured,
@@ -256,14 +252,9 @@ class GatewayClient:
                 yield secured
 
     def _exchange(
-        self,
-        connection: ssl.SSLSocket,
-        deadline: Deadline,
-        kind: type[T],
-        what: str,
-        body: str = "",
+        self, sock: ssl.SSLSocket, deadline: Deadline, kind: type[T], what: str, body: str = ""
     ) -> T:
-        left = self._left(deadline)
+        left = deadline.timeout(self._clock)
         head = (
             f"{what} HTTP/1.0",  # with 1.1, long answers would be chunked
             "Connection: keep-alive",
@@ -271,18 +262,12 @@ class GatewayClient:
             f"Content-Length: {len(body)}",
             f"Grpc-Timeout: {round(left * GRPC_SHARE * 1000)}m",
         )
-        connection.settimeout(left)
-        connection.sendall("\r\n".join((*head, "", body)).encode("ascii"))
-        status, raw = read_answer(connection, self._clock, deadline, max_bytes=MAX_ANSWER_BYTES)
+        sock.settimeout(left)
+        sock.sendall("\r\n".join((*head, "", body)).encode("ascii"))
+        status, raw = read_answer(sock, self._clock, deadline, max_bytes=MAX_ANSWER_BYTES)
         if status != 200:
             raise parse_error(status, raw)
         return parse_answer(raw, kind)
-
-    def _left(self, deadline: Deadline) -> float:
-        left = deadline.remaining(self._clock)
-        if left <= 0.0:
-            raise TimeoutError
-        return left
 
     def _context(self, credential: Path) -> ssl.SSLContext:
         """A new one for each call: certificates are renewed while keel runs."""

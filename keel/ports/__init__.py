@@ -57,6 +57,12 @@ class Deadline(Struct, frozen=True):
     def remaining(self, clock: Clock) -> float:
         return max(0.0, self.at - clock.monotonic())
 
+    def timeout(self, clock: Clock) -> float:
+        """The time left, for a socket, to which zero would mean non-blocking."""
+        if not (left := self.remaining(clock)):
+            raise TimeoutError
+        return left
+
     def passed(self, clock: Clock) -> bool:
         return self.remaining(clock) <= 0.0
 

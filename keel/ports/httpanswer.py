@@ -24,10 +24,7 @@ def read_answer(
     answer is late, cut short or not HTTP."""
 
     def receive() -> bytes:
-        left = deadline.remaining(clock)
-        if not left:
-            raise TimeoutError
-        sock.settimeout(left)
+        sock.settimeout(deadline.timeout(clock))
         return sock.recv(1 << 16)
 
     data = bytearray()

@@ -7,12 +7,10 @@ from msgspec import Struct
 from keel.types import Capability, Endpoint, Mode, NodeName
 
 DEFAULT_INTERFACE = "keel0"
-DEFAULT_PORT = 51820
 MIN_MTU = 1280
 """IPv6 does not work on a link below it."""
 MAX_MTU = 1420
 """1500 less WireGuard's 80 bytes over IPv6; more would be cut on every underlay we know."""
-DEFAULT_KEEPALIVE = 10
 MAX_ENDPOINTS = 8
 MIN_QUOTA_MB, MAX_QUOTA_MB = 64, 8192
 """Less would be full at once; more is beyond what etcd's makers advise."""
@@ -50,11 +48,11 @@ class Node(Struct, frozen=True, kw_only=True):
 
 class WireGuardSpec(Struct, frozen=True, kw_only=True):
     interface: str = DEFAULT_INTERFACE
-    port: int = DEFAULT_PORT
+    port: int = 51820
     mtu: int = MIN_MTU
     endpoints: tuple[Endpoint, ...] = ()
     """Empty: this host's own global addresses with `port`."""
-    keepalive: int = DEFAULT_KEEPALIVE
+    keepalive: int = 10
 
 
 class Network(Struct, frozen=True, kw_only=True):

@@ -6,7 +6,6 @@
      without an idle one the new one waits a second for room and is closed then.
 (S3) A request costs a token of its source's bucket and one of everybody's, before it is looked at.
 (S4) From a temporary address there is `/v1/join` and nothing else.
-(S5) The cache of secrets is cleared before an answer is sent.
 """
 
 import contextlib

@@ -43,9 +43,7 @@ def end_dead(
     table = root / "proc/net/tcp6"
     with disk_errors(table):
         text = table.read_text()
-    return tuple(
-        connection for connection in find_dead(text, prefix, port) if _kill(proc, connection)
-    )
+    return tuple(dead for dead in find_dead(text, prefix, port) if _kill(proc, dead))
 
 
 def _kill(proc: Processes, connection: Connection) -> bool:

@@ -48,8 +48,7 @@ class EtcdUnit:
         return not packaged and self._files.exists(self._paths.etcd_program)
 
     def lay(self, files: Mapping[str, Secret]) -> tuple[str, ...]:
-        """Install exactly these files in /etc/etcd/keel, each atomically; the names that
-        changed."""
+        """Install exactly these files in /etc/etcd/keel, each atomically; the changed names."""
         directory = self._paths.etcd_config
         self._files.make_dir(directory, mode=0o700, owner=OWNER)
         changed = [name for name in self._files.names(directory) if name not in files]

@@ -11,14 +11,8 @@ class SystemRandom:
 
     def rsa_key(self, bits: int) -> Secret:
         """A new RSA key as PKCS #8 PEM; takes seconds."""
-        from cryptography.hazmat.primitives import serialization  # sync does without it
-        from cryptography.hazmat.primitives.asymmetric import rsa
+        from cryptography.hazmat.primitives.asymmetric import rsa  # sync does without it
 
-        key = rsa.generate_private_key(public_exponent=65537, key_size=bits)
-        return Secret(
-            key.private_bytes(
-                serialization.Encoding.PEM,
-                serialization.PrivateFormat.PKCS8,
-                serialization.NoEncryption(),
-            )
-        )
+        from keel.mesh.etcdpki.certs import key_pem
+
+        return key_pem(rsa.generate_private_key(public_exponent=65537, key_size=bits))

@@ -4,7 +4,6 @@ The format: MAGIC, a sealed box with the file's own key, a secretstream header, 
 pieces, the last one tagged as final. Truncation, reordering and changes are detected.
 """
 
-import base64
 from collections.abc import Iterator
 from typing import BinaryIO
 
@@ -12,6 +11,7 @@ import nacl.exceptions
 from nacl import bindings, public
 
 from keel.errors import BadSignature
+from keel.mesh.membership.keypairs import seal
 from keel.types import Secret, WgKey
 
 MAGIC = b"keel sealed 1\n"
@@ -28,8 +28,7 @@ def encrypt(source: BinaryIO, target: BinaryIO, recipient: WgKey) -> None:
     key = bindings.crypto_secretstream_xchacha20poly1305_keygen()
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     header = bindings.crypto_secretstream_xchacha20poly1305_init_push(state, key)
-    sealed = public.SealedBox(public.PublicKey(base64.b64decode(recipient))).encrypt(key)
-    target.write(MAGIC + sealed + header)
+    target.write(MAGIC + seal(recipient, key) + header)
     for piece, last in _pieces(source, PIECE):
         tag = FINAL if last else MESSAGE
         target.write(bindings.crypto_secretstream_xchacha20poly1305_push(state, piece, None, tag))
@@ -56,9 +55,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> None:
 def _pieces(source: BinaryIO, size: int) -> Iterator[tuple[bytes, bool]]:
     """Each piece, and whether it is the last; an empty file has one."""
     piece = source.read(size)
-    while True:
-        following = source.read(size)
-        yield piece, not following
-        if not following:
-            return
+    while following := source.read(size):
+        yield piece, False
         piece = following
+    yield piece, True

@@ -25,7 +25,15 @@ class SnapshotDisk:
         """Sync the file; whether it ends with its own SHA-256, as etcd's snapshots do."""
         with disk_errors(path), open_descriptor(path, os.O_RDONLY) as descriptor:
             os.fsync(descriptor)
-            return _ends_with_digest(descriptor)
+            size = os.fstat(descriptor).st_size
+            left = size - DIGEST_BYTES
+            if left <= 0 or size % BLOCK_BYTES != DIGEST_BYTES:
+                return False
+            digest = hashlib.sha256()
+            while left and (piece := os.read(descriptor, min(PIECE, left))):
+                digest.update(piece)
+                left -= len(piece)
+            return os.read(descriptor, DIGEST_BYTES) == digest.digest()
 
     def finish(self, path: Path) -> None:
         """Append its SHA-256 to a closed database, which makes it a snapshot."""
@@ -64,15 +72,3 @@ class SnapshotDisk:
     def size(self, path: Path) -> int:
         with disk_errors(path):
             return path.lstat().st_size
-
-
-def _ends_with_digest(descriptor: int) -> bool:
-    size = os.fstat(descriptor).st_size
-    left = size - DIGEST_BYTES
-    if left <= 0 or size % BLOCK_BYTES != DIGEST_BYTES:
-        return False
-    digest = hashlib.sha256()
-    while left and (piece := os.read(descriptor, min(PIECE, left))):
-        digest.update(piece)
-        left -= len(piece)
-    return os.read(descriptor, DIGEST_BYTES) == digest.digest()

@@ -109,10 +109,8 @@ def _comes_up(properties: Mapping[str, str]) -> bool:
         return False
     if properties.get("ActiveState") == "activating":
         return properties.get("SubState") in _STARTS
-    return properties.get("ActiveState") == "inactive" and properties.get("Job", "") not in (
-        "",
-        "0",
-    )
+    queued = properties.get("Job", "") not in ("", "0")
+    return queued and properties.get("ActiveState") == "inactive"
 
 
 def _timer_of(unit: str) -> str:

@@ -21,7 +21,7 @@ from keel.mesh.channel.messages import Message
 from keel.mesh.etcdmsg import AskPlace, PlaceAnswer
 from keel.mesh.handlers import dispatch
 from keel.mesh.handlers.dispatch import Handlers
-from keel.mesh.membership import roster
+from keel.mesh.membership import dsse, roster
 from keel.system.channelserver import HttpReply
 from keel.system.clock import SystemClock
 from keel.system.locks import Flocks
@@ -114,7 +114,9 @@ class Door:
             nonce=Nonce(f"{next(NUMBERS):032x}"),
             body=codec.to_json(body),
         )
-        return messages.seal_message(message, self._nodes[sender].identity.signing)
+        return dsse.encode(
+            dsse.seal(messages.MESSAGE_KIND, message, self._nodes[sender].identity.signing)
+        )
 
 
 @pytest.fixture(scope="module")

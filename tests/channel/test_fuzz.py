@@ -98,7 +98,11 @@ class Generator:
             nonce=self._nonce(),
             body=body,
         )
-        return b.address, HELLO_PATH, messages.seal_message(message, b.identity.signing)
+        return (
+            b.address,
+            HELLO_PATH,
+            dsse.encode(dsse.seal(messages.MESSAGE_KIND, message, b.identity.signing)),
+        )
 
     def _join(self, invite):
         return invite.address, JOIN_PATH, sealed(self._request(invite), JOINER, self._keys(invite))

@@ -14,7 +14,6 @@ from keel.mesh.channel.messages import (
     message_hash,
     open_reply,
     parse_body,
-    seal_reply,
 )
 from keel.mesh.channel.refusals import Refusal, plain, refusal_of
 from keel.mesh.membership import dsse
@@ -169,15 +168,27 @@ def test_a_refusal_that_a_flow_came_to_is_signed_as_well():
         "another server": (b"<html>", "reply-form"),
         "a plain no": (plain("channel-source", "who are you"), "channel-source"),
         "the message reflected": (ASKED, "reply-signature"),
-        "another signer": (seal_reply(_reply(), OTHER), "reply-signature"),
+        "another signer": (dsse.encode(dsse.seal(REPLY_KIND, _reply(), OTHER)), "reply-signature"),
         "no reply": (dsse.encode(dsse.seal(REPLY_KIND, Greeting(word="x"), ME)), "reply-form"),
-        "mesh": (seal_reply(_reply(mesh=MeshId("ff" * 16)), ME), "reply-other"),
-        "sender": (seal_reply(_reply(sender=SigningKey("00" * 32)), ME), "reply-other"),
-        "receiver": (seal_reply(_reply(receiver=ME.public), ME), "reply-other"),
-        "kind": (seal_reply(_reply(kind="roster"), ME), "reply-other"),
-        "to another message": (seal_reply(_reply(request="00" * 32), ME), "reply-other"),
-        "body": (seal_reply(_reply(body={"new": 1}), ME), "reply-body"),
-        "no body": (seal_reply(_reply(body=None), ME), "reply-body"),
+        "mesh": (
+            dsse.encode(dsse.seal(REPLY_KIND, _reply(mesh=MeshId("ff" * 16)), ME)),
+            "reply-other",
+        ),
+        "sender": (
+            dsse.encode(dsse.seal(REPLY_KIND, _reply(sender=SigningKey("00" * 32)), ME)),
+            "reply-other",
+        ),
+        "receiver": (
+            dsse.encode(dsse.seal(REPLY_KIND, _reply(receiver=ME.public), ME)),
+            "reply-other",
+        ),
+        "kind": (dsse.encode(dsse.seal(REPLY_KIND, _reply(kind="roster"), ME)), "reply-other"),
+        "to another message": (
+            dsse.encode(dsse.seal(REPLY_KIND, _reply(request="00" * 32), ME)),
+            "reply-other",
+        ),
+        "body": (dsse.encode(dsse.seal(REPLY_KIND, _reply(body={"new": 1}), ME)), "reply-body"),
+        "no body": (dsse.encode(dsse.seal(REPLY_KIND, _reply(body=None), ME)), "reply-body"),
     },
 )
 def test_an_answer_that_does_not_hold_is_told_by_its_reason(raw, reason):

@@ -15,6 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import Kind
+from keel.ports.etcdids import member_name
 from keel.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes
@@ -115,7 +116,7 @@ CERTIFICATES = (
     Defect(
         "intermediate that names another generation",
         "subject",
-        _intermediate(subject=certs.intermediate_name(make.ADDRESS, generation=2, number=1)),
+        _intermediate(subject=certs.common_name(f"{member_name(make.ADDRESS)} int g{2}-{1}")),
         {OPENSSL},
     ),
     Defect(

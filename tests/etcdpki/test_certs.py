@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs
+from keel.ports.etcdids import member_name
 from keel.types import Secret
 from tests.cases import cases
 from tests.etcdpki import make
@@ -176,7 +177,7 @@ def test_a_name_that_is_no_roots_has_no_generation(name):
 
 
 def test_names_carry_no_dot_and_fit():
-    label = certs.intermediate_name(make.ADDRESS, generation=999_999, number=999_999)
+    label = certs.common_name(f"{member_name(make.ADDRESS)} int g{999999}-{999999}")
     (part,) = label
     assert "." not in str(part.value)
     assert len(str(part.value)) <= 64

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status
 from keel.mesh.monitoring.etcdstatus import EtcdReport
 from keel.types import LOCALHOST
@@ -57,7 +58,7 @@ def grow(world: World, *names: str, rounds: int = 20) -> None:
 
 
 def status_of(world: World, name: str) -> EtcdReport:
-    return status.collect_all(world.host(name), world.spec(name))[1]
+    return status.collect_from(State(world.host(name), spec=world.spec(name)))[1]
 
 
 def waits(world: World, name: str) -> str:

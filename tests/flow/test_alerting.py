@@ -7,7 +7,7 @@ import pytest
 from keel import codec
 from keel.errors import ProcFailed
 from keel.mesh.etcdstate import Marker, files
-from keel.mesh.monitoring import notify, status, statusdocument
+from keel.mesh.monitoring import alertwatch, notify, status, statusdocument
 from keel.mesh.node import lastpass, removed
 from keel.outcome import Done, Incomplete, Result
 from keel.types import FormationId
@@ -215,7 +215,7 @@ def test_the_textfile_has_the_phase_the_ends_and_the_warnings(world):
     tend(world)
     now, found = world.host("a").clock.now().timestamp(), gauges(path)
     assert found["keel_etcd_phase", "ready"] == 1.0
-    assert found[(lastpass.TENDED,)] == pytest.approx(now, abs=2)
+    assert found[(alertwatch.TENDED,)] == pytest.approx(now, abs=2)
     assert found["keel_etcd_certificate_not_after_timestamp_seconds", "member"] > now
 
 

@@ -110,7 +110,7 @@ def test_a_failure_is_a_warning_until_one_succeeds(world):
     with pytest.raises(Refused, match="needs 512 MB of free disk"):
         step(world)
     world.tend("a")
-    seen, etcd = status.collect_all(world.host("a"), world.spec("a"))
+    seen, etcd = status.collect_from(State(world.host("a"), spec=world.spec("a")))
     found = statusdocument.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
     assert ("snapshot-failed", "warning") in [(one.code, one.severity) for one in found]
     world.net.nodes["a"].machine.free = 10 << 30
@@ -122,15 +122,15 @@ def test_one_that_failed_is_tried_again_after_an_hour_and_not_with_each_pass(wor
     node = world.net.nodes["a"]
     node.machine.free = 100 << 20
     pass_day(world)
-    failure = daily.load_failure(node.host)
+    failure = node.host.load(daily.Failure, node.host.paths.snapshot_failure)
     assert failure is not None
     for _ in range(5):
         world.net.clock.sleep(300)
         with pytest.raises(Refused):
             step(world)
-    assert daily.load_failure(node.host) == failure
+    assert node.host.load(daily.Failure, node.host.paths.snapshot_failure) == failure
     pass_day(world, hours=1)
-    again = daily.load_failure(node.host)
+    again = node.host.load(daily.Failure, node.host.paths.snapshot_failure)
     assert again.time > failure.time
 
 
@@ -185,7 +185,7 @@ def test_a_dry_run_that_is_refused_leaves_nothing_behind(world):
     world.net.nodes["a"].machine.free = 100 << 20
     with pytest.raises(Refused, match="needs 512 MB of free disk"):
         world.plan("a", daily.take)
-    assert daily.load_failure(host) is None
+    assert host.load(daily.Failure, host.paths.snapshot_failure) is None
     assert not host.files.exists(host.paths.snapshots)
 
 
@@ -336,7 +336,7 @@ def test_a_failure_dated_ahead_holds_no_snapshot_back(world):
         daily.take(node.host, world.spec("a"))
     node.clock.wrong_by, node.machine.free = timedelta(), 10 << 30
     pass_day(world)
-    assert daily.load_failure(node.host) is None
+    assert node.host.load(daily.Failure, node.host.paths.snapshot_failure) is None
 
 
 def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, places):

@@ -167,7 +167,7 @@ def answers(world, name, *, body, time):
             request=messages.message_hash(raw),
             body=body,
         )
-        return 200, messages.seal_reply(reply, node.identity.signing)
+        return 200, dsse.encode(dsse.seal(messages.REPLY_KIND, reply, node.identity.signing))
 
     world.net.nodes[name].handler = handle
 

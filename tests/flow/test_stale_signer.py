@@ -8,11 +8,10 @@ from keel.errors import Refused
 from keel.mesh.etcdca import revocation, signing, stalesigner
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdcluster import signercatchup
-from keel.mesh.etcdmsg import Tell, TellAnswer
+from keel.mesh.etcdmsg import TellAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Restored, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.handlers.dispatch import Request
 from keel.mesh.node import store
 from keel.outcome import Result
 from keel.types import LOCALHOST
@@ -207,8 +206,9 @@ def test_a_signer_with_a_wrong_clock_still_takes_what_its_members_can_show(world
     host, node, d = world.host("a"), world.loaded("a"), world.loaded("d")
     member = node.view.by_key(d.key)
     assert member is not None
-    asked = Request(host=world.host("d"), spec=world.spec("d"), node=d, member=member, body=Tell())
     with store.locked(host):
         stalesigner.suspend_signing(host)
-        signercatchup._merge_evidence(host, node, {member: signercatchup.give_evidence(asked)})
+        signercatchup._merge_evidence(
+            host, node, {member: signercatchup.own_evidence(world.host("d"))}
+        )
     assert live_grant(files.load_ledger(host), d.key) is not None

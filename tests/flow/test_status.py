@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 
 from keel.cli import status as cli
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import validation
 from keel.mesh.monitoring import status, statusdocument
 from keel.mesh.node import store
@@ -200,7 +201,9 @@ def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_t
     assert [one["code"] for one in found["warnings"]] == ["all-silent"]
     assert [one["state"] for one in found["members"]] == ["down", "down"]
     spec, now = world.spec("a"), world.net.clock.now()
-    held = statusdocument.warnings(spec, *status.collect_all(world.host("a"), spec), now)
+    held = statusdocument.warnings(
+        spec, *status.collect_from(State(world.host("a"), spec=spec)), now
+    )
     assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
 
 

@@ -12,6 +12,7 @@ from keel.mesh import etcdstate
 from keel.mesh.etcdcluster import memberlist
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdstate import Failure, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
@@ -380,7 +381,7 @@ def test_the_cluster_s_own_status_shows_what_failed(world):
 
 def seen_from_a(world):
     spec = world.spec("a")
-    return spec, *status.collect_all(world.host("a"), spec)
+    return spec, *status.collect_from(State(world.host("a"), spec=spec))
 
 
 def told(world, spec, seen, etcd):
@@ -419,7 +420,7 @@ def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
 def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
     data_lost_and_tended(world)
     spec = world.spec("c")
-    seen, etcd = status.collect_all(world.host("c"), spec)
+    seen, etcd = status.collect_from(State(world.host("c"), spec=spec))
     assert told(world, spec, seen, etcd) == [("etcd-down", SPARE)]
     (failure,) = etcd.failures
     other = replace(failure, code="odd", text="it is odd")

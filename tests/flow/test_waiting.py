@@ -2,6 +2,7 @@
 
 import pytest
 
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status
 from keel.mesh.monitoring.etcdstatus import Phase
 from tests.flow.world import World
@@ -16,7 +17,7 @@ def pair(tmp_path):
 
 
 def waits(world, name):
-    found = status.collect_all(world.host(name), world.spec(name))[1]
+    found = status.collect_from(State(world.host(name), spec=world.spec(name)))[1]
     return found.phase, found.waiting
 
 

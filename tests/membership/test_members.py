@@ -38,7 +38,7 @@ def test_then_its_newest_self_record_speaks():
     found = member("a", A, MESH.said("a", counter=2), newest)
     assert (found.lived, found.self_record and found.self_record.counter) == (3, 3)
     assert (found.capability, found.roots) == (Capability.ETCD, (key("b"),))
-    assert "self.v1" in found.versions
+    assert found.speaks("self")
 
 
 def test_two_self_records_of_one_counter_are_a_clone():

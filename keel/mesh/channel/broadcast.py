@@ -1,11 +1,18 @@
 """Messages to many members at once: pings, and new records."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 
 from keel.errors import KeelError, PeerError
-from keel.mesh.channel import exchange, rpc
-from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterAnswer, RosterRequest
+from keel.mesh.channel import rpc
+from keel.mesh.channel.exchange import (
+    HELLO,
+    ROSTER,
+    Hello,
+    HelloAnswer,
+    RosterAnswer,
+    RosterRequest,
+)
 from keel.mesh.channel.messages import Answered
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
@@ -37,23 +44,16 @@ def ping(
         padding = selfrecord.newest_of(node, member.key) if full else None
         hellos[member] = Hello(digest=digest, record=own or padding)
     return rpc.call_all(
-        host,
-        node,
-        hellos,
-        exchange.HELLO,
-        HelloAnswer,
-        timeout_seconds=timeout_seconds,
-        meanwhile=meanwhile,
+        host, node, hellos, HELLO, HelloAnswer, timeout_seconds=timeout_seconds, meanwhile=meanwhile
     )
 
 
 def small_only(
-    host: Host, node: Node, silent: Iterable[Member]
+    host: Host, node: Node, silent: Collection[Member]
 ) -> Mapping[Member, Answered[HelloAnswer]]:
     """The `silent` members that answer a small ping, but no full-size one. That is tried once more,
     since the link may just have come back."""
-    asked = tuple(silent)
-    replies = ping(host, node, asked, timeout_seconds=SMALL_PING_SECONDS) if asked else {}
+    replies = ping(host, node, silent, timeout_seconds=SMALL_PING_SECONDS) if silent else {}
     small = {member: answer for member, answer in replies.items() if isinstance(answer, Answered)}
     again = ping(host, node, small, full=True, timeout_seconds=SMALL_PING_SECONDS) if small else {}
     recovered = answered(again)
@@ -75,19 +75,18 @@ def time_answered(answer: object) -> datetime | None:
 def push_records(
     host: Host,
     node: Node,
-    members: Iterable[Member],
+    members: Collection[Member],
     records: tuple[bytes, ...],
     *,
     timeout_seconds: float = PUSH_SECONDS,
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names of the members that took the records, and of those that did not."""
-    members = tuple(members)
     names = sorted(member.display for member in members)
     if names:
         host.console.waiting(f"telling {', '.join(names)}")
     ask = RosterRequest(digest=roster.digest(node.roster), records=records)
     replies = rpc.poll(
-        host, node, members, ask, exchange.ROSTER, RosterAnswer, timeout_seconds=timeout_seconds
+        host, node, members, ask, ROSTER, RosterAnswer, timeout_seconds=timeout_seconds
     )
     reached = tuple(sorted(member.display for member in replies))
     return reached, tuple(name for name in names if name not in reached)

@@ -15,14 +15,6 @@ def mark_behind(host: Host) -> None:
         host.files.write(host.paths.behind, b"")
 
 
-def record_sync(host: Host, *, answered: int, asked: int) -> None:
-    """Record the outcome of a sync. A node that is alone has nobody to catch up with."""
-    if answered or not asked:
-        host.files.remove(host.paths.behind)
-    else:
-        mark_behind(host)
-
-
 def refuse_while_behind(host: Host, member: str) -> None:
     """While this node is catching up, start a sync and refuse the request."""
     if not host.files.exists(host.paths.behind):

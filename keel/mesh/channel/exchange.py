@@ -58,8 +58,7 @@ class RosterRequest(Struct, frozen=True, kw_only=True):
 
 
 class RosterAnswer(Struct, frozen=True, kw_only=True):
-    """The digest after the merge, the wanted records, and all hashes if the digests still
-    differ."""
+    """The digest after the merge, the wanted records, and all hashes if the digests differ."""
 
     digest: str
     records: tuple[bytes, ...] = ()

@@ -58,10 +58,6 @@ class Answered(Struct, Generic[T], frozen=True, kw_only=True):
     time: datetime
 
 
-def seal_message(message: Message, pair: SigningPair) -> bytes:
-    return dsse.encode(dsse.seal(MESSAGE_KIND, message, pair))
-
-
 def authenticate(raw: bytes, *, mesh: MeshId, sender: SigningKey | None, me: SigningKey) -> Message:
     """`sender` is the key that the source address belongs to, if any. The message is read before
     its signature is verified, but only to refuse it for the right reason."""
@@ -108,10 +104,6 @@ def parse_body(message: Message, *, serves: Mapping[str, type], now: datetime) -
         raise _bad("channel-body", f"the body makes no sense at {error.path}") from error
 
 
-def seal_reply(reply: Reply, pair: SigningPair) -> bytes:
-    return dsse.encode(dsse.seal(REPLY_KIND, reply, pair))
-
-
 def message_hash(raw: bytes) -> str:
     return hashlib.sha256(raw).hexdigest()
 
@@ -130,7 +122,7 @@ def answer(
         body=None if isinstance(body, Refusal) else codec.to_json(body),
         refusal=body if isinstance(body, Refusal) else None,
     )
-    return seal_reply(reply, pair)
+    return dsse.encode(dsse.seal(REPLY_KIND, reply, pair))
 
 
 def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answered[T]:

@@ -11,6 +11,7 @@ from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, ROSTER, ROSTER_PATH
 from keel.mesh.channel.limits import QUICK, Bound
 from keel.mesh.channel.messages import Answered, Message
+from keel.mesh.membership import dsse
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
@@ -109,7 +110,7 @@ def _seal(host: Host, node: Node, member: Member, kind: str, body: object) -> by
         nonce=host.nonce(),
         body=codec.to_json(body),
     )
-    return messages.seal_message(message, node.identity.signing)
+    return dsse.encode(dsse.seal(messages.MESSAGE_KIND, message, node.identity.signing))
 
 
 class Request(Struct, frozen=True, kw_only=True):

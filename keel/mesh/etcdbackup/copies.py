@@ -67,7 +67,11 @@ def copy(
     with host.locks.hold(
         host.paths.copy_lock, what="copying a snapshot of etcd", wait_seconds=COPY_SECONDS
     ):
-        newest = _newest(host)  # another run may have taken and copied one while this one waited
+        stored = snapshots.stored(host)
+        if not stored:
+            remedy = "`keel mesh etcd backup now` takes one"
+            raise Refused("snapshot-none", "this node has no snapshot of etcd yet", remedy)
+        newest = snapshots.newest(host) or stored[0].taken
         due, file = _lacking(wanted, load(host), newest), snapshots.path(host, newest)
         host.begin(*((True, "copy", _label(target), str(file)) for target in due))
         for name in host.files.names(host.paths.snapshots):
@@ -104,14 +108,6 @@ def refuse_failing(wanted: Backup, copied: Copies) -> None:
 
 def load(host: Host) -> Copies:
     return host.load(Copies, host.paths.snapshot_copies) or Copies()
-
-
-def _newest(host: Host) -> datetime:
-    stored = snapshots.stored(host)
-    if not stored:
-        remedy = "`keel mesh etcd backup now` takes one"
-        raise Refused("snapshot-none", "this node has no snapshot of etcd yet", remedy)
-    return snapshots.newest(host) or stored[0].taken
 
 
 def _label(target: SnapshotCopy) -> str:

@@ -35,7 +35,7 @@ def snapshot_daily(state: State) -> StepResult:
     if state.cluster.stage is not Stage.FORMED:
         return nothing(NAME, "no etcd runs here yet")
     wanted, copied = state.spec.backup, copies.load(host)
-    newest, failed = snapshots.newest(host), load_failure(host)
+    newest, failed = snapshots.newest(host), host.load(Failure, host.paths.snapshot_failure)
     may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
     is_due = may_try and is_turn(host, state.node) and _is_serving_voter(host)
     start = is_due or (newest is not None and copies.is_due(host, wanted, copied, newest))
@@ -86,10 +86,6 @@ def before_change(host: Host) -> None:
         host.console.say(f"no snapshot of etcd was taken first, {last}: {error.summary()}")
     else:
         host.console.say(f"etcd's data of now is in {snapshots.path(host, taken)}")
-
-
-def load_failure(host: Host) -> Failure | None:
-    return host.load(Failure, host.paths.snapshot_failure)
 
 
 def _is_serving_voter(host: Host) -> bool:

@@ -216,12 +216,10 @@ def _varint(value: int) -> bytes:
     return bytes((*encoded, value))
 
 
-def _table() -> Iterator[int]:
-    for byte in range(256):
-        crc = byte
-        for _ in range(8):
-            crc = (crc >> 1) ^ _CASTAGNOLI if crc & 1 else crc >> 1
-        yield crc
+def _table_entry(crc: int) -> int:
+    for _ in range(8):
+        crc = (crc >> 1) ^ _CASTAGNOLI if crc & 1 else crc >> 1
+    return crc
 
 
-_TABLE = tuple(_table())
+_TABLE = tuple(map(_table_entry, range(256)))

@@ -42,9 +42,7 @@ def inspect_data(host: Host) -> LogAnswer:
     """How far this member's data goes; etcd may run meanwhile, as long as it has no leader."""
     log, last = _read_log(host, host.paths.etcd_log)
     with (
-        host.locks.hold(
-            host.paths.snapshot_lock, what="a look into etcd's data", wait_seconds=LOCK_SECONDS
-        ),
+        snapshots.locked(host, "a look into etcd's data", LOCK_SECONDS),
         # a running etcd holds its database's lock, for which etcdutl would wait for ever
         _working_copy(host, host.paths.etcd_data / _DATABASE) as copy,
     ):
@@ -63,9 +61,7 @@ def inspect_data(host: Host) -> LogAnswer:
 
 def salvage(host: Host) -> Salvaged:
     """Make a snapshot of all of this member's data. Its etcd has to be stopped."""
-    with host.locks.hold(
-        host.paths.snapshot_lock, what="a snapshot of etcd's data", wait_seconds=LOCK_SECONDS
-    ):
+    with snapshots.locked(host, "a snapshot of etcd's data", LOCK_SECONDS):
         host.files.remove(host.paths.salvaged_data)  # left by an interrupted run
         _refuse_without_room(host)
         host.console.waiting("copying etcd's data")

@@ -7,6 +7,7 @@ their own, so that nothing else waits for one.
 import json
 import re
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -64,9 +65,7 @@ def take(
     """Take a snapshot and return its time; then delete those beyond `wanted`'s limits. After a
     failure only those are gone that had to make room."""
     deadline = Deadline.after(host.clock, timeout_seconds)
-    with host.locks.hold(
-        host.paths.snapshot_lock, what="taking a snapshot of etcd", wait_seconds=timeout_seconds
-    ):
+    with locked(host, "taking a snapshot of etcd", timeout_seconds):
         if not host.dry_run:  # first: leftovers may be what fills the disk
             _sweep(host)
             host.files.remove(host.paths.salvaged_data)
@@ -218,11 +217,14 @@ def _sweep(host: Host) -> None:
 
 def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
     """None also for a damaged note: the snapshot itself may be good."""
-    file = path(host, taken, NOTE)
     try:
-        return host.load(SnapshotNote, file)
+        return host.load(SnapshotNote, path(host, taken, NOTE))
     except StateCorrupt:
         return None
+
+
+def locked(host: Host, what: str, wait_seconds: float) -> AbstractContextManager[None]:
+    return host.locks.hold(host.paths.snapshot_lock, what=what, wait_seconds=wait_seconds)
 
 
 def _delete(host: Host, snapshots: Sequence[Snapshot]) -> None:

@@ -45,9 +45,8 @@ def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
     rows = [_local_row(host, node, name) for name in own]
     issued, why = _ask_list(host, node)
     others = [entry for entry in issued if entry.member != node.key or entry.name not in own]
-    programs = credentials.fetch_programs(
-        host, node, {entry.member for entry in others} - {node.key}
-    )
+    elsewhere = {entry.member for entry in others} - {node.key}
+    programs = credentials.fetch_programs(host, node, elsewhere)
     for entry in others:
         program = programs.get(entry.member, {}).get(entry.name)
         row = ListedProgram(
@@ -75,22 +74,17 @@ def provide(
                 f"{name} is used elsewhere, by `--out`",
                 "choose another name, or `--revoke` it first",
             )
-        directory, old_run = (
-            host.paths.installed_credential(name),
-            credentials.load_command(host, name),
-        )
+        directory = host.paths.installed_credential(name)
+        old_run = credentials.load_command(host, name)
         run = old_run if run is None else run
         is_new, changes = note.certificate is None, (note.owner, old_run) != (owner, run)
-        waiting = (
-            localetcd.until_clock_trusted(host, node, credentials.describe(name))
-            if is_new
-            else None
-        )
-        plan = Plan.of(
+        what = credentials.describe(name)
+        waiting = localetcd.until_clock_trusted(host, node, what) if is_new else None
+        host.begin(
             (is_new, "sign", name, "a certificate for a year, renewed every month"),
             (changes, "write", str(directory), f"certificate, key and roots, for {owner} alone"),
+            Plan(waiting=(waiting,) if waiting else ()),
         )
-        host.begin(replace(plan, waiting=(waiting,) if waiting else ()))
         if run != old_run:
             credentials.make_directory(host, name)
             host.files.write(directory / credentials.COMMAND, run.encode(), mode=credentials.MODE)
@@ -113,10 +107,7 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
         if waiting := localetcd.until_clock_trusted(host, node, credentials.describe(name)):
             raise _not_now(waiting)
         what = "a new directory with certificate, key and roots, root's alone"
-        host.begin(
-            (True, "sign", name, "a certificate for a year"),
-            (True, "write", str(to), what),
-        )
+        host.begin((True, "sign", name, "a certificate for a year"), (True, "write", str(to), what))
         key = files.new_key(host, signer.algorithm(State(host), programs=True))
         leaf = credentials.request_certificate(host, node, name, key)
         if isinstance(leaf, Waiting):

@@ -15,7 +15,7 @@ from cryptography import x509
 from msgspec import Struct
 from msgspec.structs import replace
 
-from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused, StateCorrupt
+from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcdca import credentialsigning
@@ -30,6 +30,7 @@ from keel.mesh.etcdstate.files import CredentialNote
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
+from keel.mesh.node import setaside
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Access, Host
@@ -213,10 +214,7 @@ def _install(host: Host, name: str, leaf: x509.Certificate, owner: str) -> None:
         del contents[KEY]  # keel's copy was lost: the installed key serves until the renewal
     for file, raw in contents.items():
         path = directory / file
-        try:
-            intact = host.files.read(path) == raw
-        except StateCorrupt:
-            intact = False
+        intact = setaside.readable(host, path) == raw
         if not intact or host.files.access(path) != Access(mode=MODE, owner=owner):
             require_user(host, name, owner)  # the account may have been deleted
             host.files.write(path, raw, mode=MODE, owner=owner)

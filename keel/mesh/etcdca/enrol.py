@@ -96,8 +96,7 @@ def relay(state: State) -> StepResult:
 
 
 def queue_relay(host: Host, claim: Claim) -> None:
-    """Queue a joiner's enrolment, if it needs relaying, before its invite is spent. Hold the
-    lock."""
+    """Queue a joiner's enrolment, if need be, before its invite is spent. Hold the lock."""
     if claim.enrolment is None or claim.etcd.grant is not None or State(host).authority:
         return
     entry = Queued(

@@ -67,8 +67,7 @@ def make(host: Host, name: str, source: Path, ask: Callable[[], Secret], to: Pat
 def _choose_root(
     host: Host, source: Path, export: SignerState
 ) -> tuple[Authority, tuple[x509.Certificate, ...]]:
-    """The root to sign with and the roots to trust: as this machine knows them, else as
-    exported."""
+    """The root to sign with and those to trust: as this machine knows them, else as exported."""
     exported = signerstate.authorities(export)
     known = tuple(root for root in files.load_roots(host) if certs.mesh_of(root) == export.mesh)
     if not known:

@@ -181,8 +181,7 @@ def handle_revoke(request: Request) -> RevokeAnswer:
 
 
 def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
-    """Have the signer revoke a removed member now, before its next tend. Returns the CRL's
-    number."""
+    """Have the signer revoke a removed member before its next tend. Returns the CRL's number."""
     what = "the revocation of a removed member's certificates"
     state = State(host, node)
     signer = signer_member(state)

@@ -144,9 +144,7 @@ def begin_new_root(host: Host, node: Node) -> None:
         node = current.node
         old = signer.signing_root(current) or current.roots[0]
         number = signerrecord.next_epoch(host, node)  # above the number of any earlier root
-        stalesigner.suspend_signing(
-            host
-        )  # sign nothing until every running etcd has loaded the new root
+        stalesigner.suspend_signing(host)  # until every running etcd has loaded the new root
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signerrecord.decide(host, node, signs=number, roots=(new.certificate, old))
     _announce(host)

@@ -69,9 +69,8 @@ def draft(
 
 
 def next_epoch(host: Host, node: Node) -> int:
-    return 1 + max(
-        [signer.signer_epoch(State(host)), *(body.epoch for body, _ in _published(node))]
-    )
+    published = (body.epoch for body, _ in _published(node))
+    return 1 + max([signer.signer_epoch(State(host)), *published])
 
 
 def draft_takeover(host: Host, node: Node, state: SignerState) -> bytes:

@@ -17,6 +17,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import claimed_members
 from keel.mesh.membership import dsse, records
+from keel.mesh.node import store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -36,6 +37,13 @@ def make_root(host: Host, node: Node) -> None:
     if files.load_signer_statement(host) is None:
         named = records.Generation(number=1, root=certs.fingerprint(authority.certificate))
         files.save_signer_statement(host, sign_statement(node, authority, 1, (named,)))
+
+
+def publish_first_root(host: Host) -> Node:
+    """Hold the lock, so that nobody sees the root without its roster record."""
+    node = store.require(host)
+    make_root(host, node)
+    return store.merge_locked(host, node, (files.load_signer_statement(host) or b"",))[0]
 
 
 def check_first_key(state: State) -> None:

@@ -9,16 +9,7 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
-from keel.mesh.etcdstate.bootstraps import (
-    BOOTSTRAP_SIZE,
-    RECORD_LIFE,
-    BootstrapAttempt,
-    BootstrapLog,
-    BootstrapMember,
-    current_attempt,
-    is_given_up,
-    still_members,
-)
+from keel.mesh.etcdstate import bootstraps
 from keel.outcome import Waiting
 from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import FormationId, MeshId, Nonce, SigningKey
@@ -30,16 +21,18 @@ class Candidate(Struct, frozen=True, kw_only=True):
     """A capable member with a valid grant that is in no cluster."""
 
     name: str
-    member: BootstrapMember
+    member: bootstraps.BootstrapMember
     answers: bool  # it answered this pass's probe
 
 
 class BootstrapView(Struct, frozen=True, kw_only=True):
     mesh: MeshId
-    signer: BootstrapMember
-    log: BootstrapLog
+    signer: bootstraps.BootstrapMember
+    log: bootstraps.BootstrapLog
     candidates: tuple[Candidate, ...]  # the earliest granted first
-    joiner: BootstrapMember | None = None  # being admitted right now; counts as granted last
+    joiner: bootstraps.BootstrapMember | None = (
+        None  # being admitted right now; counts as granted last
+    )
     signer_ready: bool = True
     sees_leader: bool = False  # any member's etcd does
     change_pending: bool = False
@@ -48,7 +41,7 @@ class BootstrapView(Struct, frozen=True, kw_only=True):
 
 
 class StartBootstrap(Struct, frozen=True, kw_only=True):
-    members: tuple[BootstrapMember, ...]
+    members: tuple[bootstraps.BootstrapMember, ...]
 
 
 class AbandonBootstrap(Struct, frozen=True, kw_only=True):
@@ -76,8 +69,8 @@ def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
             f"formation.json is an older copy: it lacks formation {', '.join(sorted(forgotten))},"
             " which was started here; whoever is in that cluster tells of it",
         )
-    attempt = current_attempt(view.log, now)
-    if attempt is not None and not is_given_up(attempt, view.removed):
+    attempt = bootstraps.current_attempt(view.log, now)
+    if attempt is not None and not bootstraps.is_given_up(attempt, view.removed):
         return _go_on_with(attempt, view)
     if view.change_pending:
         return _waiting("its network change", "a change to the network waits for its word")
@@ -93,7 +86,7 @@ def reserve(
     formation: FormationId,
     nonce: Nonce,
     now: datetime,
-) -> BootstrapLog:
+) -> bootstraps.BootstrapLog:
     """The log with a new attempt, which stays unconfirmed until its joiner has confirmed."""
     keys = {member.key for member in start.members}
     joiner = view.joiner.key if view.joiner is not None and view.joiner.key in keys else None
@@ -107,30 +100,30 @@ def new_attempt(
     mesh: MeshId,
     formation: FormationId,
     nonce: Nonce,
-    members: tuple[BootstrapMember, ...],
+    members: tuple[bootstraps.BootstrapMember, ...],
     *,
     now: datetime,
-) -> BootstrapAttempt:
+) -> bootstraps.BootstrapAttempt:
     token = cluster_token(mesh, formation)
-    return BootstrapAttempt(
+    return bootstraps.BootstrapAttempt(
         formation=formation,
         nonce=nonce,
         members=members,
         cluster_id=bootstrap_cluster_id((member.address for member in members), token),
         reserved=now,
-        expires=now + RECORD_LIFE,
+        expires=now + bootstraps.RECORD_LIFE,
         confirmed=True,
     )
 
 
-def _go_on_with(attempt: BootstrapAttempt, view: BootstrapView) -> Decision:
+def _go_on_with(attempt: bootstraps.BootstrapAttempt, view: BootstrapView) -> Decision:
     if not attempt.confirmed:
         return _waiting(
             f"formation {attempt.formation}",
             "a bootstrap is reserved for one who has not confirmed its join yet",
             since=attempt.reserved,
         )
-    left = still_members(attempt, view.removed)
+    left = bootstraps.still_members(attempt, view.removed)
     if len(left) > len(attempt.members) // 2:
         names = {node.member.key: node.name for node in view.candidates if not node.answers}
         silent = ", ".join(names[node.key] for node in left if node.key in names)
@@ -154,12 +147,12 @@ def _choose(view: BootstrapView) -> Decision:
     if view.joiner is not None:
         ready = [node for node in ready if node.member.key != view.joiner.key]
         ready.append(Candidate(name="the one who joins", member=view.joiner, answers=True))
-    if 1 + len(ready) < BOOTSTRAP_SIZE:
+    if 1 + len(ready) < bootstraps.BOOTSTRAP_SIZE:
         return NoBootstrap(
-            why=f"{1 + len(ready)} of {BOOTSTRAP_SIZE} members are ready for a cluster"
+            why=f"{1 + len(ready)} of {bootstraps.BOOTSTRAP_SIZE} members are ready for a cluster"
         )
-    chosen = [node for node in ready if node.answers][: BOOTSTRAP_SIZE - 1]
-    if 1 + len(chosen) < BOOTSTRAP_SIZE:
+    chosen = [node for node in ready if node.answers][: bootstraps.BOOTSTRAP_SIZE - 1]
+    if 1 + len(chosen) < bootstraps.BOOTSTRAP_SIZE:
         silent = ", ".join(node.name for node in ready if not node.answers)
         return _waiting(silent, "a bootstrap takes those who answer now")
     return StartBootstrap(members=(view.signer, *(node.member for node in chosen)))

@@ -31,12 +31,8 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
     }
     record = savereceived.current_record(state)
     all_have = record and all(answer.epoch >= record.epoch for answer in started.values())
-    if (
-        record
-        and all_have
-        and all(has_started.values())
-        and not _is_outdated(state, record, listed)
-    ):
+    settled = all_have and all(has_started.values())
+    if record and settled and not _is_outdated(state, record, listed):
         return ()
     with store.locked(host):
         shared, lacking = _shared_record(State(host, node), listed, started)

@@ -28,8 +28,6 @@ from keel.types import LOCALHOST
 NAME = "space"
 WORTH_BYTES = 64 << 20
 """The tend defragments once this much is free, and at least half of the database."""
-STATUS_SECONDS = 6.0
-COMPACT_SECONDS = 120.0
 DEFRAGMENT_SECONDS = 300.0
 """250 MB take some seconds, on a slow disk far more."""
 CATCH_UP_SECONDS = 60.0
@@ -68,7 +66,7 @@ def defragment(host: Host, spec: Spec, node: Node) -> Freed:
     if full:  # else left to etcd's hourly compaction: it makes lagging watchers start over
         host.console.waiting("compacting old revisions")
         etcd = host.etcd_at(leader)
-        etcd.compact(etcd.count_keys().revision, timeout_seconds=COMPACT_SECONDS)
+        etcd.compact(etcd.count_keys().revision, timeout_seconds=120.0)
     for db in before:
         host.console.waiting(f"defragmenting the database of {db.name}")
         _defragment(host, db.address, leader)
@@ -133,7 +131,7 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
         live = node.view.by_address(address)
         name = live.display if live else member.name
         try:
-            status = host.etcd_at(address).status(timeout_seconds=STATUS_SECONDS)
+            status = host.etcd_at(address).status(timeout_seconds=6.0)
         except EtcdError as error:
             raise _unhealthy(name) from error
         if not status.leader:

@@ -59,7 +59,7 @@ def is_restored(host: Host, node: Node) -> bool:
 
 
 def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
-    """The guard's PeerChecks.remembered_age. Refused if a reset has replaced this node's cluster."""
+    """The guard's PeerChecks.remembered_age. Refused if a reset replaced this node's cluster."""
     node = store.require(host)
     peers = others(node)
     deadline = Deadline.after(host.clock, ASK_SECONDS)

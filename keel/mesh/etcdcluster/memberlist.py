@@ -40,6 +40,7 @@ REFUSALS = {
     Cause.TOO_MANY_LEARNERS: ONE_AT_A_TIME,
 }
 
+Etcds = Iterable[IPv6Address]
 Members = tuple[EtcdMember, ...]
 Health = dict[IPv6Address, EtcdHealth | None]
 
@@ -64,8 +65,7 @@ class MemberList(Struct, frozen=True, kw_only=True):
 
     @property
     def leader_at(self) -> IPv6Address:
-        leader = next((m for m in self.members if m.id == self.leader), None)
-        return self.at if leader is None or leader.address is None else leader.address
+        return next((m.address for m in self.members if m.id == self.leader), None) or self.at
 
 
 class NoQuorum(Struct, frozen=True, kw_only=True):
@@ -74,12 +74,12 @@ class NoQuorum(Struct, frozen=True, kw_only=True):
     why: str
 
 
-def read_list(host: Host, others: Iterable[IPv6Address] = ()) -> MemberList | NoQuorum:
+def read_list(host: Host, others: Etcds = ()) -> MemberList | NoQuorum:
     """Read the list linearizably, here or from the first of `others` that serves."""
     return _read(host, (LOCALHOST, *others))
 
 
-def best_known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]) -> MemberList:
+def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
     """The best list available, even without a quorum. `own` is this node's status; `voters` are
     other members known to serve."""
     if own is not None and own.members is not None:
@@ -104,7 +104,7 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Iterable[IPv6Address]
     )
 
 
-def _read(host: Host, etcds: Iterable[IPv6Address]) -> MemberList | NoQuorum:
+def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:
     why = "no etcd was asked"
     for at in etcds:
         try:
@@ -125,9 +125,7 @@ def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> Membe
     )
 
 
-def add(
-    host: Host, address: IPv6Address, others: Iterable[IPv6Address], what: str
-) -> Members | Waiting:
+def add(host: Host, address: IPv6Address, others: Etcds, what: str) -> Members | Waiting:
     return _change(
         host,
         others,
@@ -137,9 +135,7 @@ def add(
     )
 
 
-def promote(
-    host: Host, member_id: int, others: Iterable[IPv6Address], what: str
-) -> Members | Waiting:
+def promote(host: Host, member_id: int, others: Etcds, what: str) -> Members | Waiting:
     """Asks the leader, because a follower hides the reason for a refusal."""
     return _change(
         host,
@@ -151,14 +147,12 @@ def promote(
     )
 
 
-def remove(
-    host: Host, member_id: int, others: Iterable[IPv6Address], what: str
-) -> Members | Waiting:
+def remove(host: Host, member_id: int, others: Etcds, what: str) -> Members | Waiting:
     return _change(
         host,
         others,
         lambda api: api.remove(member_id),
-        lambda members: next((m for m in members if m.id == member_id), None) is None,
+        lambda members: all(m.id != member_id for m in members),
         what,
     )
 
@@ -227,7 +221,7 @@ def addresses(members: Members) -> tuple[IPv6Address, ...]:
 
 def _change(
     host: Host,
-    others: Iterable[IPv6Address],
+    others: Etcds,
     request: Callable[[EtcdApi], object],
     is_done: Callable[[Members], bool],
     what: str,

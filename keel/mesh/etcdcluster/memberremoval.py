@@ -8,7 +8,6 @@ list alone.
 from collections.abc import Sequence
 from datetime import timedelta
 from ipaddress import IPv6Address
-from typing import NoReturn
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,7 +20,7 @@ from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import NoQuorum, Source, endpoints
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, Override, QuorumImpact
-from keel.mesh.etcdconf import localetcd, localstatus, startguard
+from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdconf.localetcdplan import DATA_LOST
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki.crls import Reason
@@ -30,7 +29,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, name_of
 from keel.mesh.membership.recordbuilder import Right, right_to_remove
 from keel.mesh.membership.records import Admission, Genesis, Removal, SelfRecord, Vote
-from keel.mesh.node import removed, store
+from keel.mesh.node import store
 from keel.mesh.node.pendingchange import Means
 from keel.mesh.node.store import Node
 from keel.mesh.node.units import kick_tend
@@ -187,13 +186,6 @@ def _may_list_removed(host: Host, node: Node) -> bool:
         return False
     listed = memberlist.read_list(host)
     return isinstance(listed, NoQuorum) or any(member.address in gone for member in listed.members)
-
-
-def stop_removed(host: Host, node: Node) -> NoReturn:
-    """Raise the refusal for a removed node. etcd stops only by the roster, not on hearsay."""
-    if node.key in node.view.removed and localetcd.is_installed(host):
-        host.overlay.stop()
-    raise removed.refusal(host)
 
 
 def refuse_unlisted(host: Host, node: Node) -> None:

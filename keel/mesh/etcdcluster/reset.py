@@ -41,7 +41,6 @@ ASK_SECONDS = 60.0
 LOG_SECONDS = 300.0
 """A survivor reads all of its data."""
 SERVE_SECONDS = 120.0
-PAUSE_SECONDS = 0.5
 
 SAVE = Plan.of(
     (True, "stop-etcd", ETCD_UNIT, "it has no leader, and shall not write meanwhile"),
@@ -177,7 +176,7 @@ def reset(host: Host, node: Node, dead: Sequence[str]) -> Reset:
                 why = waiting[0].text if waiting else "its first leader"
                 raise DeadlinePassed("the new cluster", why)
             host.console.waiting("starting etcd as the only member")
-            host.clock.sleep(PAUSE_SECONDS)
+            host.clock.sleep(0.5)
         _finish(host, begun)
     return begun
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import KeelError
+from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import healthprobe
@@ -53,6 +53,11 @@ def restart(host: Host, node: Node) -> Waiting | None:
         host.begin(preview(host, node))
     startguard.refuse_next_start(host)
     return in_turn(host, node, lambda: _restart(host))
+
+
+def not_now(waiting: Waiting) -> Refused:
+    remedy = "look at `keel mesh etcd status`; then the same command again"
+    return Refused("restart-not-now", waiting.text, remedy)
 
 
 def restart_now(host: Host) -> Waiting | None:

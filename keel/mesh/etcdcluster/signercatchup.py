@@ -71,9 +71,8 @@ def catch_up(state: State) -> StepResult:
         if unready is not None:
             return waits(NAME, unready, is_open=True)
         number = _resume_signing(host, node, note)
-    stalesigner.ignore_claims(
-        host, stalesigner.claimants(State(host), rpc.bodies(ask(host, node, others)))
-    )
+    answers = rpc.bodies(ask(host, node, others))
+    stalesigner.ignore_claims(host, stalesigner.claimants(State(host), answers))
     return done(NAME, f"this disk was put back; what was signed since is known again: CRL {number}")
 
 
@@ -113,11 +112,7 @@ def _is_behind(state: State) -> bool:
 
 def _report_unproven(host: Host, node: Node) -> None:
     """Unproven claims stop no signing, but the operator has to know of them."""
-    names = [
-        member.display
-        for key in stalesigner.load_claims(host)
-        if (member := node.view.by_key(key)) is not None
-    ]
+    names = [m.display for m in map(node.view.by_key, stalesigner.load_claims(host)) if m]
     if names:
         raise Refused(
             "memory-unproven",

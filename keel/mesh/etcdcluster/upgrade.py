@@ -32,7 +32,6 @@ COUNT_LEARNERS = (
     r'"peerURLs":\["https://[^"]*:2380"\][^}]*"isLearner":true',
 )
 """Counts the learners in a database file, free pages included."""
-GREP_SECONDS = 600.0
 APT_SECONDS = 3600.0
 """20 MB over a bad link."""
 APT = ("apt-get", "install", "--only-upgrade")
@@ -113,11 +112,7 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
     """Returns the version that serves afterwards. Hold the tend's lock, and no other."""
     steps = plan(host, node, survey)
     if steps.waiting:
-        raise Refused(
-            "restart-not-now",
-            steps.waiting[0].text,
-            "look at `keel mesh etcd status`; then the same command again",
-        )
+        raise restart.not_now(steps.waiting[0])
     if not steps:
         return survey.own.status.version
     daily.before_change(host)
@@ -162,9 +157,7 @@ def _refuse_learners(host: Host) -> None:
     """3.5.16 leaves a promoted learner marked as one in its database, which 3.6 goes by. A newer
     3.5 corrects that, on the last member to get it only once the others have restarted."""
     database = str(host.paths.etcd_data / "member/snap/db")
-    output = host.proc.run(
-        (*COUNT_LEARNERS, database), timeout_seconds=GREP_SECONDS, check=False
-    ).stdout
+    output = host.proc.run((*COUNT_LEARNERS, database), timeout_seconds=600.0, check=False).stdout
     if output.strip(b"0\n"):
         raise Refused(
             "upgrade-learners",

@@ -39,14 +39,10 @@ DONE: Mapping[Action, str] = {
 """The steps that are worth a line on the console."""
 
 
-def plan(host: Host, spec: Spec, node: Node) -> Plan:
-    state = State(host, node, spec)
-    return plan_for(state, localstatus.ask_local(host), host.units.state(ETCD_UNIT))
-
-
-def plan_for(state: State, own: LocalStatus, unit: UnitState) -> Plan:
+def plan_for(state: State, own: LocalStatus | None = None, unit: UnitState | None = None) -> Plan:
     """What this node's etcd needs next, given its status and its unit. Asks no other member."""
     host, node, spec = state.host, state.node, state.spec
+    own, unit = own or localstatus.ask_local(host), unit or host.units.state(ETCD_UNIT)
     cluster = state.cluster
     record = savereceived.current_record(state)
     leaves, granted = state.leaves, state.intermediate
@@ -93,7 +89,7 @@ def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
     the first request to etcd."""
     for _ in range(MAX_STEPS):
         state = State(host, node, specfile.load(host))
-        remaining = plan_for(state, own or localstatus.ask_local(host), host.units.state(ETCD_UNIT))
+        remaining = plan_for(state, own)
         own = None
         if not remaining.steps:
             break

@@ -11,6 +11,7 @@ from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
+from keel.mesh.etcdconf.localstatus import LIST_SECONDS
 from keel.mesh.etcdconf.startpolicy import Allowed, StartView, judge_start
 from keel.mesh.etcdmsg import ClusterRecord, savereceived
 from keel.mesh.etcdmsg.verifygrants import read_record
@@ -26,9 +27,6 @@ from keel.publicrecord import StateRecord
 from keel.spec import etcdoverrides
 from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
-
-LIST_SECONDS = 6.0
-"""As long as a first connection may take over a bad link."""
 
 
 class PeerChecks(Protocol):
@@ -66,9 +64,9 @@ def guard(
     )
     if view.cluster.stage is not Stage.IDLE and view.foreign is None:  # else refused anyway
         for _ in attempts(host.clock, address_seconds, pause=0.25):
-            if host.overlay.address_usable(view.address):
+            if view.address_present or host.overlay.address_usable(view.address):
+                view = replace(view, address_present=True)
                 break
-    view = replace(view, address_present=host.overlay.address_usable(view.address))
     allowed = judge_start(_ask_peers(host, view, peers), host.clock.now())
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
@@ -86,13 +84,8 @@ def guard(
 
 def refuse_next_start(host: Host) -> None:
     """Raise whatever on this node would keep a stopped etcd from starting. Asks no other member."""
-    view = _observe(host)
-    view = replace(
-        view,
-        foreign=etcdoverrides.find_unit_override(host.units.state(ETCD_UNIT).runs),
-        address_present=host.overlay.address_usable(view.address),
-    )
-    judge_start(view, host.clock.now())
+    foreign = etcdoverrides.find_unit_override(host.units.state(ETCD_UNIT).runs)
+    judge_start(replace(_observe(host), foreign=foreign), host.clock.now())
 
 
 def encode_loaded(host: Host, invocation: str) -> bytes:
@@ -221,7 +214,7 @@ def _observe(host: Host) -> StartView:
     age = host.load(Lived, host.paths.lived) or Lived()
     return StartView(
         address=address,
-        address_present=False,
+        address_present=host.overlay.address_usable(address),
         cluster=state.cluster,
         record=_load_record(state),
         roots=roots,

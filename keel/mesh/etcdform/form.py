@@ -19,16 +19,7 @@ from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import formplan, measure, preflight
 from keel.mesh.etcdform.formplan import Action, FormView, Peer
 from keel.mesh.etcdform.preflight import Check
-from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant
-from keel.mesh.etcdmsg.formmessages import (
-    ENROLLED,
-    ENROLMENT,
-    RESERVE,
-    EnrolledAnswer,
-    EnrolmentAnswer,
-    Reserve,
-    ReserveAnswer,
-)
+from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant, formmessages
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Stage, files, reservationfile
@@ -106,7 +97,9 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
         _reserve(host, node, due[Action.RESERVE], by_name)
         note(f"reserved {', '.join(due[Action.RESERVE])}")
     if due[Action.MAKE_ROOT]:
-        _make_root(host)
+        with store.locked(host):
+            signing.publish_first_root(host)
+        host.units.start(SYNC_UNIT, block=False)
         note("etcd/root g1 created")
     if due[Action.GRANT_SELF]:
         enrol.grant_self(host, store.require(host))
@@ -125,14 +118,21 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
 
 
 def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str, Member]) -> None:
-    """Reserve one member after another; the first refusal releases all."""
+    """formmessages.Reserve one member after another; the first refusal releases all."""
     asked: list[Member] = []
     for name in names:
         host.console.waiting(f"reserving {name}")
         try:
             if name in by_name:
                 asked.append(by_name[name])  # also when only its answer is lost
-                rpc.call(host, node, by_name[name], RESERVE, Reserve(), ReserveAnswer)
+                rpc.call(
+                    host,
+                    node,
+                    by_name[name],
+                    formmessages.RESERVE,
+                    formmessages.Reserve(),
+                    formmessages.ReserveAnswer,
+                )
             else:
                 with store.locked(host):
                     reservationfile.reserve(host, specfile.load(host), node, node.key)
@@ -151,8 +151,15 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
 def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bool) -> None:
     """A member that misses this is free after ten minutes. This node's own reservation stays while
     its root is provisional."""
-    asked = dict.fromkeys(reserved, Reserve(release=True))
-    rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
+    asked = dict.fromkeys(reserved, formmessages.Reserve(release=True))
+    rpc.call_all(
+        host,
+        node,
+        asked,
+        formmessages.RESERVE,
+        formmessages.ReserveAnswer,
+        timeout_seconds=PROBE_SECONDS,
+    )
     if finished or State(host).authority is None:
         with store.locked(host):
             reservationfile.release(host, node.key)
@@ -171,23 +178,19 @@ def _set_root_aside(host: Host) -> None:
     host.console.say(f"etcd: moved this node's unused root to {directory}")
 
 
-def _make_root(host: Host) -> None:
-    """Under one lock, so that nobody sees the root without its roster record."""
-    with store.locked(host):
-        node = store.require(host)
-        signing.make_root(host, node)
-        statement = files.load_signer_statement(host) or b""
-        store.merge_into(host, node, (statement,))
-    host.units.start(SYNC_UNIT, block=False)
-
-
 def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
     """Fetch each member's request and send back its grant. Returns the failures by name."""
     if not members:
         return {}
     node = store.require(host)
     host.console.waiting(f"enrolling {', '.join(member.display for member in members)}")
-    replies = rpc.call_all(host, node, dict.fromkeys(members, Ask()), ENROLMENT, EnrolmentAnswer)
+    replies = rpc.call_all(
+        host,
+        node,
+        dict.fromkeys(members, Ask()),
+        formmessages.ENROLMENT,
+        formmessages.EnrolmentAnswer,
+    )
     failed = {m.display: reply for m, reply in replies.items() if isinstance(reply, KeelError)}
     grants: dict[Member, TakeGrant] = {}
     for member, request in rpc.bodies(replies).items():
@@ -197,7 +200,9 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
                 grants[member] = TakeGrant(grant=signing.grant(host, current, request.enrolment))
         except KeelError as error:
             failed[member.display] = error
-    for member, answer in rpc.call_all(host, node, grants, ENROLLED, EnrolledAnswer).items():
+    for member, answer in rpc.call_all(
+        host, node, grants, formmessages.ENROLLED, formmessages.EnrolledAnswer
+    ).items():
         if isinstance(answer, KeelError):
             failed[member.display] = answer
     return failed

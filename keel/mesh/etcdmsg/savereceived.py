@@ -5,16 +5,8 @@ from collections.abc import Iterable
 from cryptography import x509
 
 from keel.errors import BadValue
-from keel.mesh import etcdpki, etcdstate
+from keel.mesh import etcdmsg, etcdpki, etcdstate
 from keel.mesh.channel.workerapi import WorkerRequest
-from keel.mesh.etcdmsg import (
-    KIND_ENROLMENT,
-    KIND_GIVEN_UP,
-    ClusterRecord,
-    Enrolment,
-    GivenUp,
-    Grant,
-)
 from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_grant, check_record
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Cluster, Marker, Stage, Wanted, files, signer
@@ -31,17 +23,17 @@ from keel.types import EtcdMemberId, FormationId, MeshId, Secret, SigningKey
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:
     """This node's signed request for an intermediate for `key`."""
     address = address_of(mesh, pair.public)
-    body = Enrolment(
+    body = etcdmsg.Enrolment(
         mesh=mesh,
         address=address,
         ed25519=pair.public,
         csr=etcdpki.new_request(key, address),
         nonce=host.nonce(),
     )
-    return dsse.encode(dsse.seal(KIND_ENROLMENT, body, pair))
+    return dsse.encode(dsse.seal(etcdmsg.KIND_ENROLMENT, body, pair))
 
 
-def store_grant(host: Host, node: Node, grant: Grant, *, trusted: bool) -> CheckedGrant:
+def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) -> CheckedGrant:
     """Verify and store a grant. Hold the lock."""
     state, pinned = State(host), files.load_pinned(host)
     number, key = files.request_key(host)
@@ -85,7 +77,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     files.save_record(host, raw)
     # A member ID that has served is given up only at the operator's request.
     replaced = checked.record.replaces if replacing or not formed else None
-    files.save_cluster(host, _apply(cluster, raw, replaced, marker))
+    files.save_cluster(host, apply_record(cluster, raw, replaced, marker))
     return checked
 
 
@@ -96,10 +88,10 @@ def check_reset(host: Host, node: Node, raw: bytes) -> None:
 
 def apply_reset(cluster: Cluster, raw: bytes) -> Cluster:
     """cluster.json after a reset, whose record check_reset has accepted."""
-    return _apply(_without_cluster(cluster), raw)
+    return apply_record(_without_cluster(cluster), raw)
 
 
-def _apply(
+def apply_record(
     cluster: Cluster, raw: bytes, replaced: EtcdMemberId | None = None, marker: Marker | None = None
 ) -> Cluster:
     record = parse_record(raw)
@@ -144,17 +136,17 @@ def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
         if cluster.formation == formation:
             host.worker(WorkerRequest.HALT)
         files.save_cluster(host, etcdstate.give_up(cluster, formation))
-    statement = GivenUp(
+    statement = etcdmsg.GivenUp(
         mesh=node.mesh,
         formation=formation,
         ed25519=node.key,
         time=host.clock.now(),
         nonce=host.nonce(),
     )
-    return node.seal(KIND_GIVEN_UP, statement)
+    return node.seal(etcdmsg.KIND_GIVEN_UP, statement)
 
 
-def current_record(state: State) -> ClusterRecord | None:
+def current_record(state: State) -> etcdmsg.ClusterRecord | None:
     """The newest accepted cluster record. It may have expired since."""
     return None if state.raw_record is None else parse_record(state.raw_record)
 
@@ -175,6 +167,6 @@ def is_of_old_root(raw: bytes, roots: Iterable[x509.Certificate]) -> bool:
         return False
 
 
-def parse_record(raw: bytes) -> ClusterRecord:
+def parse_record(raw: bytes) -> etcdmsg.ClusterRecord:
     """Parse without verifying: for records that this node accepted or signed."""
-    return dsse.reopen(ClusterRecord, raw)
+    return dsse.reopen(etcdmsg.ClusterRecord, raw)

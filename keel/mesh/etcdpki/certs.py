@@ -19,7 +19,6 @@ from cryptography.x509.oid import SignatureAlgorithmOID
 from msgspec import Struct
 
 from keel.errors import Internal, PkiRejected
-from keel.ports.etcdids import member_name
 from keel.types import Fingerprint, MeshId, Secret
 
 Serial = NewType("Serial", str)  # 40 hex digits
@@ -80,7 +79,7 @@ def new_key(entropy: Secret) -> Secret:
     if len(raw) != KEY_ENTROPY_BYTES or len(set(raw)) == 1:
         raise Internal(f"a key needs {KEY_ENTROPY_BYTES} random bytes")
     scalar = int.from_bytes(raw, "big") % (P256_ORDER - 1) + 1
-    return _key_pem(ec.derive_private_key(scalar, ec.SECP256R1()))
+    return key_pem(ec.derive_private_key(scalar, ec.SECP256R1()))
 
 
 def load_key(secret: Secret) -> PrivateKey:
@@ -95,7 +94,7 @@ def load_key(secret: Secret) -> PrivateKey:
         raise PkiRejected("key", got="no readable key", expected=expected) from None
     if not isinstance(key, PrivateKey) or key_algorithm(key.public_key()) is None:
         raise PkiRejected("key", got="another kind of key", expected=expected)
-    if _key_pem(key) != secret:
+    if key_pem(key) != secret:
         raise PkiRejected("key", got="another spelling of the key", expected=expected)
     return key
 
@@ -216,10 +215,6 @@ def common_name(text: str) -> x509.Name:
     return x509.Name.from_rfc4514_string(f"CN={text}")
 
 
-def intermediate_name(address: IPv6Address, *, generation: int, number: int) -> x509.Name:
-    return common_name(f"{member_name(address)} int g{generation}-{number}")
-
-
 def client_uri(mesh: MeshId, address: IPv6Address) -> str:
     """Identifies a member in a client certificate. The host name does not resolve."""
     return f"https://{mesh}.keel.internal/member/{address.packed.hex()}"
@@ -266,5 +261,5 @@ def verify_root_signature(root: x509.Certificate, message: bytes, signature: byt
     return True
 
 
-def _key_pem(key: PrivateKey) -> Secret:
+def key_pem(key: PrivateKey) -> Secret:
     return Secret(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))

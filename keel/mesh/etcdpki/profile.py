@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs
+from keel.ports.etcdids import member_name
 from keel.types import LOCALHOST, MeshId
 
 ROOT_LIFE = timedelta(days=3650)
@@ -78,7 +79,7 @@ def template_for(
             usage = _key_usage("digital_signature", "key_cert_sign", "crl_sign")
             return Template(certs.root_name(mesh, generation), ROOT_LIFE, (basic, usage))
         case Kind.INTERMEDIATE:
-            subject = certs.intermediate_name(address, generation=generation, number=int(name))
+            subject = certs.common_name(f"{member_name(address)} int g{generation}-{int(name)}")
             basic = x509.BasicConstraints(ca=True, path_length=0)
             extensions = (basic, _key_usage("key_cert_sign"), _constraints(address))
             return Template(subject, INTERMEDIATE_LIFE, extensions)

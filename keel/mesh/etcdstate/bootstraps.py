@@ -42,17 +42,13 @@ class BootstrapLog(StateRecord, frozen=True, kw_only=True):
 def current_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:
     """The newest attempt, if it is confirmed or its reservation has not expired."""
     newest = _newest(log)
-    if newest is None or not (newest.confirmed or now < newest.expires):
-        return None
-    return newest
+    return newest if newest and (newest.confirmed or now < newest.expires) else None
 
 
 def under_way(log: BootstrapLog, removed: frozenset[SigningKey]) -> BootstrapAttempt | None:
     """The newest attempt, if it is confirmed and not given up."""
     newest = _newest(log)
-    if newest is None or not newest.confirmed or is_given_up(newest, removed):
-        return None
-    return newest
+    return newest if newest and newest.confirmed and not is_given_up(newest, removed) else None
 
 
 def confirm(log: BootstrapLog, *joiners: SigningKey) -> BootstrapLog:

@@ -212,11 +212,9 @@ def load_leaves(host: Host) -> Leaves | None:
 
 def save_leaves(host: Host, leaves: Leaves) -> None:
     host.files.make_dir(host.paths.leaf(leaves.number))
-    for path, credential in (
-        (host.paths.member_credential(leaves.number), leaves.member),
-        (host.paths.client_credential(leaves.number), leaves.client),
-    ):
-        host.files.write(path, etcdpki.encode_credential(credential).reveal())
+    member, client = map(etcdpki.encode_credential, (leaves.member, leaves.client))
+    host.files.write(host.paths.member_credential(leaves.number), member.reveal())
+    host.files.write(host.paths.client_credential(leaves.number), client.reveal())
 
 
 def load_generation(host: Host, number: int) -> Authority | None:

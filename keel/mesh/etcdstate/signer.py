@@ -12,9 +12,8 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import Generation, SignerRecord, SigningRecord
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import Fingerprint, SigningKey
+from keel.types import SigningKey
 
-UNKNOWN = "no signer of the etcd root is known here yet"
 MAX_CANDIDATES = 8
 
 
@@ -37,11 +36,9 @@ def lost(state: State) -> SigningKey | None:
 
 def why_no_signer(state: State) -> str:
     gone = lost(state)
-    return (
-        UNKNOWN
-        if gone is None
-        else f"{_removed_text(state.node, gone)}, and nobody else has the key"
-    )
+    if gone is None:
+        return "no signer of the etcd root is known here yet"
+    return f"{_removed_text(state.node, gone)}, and nobody else has the key"
 
 
 def lost_refusal(state: State) -> Refused | None:
@@ -81,13 +78,6 @@ def verified_signer(state: State) -> SigningKey | None:
     """The signer's key according to a verified statement."""
     statement = current_statement(state)
     return None if statement is None else statement.ed25519
-
-
-def newest_root(state: State) -> Fingerprint | None:
-    statement = current_statement(state)
-    return (
-        None if statement is None else max(statement.generations, key=lambda root: root.number).root
-    )
 
 
 def is_published(host: Host, node: Node) -> bool:

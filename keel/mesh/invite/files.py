@@ -2,8 +2,9 @@
 
 from pathlib import Path
 
+from keel import codec
 from keel.errors import BadValue, StateCorrupt
-from keel.mesh.invite.invitestate import InviteState, parse_invite
+from keel.mesh.invite.invitestate import MAX_RECORD_BYTES, InviteState
 from keel.mesh.node.store import read_all
 from keel.ports import Host
 from keel.types import InviteId
@@ -27,7 +28,7 @@ def save_invite(host: Host, invite: InviteState) -> None:
 
 def _parse(path: Path, raw: bytes) -> InviteState:
     try:
-        invite = parse_invite(raw)
+        invite = codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)
     except BadValue as error:
         raise StateCorrupt(path, error.summary()) from error
     if path.name != f"{invite.invite}.json":

@@ -16,7 +16,6 @@ from ipaddress import IPv6Address, IPv6Network
 from msgspec import field
 from msgspec.structs import replace
 
-from keel import codec
 from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
@@ -72,10 +71,6 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
 
     def keys(self, mesh: MeshId, prefix: IPv6Network) -> InviteKeys:
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)
-
-
-def parse_invite(raw: bytes) -> InviteState:
-    return codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)
 
 
 def open_at(invite: InviteState, now: datetime) -> bool:

@@ -120,7 +120,14 @@ def parse_token(text: str) -> Token:
         raise Refused("token-prefix", f"a token starts with {PREFIX}", _COPY)
     if not compact.startswith(PREFIX):
         raise _other_version()
-    raw = _decode_base64(compact.removeprefix(PREFIX))
+    if not re.fullmatch(r"[A-Za-z0-9_-]*", compact.removeprefix(PREFIX)):
+        raise Refused("token-characters", "the token holds characters that no token has", _COPY)
+    try:
+        raw = base64.urlsafe_b64decode(
+            compact.removeprefix(PREFIX) + "=" * (-len(compact.removeprefix(PREFIX)) % 4)
+        )
+    except binascii.Error as error:  # a length that base64 never has
+        raise _damaged() from error
     fields, check = raw[:-_CHECK_BYTES], raw[-_CHECK_BYTES:]
     if len(text) > MAX_TEXT or not fields or check != _checksum(fields):
         raise _damaged()
@@ -144,8 +151,7 @@ def _is_significant(char: str) -> bool:
 
 
 def derive(secret: Secret, *, mesh: MeshId, invite: InviteId, prefix: IPv6Network) -> InviteKeys:
-    """HKDF-SHA256 with the mesh ID as salt, spelled out so that a sync need not load
-    cryptography."""
+    """HKDF-SHA256 with the mesh ID as salt, spelled out so that a sync loads no cryptography."""
     extracted = hmac.digest(bytes.fromhex(mesh), secret.reveal(), "sha256")
 
     def expand(label: bytes) -> Secret:
@@ -173,15 +179,6 @@ def _other_version() -> Refused:
         "the token was made by another version of keel",
         "install the same version of keel on both nodes, then run `keel mesh invite` again",
     )
-
-
-def _decode_base64(text: str) -> bytes:
-    if not re.fullmatch(r"[A-Za-z0-9_-]*", text):
-        raise Refused("token-characters", "the token holds characters that no token has", _COPY)
-    try:
-        return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
-    except binascii.Error as error:  # a length that base64 never has
-        raise _damaged() from error
 
 
 def _damaged() -> Refused:

@@ -176,7 +176,8 @@ def _first_contact(
     except KeelError as error:
         _undo_first_contact(host, spec)
         if before is not None and error.rule == KEY_REMOVED:
-            removed.note(host)
+            with store.locked(host):
+                host.files.write(host.paths.told_removed, b"")
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
     with store.locked(host):
@@ -292,7 +293,7 @@ def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> No
             host.console.waiting(f"waiting for {member.display} to confirm")
             host.clock.sleep(RETRY_SECONDS)
     if node.told_removed:
-        removed.forget(host)
+        host.files.remove(host.paths.told_removed)
     if not clockcheck.judge_clock(host).heard:  # else a sync has the times of more members
         clockcheck.save_offsets(host, (reply.time,), asked=sent)
 

@@ -25,8 +25,7 @@ from keel.spec.model import Spec
 
 
 class Left(Struct, frozen=True, kw_only=True):
-    """The members that were reached, those that were not, and where the key of etcd's root is
-    now."""
+    """The members that were reached and not reached, and where the key of etcd's root is now."""
 
     told: tuple[str, ...]
     not_told: tuple[str, ...]

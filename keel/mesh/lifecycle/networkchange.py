@@ -48,9 +48,7 @@ def plan_mesh_up(host: Host, spec: Spec) -> Plan:
         return undone
     node = store.require(host)
     was_down = host.wireguard.show(spec.network.wireguard.interface) is None
-    signs = (
-        not was_down and selfrecord.due(host, netsettings.in_force(host, spec), node) is not None
-    )
+    signs = not was_down and bool(selfrecord.due(host, netsettings.in_force(host, spec), node))
     return Plan.of(
         (was_down, "ask-first", "this node", "it was away: it obeys nobody before it heard others"),
         tunnel.plan(host, spec, node, load_invites(host)),

@@ -61,8 +61,7 @@ def remove(
     typed: str | None = None,
     consent: Override | None = None,
 ) -> Done[Removed] | Incomplete[PendingChange]:
-    """Incomplete if the operator has to confirm. --lost and a `consent` need the name in
-    `typed`."""
+    """Incomplete if the operator has to confirm. --lost and a `consent` need the name `typed`."""
     node = store.require(host)
     refuse_removed(host, node)
     gone = _already_removed(node, text)

@@ -218,17 +218,8 @@ class ResetRecord(Struct, frozen=True, kw_only=True):
         in_range(self.epoch, "epoch")
 
 
-Record = (
-    Genesis
-    | Admission
-    | Removal
-    | Vote
-    | SelfRecord
-    | CrlRecord
-    | SignerRecord
-    | SigningRecord
-    | ResetRecord
-)
+RootSigned = SignerRecord | SigningRecord | ResetRecord
+Record = Genesis | Admission | Removal | Vote | SelfRecord | CrlRecord | RootSigned
 
 
 class Kind(Struct, frozen=True, kw_only=True):

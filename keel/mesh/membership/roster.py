@@ -22,10 +22,8 @@ from keel.mesh.membership.records import (
     KINDS,
     UNKNOWN,
     CrlRecord,
-    ResetRecord,
+    RootSigned,
     SelfRecord,
-    SignerRecord,
-    SigningRecord,
 )
 from keel.mesh.membership.validation import Founding, VerifiedRecord, read, read_genesis
 from keel.types import MeshId, RecordHash, SigningKey
@@ -182,10 +180,8 @@ def _sequence_number(entry: VerifiedRecord) -> int:
     match entry.body:
         case SelfRecord(counter=number) | CrlRecord(number=number):
             return number
-        case SignerRecord() | SigningRecord() | ResetRecord():
-            return entry.body.epoch
-        case _:
-            return 0
+        case body:
+            return body.epoch if isinstance(body, RootSigned) else 0
 
 
 def _kind_order(entry: VerifiedRecord) -> int:

@@ -13,28 +13,12 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, Refused
-from keel.mesh.membership import dsse
+from keel.mesh.membership import dsse, records
 from keel.mesh.membership.addressing import address_of, mesh_id_of
 from keel.mesh.membership.dsse import Envelope
-from keel.mesh.membership.records import (
-    GENESIS,
-    KINDS,
-    MAX_RECORD_BYTES,
-    SELF,
-    UNKNOWN,
-    Admission,
-    Genesis,
-    Record,
-    Removal,
-    ResetRecord,
-    SelfRecord,
-    SignerRecord,
-    SigningRecord,
-    Vote,
-)
 from keel.types import MeshId, RecordHash, SigningKey
 
-SelfSigned = TypeVar("SelfSigned", Genesis, SelfRecord)
+SelfSigned = TypeVar("SelfSigned", records.Genesis, records.SelfRecord)
 
 _REMEDY = "compare `keel --version` on both nodes; if they are equal, do not trust the sender"
 
@@ -43,7 +27,7 @@ class Founding(Struct, frozen=True, kw_only=True):
     """A verified genesis."""
 
     mesh: MeshId
-    genesis: Genesis
+    genesis: records.Genesis
     record: RecordHash
     raw: bytes
 
@@ -57,32 +41,32 @@ class VerifiedRecord(Struct, frozen=True, kw_only=True):
     record: RecordHash
     kind: str
     signer: SigningKey
-    body: Record | None
+    body: records.Record | None
     raw: bytes
 
     @property
-    def admission(self) -> Admission:
-        assert isinstance(self.body, Admission)  # noqa: S101
+    def admission(self) -> records.Admission:
+        assert isinstance(self.body, records.Admission)  # noqa: S101
         return self.body
 
 
 def read_genesis(raw: bytes) -> Founding:
-    envelope, genesis = _read_self_signed(Genesis, GENESIS, raw)
+    envelope, genesis = _read_self_signed(records.Genesis, records.GENESIS, raw)
     record = dsse.record_hash(envelope)
     return Founding(mesh=mesh_id_of(envelope), genesis=genesis, record=record, raw=raw)
 
 
 def read(raw: bytes, mesh: MeshId) -> VerifiedRecord:
     """Raises BadValue, BadSignature or Refused."""
-    validate = _validate if len(raw) <= UNKNOWN.max_bytes else _validate.__wrapped__
+    validate = _validate if len(raw) <= records.UNKNOWN.max_bytes else _validate.__wrapped__
     return validate(raw, mesh)
 
 
 @functools.lru_cache(maxsize=2048)  # or each new record would have the whole roster verified again
 def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
-    envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
+    envelope = dsse.decode(raw, max_bytes=records.MAX_RECORD_BYTES)
     name = dsse.kind_of(envelope)
-    kind = KINDS.get(name, UNKNOWN)
+    kind = records.KINDS.get(name, records.UNKNOWN)
     if len(raw) > kind.max_bytes:
         text = f"a {name} record has {len(raw)} bytes, {kind.max_bytes} at most"
         raise Refused("record-too-large", text, _REMEDY)
@@ -90,8 +74,8 @@ def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
     if kind.body is None:
         _, record = record_names(raw)
         return VerifiedRecord(record=record, kind=name, signer=author, body=None, raw=raw)
-    body: Record = codec.loads(kind.body, envelope.payload, max_bytes=len(envelope.payload))
-    origin = mesh_id_of(envelope) if isinstance(body, Genesis) else body.mesh
+    body: records.Record = codec.loads(kind.body, envelope.payload, max_bytes=len(envelope.payload))
+    origin = mesh_id_of(envelope) if isinstance(body, records.Genesis) else body.mesh
     if origin != mesh:
         raise Refused(
             "foreign-mesh",
@@ -99,9 +83,9 @@ def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
             "find out which node sent it: it belongs to another mesh",
         )
     _check_author(body, envelope)
-    if isinstance(body, Admission):
+    if isinstance(body, records.Admission):
         _check_admission(body)
-    if isinstance(body, Removal) and body.grounds:
+    if isinstance(body, records.Removal) and body.grounds:
         _check_mutual_roots(body)
     record = dsse.record_hash(envelope)
     return VerifiedRecord(record=record, kind=name, signer=author, body=body, raw=raw)
@@ -110,12 +94,12 @@ def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
 def record_names(raw: bytes) -> tuple[RecordHash, RecordHash]:
     """A record's name where its kind is known, and where it is not. The second covers the
     signatures too, or a copy with a damaged root signature would keep the good one out."""
-    envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
+    envelope = dsse.decode(raw, max_bytes=records.MAX_RECORD_BYTES)
     return dsse.record_hash(envelope), RecordHash(hashlib.sha256(raw).hexdigest())
 
 
 def _read_self_signed(cls: type[SelfSigned], kind: str, raw: bytes) -> tuple[Envelope, SelfSigned]:
-    envelope = dsse.decode(raw, max_bytes=KINDS[kind].max_bytes)
+    envelope = dsse.decode(raw, max_bytes=records.KINDS[kind].max_bytes)
     body = dsse.open_as(cls, envelope, kind, _verify_signatures(envelope))
     _check_author(body, envelope)
     return envelope, body
@@ -129,18 +113,22 @@ def _verify_signatures(envelope: Envelope) -> SigningKey:
     return keys[0]
 
 
-def _check_author(body: Record, envelope: Envelope) -> None:
+def _check_author(body: records.Record, envelope: Envelope) -> None:
     match body:
-        case Admission(admitted_by=author) | Removal(removed_by=author) | Vote(voter=author):
+        case (
+            records.Admission(admitted_by=author)
+            | records.Removal(removed_by=author)
+            | records.Vote(voter=author)
+        ):
             pass
         case _:
             author = body.ed25519
-    roots = 1 if isinstance(body, SignerRecord | SigningRecord | ResetRecord) else 0
+    roots = 1 if isinstance(body, records.RootSigned) else 0
     if dsse.signers(envelope) != (author,) or len(dsse.root_signatures(envelope)) != roots:
         raise BadSignature(f"a {dsse.kind_of(envelope)} record, signed by others than it says,")
 
 
-def _check_admission(body: Admission) -> None:
+def _check_admission(body: records.Admission) -> None:
     if body.admitted_by == body.ed25519:
         raise Refused("self-admission", "a key admits itself", _REMEDY)
     if body.address != address_of(body.mesh, body.ed25519):
@@ -148,8 +136,10 @@ def _check_admission(body: Admission) -> None:
         raise Refused("address-not-of-key", text, _REMEDY)
 
 
-def _check_mutual_roots(body: Removal) -> None:
-    remover, subject = (_read_self_signed(SelfRecord, SELF, raw)[1] for raw in body.grounds)
+def _check_mutual_roots(body: records.Removal) -> None:
+    remover, subject = (
+        _read_self_signed(records.SelfRecord, records.SELF, raw)[1] for raw in body.grounds
+    )
     if (
         (remover.ed25519, subject.ed25519) != (body.removed_by, body.subject)
         or {remover.mesh, subject.mesh} != {body.mesh}

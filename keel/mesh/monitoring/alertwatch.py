@@ -19,6 +19,7 @@ from keel.ports import Host
 from keel.ports.etcderrors import alarm_in
 from keel.types import LOCALHOST
 
+TENDED = "keel_tend_last_success_timestamp_seconds"
 Gauge = tuple[str, str, str]
 """Name, help text, and the sample's line in the textfile."""
 
@@ -70,11 +71,11 @@ def write_textfile(
     """Write the node exporter's textfile, if its directory exists."""
     if not host.files.exists(host.paths.textfile.parent):
         return
-    gauges = [gauge(lastpass.TENDED, "When a pass of the tend last ended.", tended.timestamp())]
+    gauges = [gauge(TENDED, "When a pass of the tend last ended.", tended.timestamp())]
     text = "Whether a warning holds; docs/trouble.md has each."
     for code, kind in KINDS.items():
         is_set = code in warning_codes
-        gauges.append(gauge(lastpass.WARNING, text, is_set, code=code, severity=kind.severity))
+        gauges.append(gauge("keel_warning", text, is_set, code=code, severity=kind.severity))
     families: dict[str, list[str]] = {}
     for name, text, line in (*gauges, *more):
         families.setdefault(name, [f"# HELP {name} {text}", f"# TYPE {name} gauge"]).append(line)

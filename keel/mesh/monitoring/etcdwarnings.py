@@ -110,9 +110,7 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:
 def _unit_changes(etcd: EtcdReport) -> Iterator[Warning]:
     if localetcdplan.UNGUARDED in etcd.waiting:
         yield warn("etcd-unguarded")
-    if (
-        localetcdplan.UNGUARDED_NO_DROP_IN in etcd.waiting
-    ):  # a restart needs keel's drop-in back first
+    if localetcdplan.UNGUARDED_NO_DROP_IN in etcd.waiting:  # a restart needs the drop-in back first
         yield warn("etcd-unguarded", remedy="`keel mesh etcd tend`, then `systemctl restart etcd`")
     for wait in etcd.waiting:
         if wait.what == localetcdplan.UNIT_CHANGED:

@@ -24,6 +24,7 @@ from keel.mesh.node.clockskew import ahead_by
 from keel.mesh.node.pendingchange import PendingChange
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
+from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.spec.model import Spec
 from keel.types import SigningKey
@@ -65,10 +66,6 @@ class MeshReport(Struct, frozen=True, kw_only=True):
         return down == len(self.members) > 1
 
 
-def collect_all(host: Host, spec: Spec) -> tuple[MeshReport, EtcdReport]:
-    return collect_from(State(host, spec=spec))
-
-
 def collect_from(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
     """Collect the status of the mesh and of etcd. The local etcd is asked during the ping."""
     host = state.host
@@ -91,7 +88,8 @@ def collect(
     now = host.clock.monotonic()
 
     def report_on(member: Member) -> MemberReport:
-        answer, old, peer = answers.get(member), _peer(before, member), _peer(device, member)
+        answer = answers.get(member)
+        old, peer = find_peer(before, member.wireguard), find_peer(device, member.wireguard)
         its_time = broadcast.time_answered(answer)
         sample = samples.get(member.wireguard or "")
         silence = liveness.silent_seconds(sample, now=now)
@@ -131,11 +129,6 @@ def collect(
         },
         rosters_agree=len(hellos) == len(reports) and digests == {roster.digest(node.roster)},
     )
-
-
-def _peer(device: WgDevice | None, member: Member) -> WgPeerState | None:
-    peers = device.peers if device else ()
-    return next((peer for peer in peers if peer.key == member.wireguard), None)
 
 
 def _local_warnings(

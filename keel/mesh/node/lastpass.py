@@ -8,8 +8,6 @@ from keel.mesh.node import store
 from keel.ports import Host
 
 SILENT_SECONDS = 900.0  # three periods of the tend's timer
-TENDED = "keel_tend_last_success_timestamp_seconds"
-WARNING = "keel_warning"
 
 
 def note_tend(host: Host) -> None:

@@ -16,8 +16,7 @@ class SetAside(Struct, frozen=True, kw_only=True):
 
 
 def set_aside(host: Host, path: Path, *, became: str, instead: bytes | None) -> None:
-    """Keep the damaged file, and replace it by `instead` in one step. `became` goes into the
-    note."""
+    """Keep the damaged file with a note of what it `became`, and put `instead` there atomically."""
     host.files.make_dir(host.paths.damaged)
     copy = host.paths.damaged / "_".join(path.relative_to(host.paths.root / "var/lib").parts)
     host.files.write(copy.with_name(copy.name + NOTE), f"{path}\n{became}\n".encode())

@@ -5,23 +5,13 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel import unitnames
 from keel.errors import ProcFailed
 from keel.mesh.membership.records import CRL, REMOVAL, RESET, SIGNING, VOTE
 from keel.mesh.membership.roster import Merged
 from keel.mesh.node import lastpass
 from keel.mesh.node.store import Node
 from keel.ports import CHANNEL_PORT, Host, UnitState
-from keel.unitnames import (
-    CHANNEL_SOCKET,
-    ENABLED_UNITS,
-    ETCD_UNIT,
-    FAST_TIMER,
-    MESH_UNIT,
-    PASSES,
-    PULLED_IN,
-    TEND_UNIT,
-    TIMERS,
-)
 
 
 def install_channel_address(host: Host, address: IPv6Address) -> None:
@@ -43,7 +33,7 @@ def drop_in(address: IPv6Address) -> bytes:
 
 def _reload_if_stale(host: Host) -> None:
     """A daemon-reload takes half a second, and a unit that is not loaded yet needs none."""
-    if host.units.state(CHANNEL_SOCKET).stale:
+    if host.units.state(unitnames.CHANNEL_SOCKET).stale:
         host.units.reload_configuration()
 
 
@@ -56,12 +46,12 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
 
 
 def inspect_units(host: Host) -> OwnUnits:
-    names = (*ENABLED_UNITS, *PASSES)
-    etcd, *own = host.units.states(ETCD_UNIT, *names)
+    names = (*unitnames.ENABLED_UNITS, *unitnames.PASSES)
+    etcd, *own = host.units.states(unitnames.ETCD_UNIT, *names)
     states = dict(zip(names, own, strict=True))
     faults = {unit: _fault(unit, state) for unit, state in states.items()}
     return OwnUnits(
-        listens=states[CHANNEL_SOCKET].active == "active",
+        listens=states[unitnames.CHANNEL_SOCKET].active == "active",
         wrong={unit: why for unit, why in faults.items() if why},
         etcd=etcd,
     )
@@ -69,26 +59,20 @@ def inspect_units(host: Host) -> OwnUnits:
 
 def _fault(unit: str, state: UnitState) -> str:
     """keel-mesh.service need not be active: every sync does its work."""
-    if state.active == "failed" and unit != CHANNEL_SOCKET:
+    if state.active == "failed" and unit != unitnames.CHANNEL_SOCKET:
         return "failed"
-    if unit in ENABLED_UNITS and state.enabled != "enabled":
+    if unit in unitnames.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled: no boot starts it"
-    return "does not run" if unit in TIMERS and state.active == "inactive" else ""
+    return "does not run" if unit in unitnames.TIMERS and state.active == "inactive" else ""
 
 
 def listens(host: Host) -> bool:
-    return host.units.state(CHANNEL_SOCKET).active == "active"
+    return host.units.state(unitnames.CHANNEL_SOCKET).active == "active"
 
 
-def listen(host: Host) -> None:
-    """systemd does not retry a socket that failed, for instance because its port was in use."""
-    if not listens(host):
-        _start_channel(host)
-
-
-def _start_channel(host: Host) -> None:
+def start_channel(host: Host) -> None:
     try:
-        host.units.start(CHANNEL_SOCKET)
+        host.units.start(unitnames.CHANNEL_SOCKET)
     except ProcFailed as error:
         host.console.say(
             f"the channel does not listen: {error.summary()}: see who has TCP port {CHANNEL_PORT},"
@@ -99,15 +83,15 @@ def _start_channel(host: Host) -> None:
 def start_units(host: Host) -> None:
     # An interrupted run may have written the drop-in. Check first: enabling makes all units stale.
     _reload_if_stale(host)
-    host.units.enable(*ENABLED_UNITS)
+    host.units.enable(*unitnames.ENABLED_UNITS)
     lastpass.note_tend(host)
-    _start_channel(host)
-    host.units.start(*TIMERS, MESH_UNIT, block=False)
+    start_channel(host)
+    host.units.start(*unitnames.TIMERS, unitnames.MESH_UNIT, block=False)
 
 
 def kick_tend(host: Host) -> None:
     """Run a tend now. If one is running, systemd starts no second: then the fast timer does."""
-    host.units.start(TEND_UNIT, FAST_TIMER, block=False)
+    host.units.start(unitnames.TEND_UNIT, unitnames.FAST_TIMER, block=False)
 
 
 def wake_tend(host: Host, node: Node, merged: Merged) -> None:
@@ -118,10 +102,15 @@ def wake_tend(host: Host, node: Node, merged: Merged) -> None:
 
 
 def stop_units(host: Host) -> None:
-    host.units.stop(FAST_TIMER)  # usually a pass stops it
-    for unit in (*TIMERS, CHANNEL_SOCKET, *PULLED_IN, MESH_UNIT):
-        if unit not in PULLED_IN:
+    host.units.stop(unitnames.FAST_TIMER)  # usually a pass stops it
+    for unit in (
+        *unitnames.TIMERS,
+        unitnames.CHANNEL_SOCKET,
+        *unitnames.PULLED_IN,
+        unitnames.MESH_UNIT,
+    ):
+        if unit not in unitnames.PULLED_IN:
             host.units.disable(unit)
         host.units.stop(unit)
-    for unit in PASSES:  # a running pass would find no mesh, and fail
+    for unit in unitnames.PASSES:  # a running pass would find no mesh, and fail
         host.units.stop(unit)

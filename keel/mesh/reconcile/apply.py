@@ -18,7 +18,7 @@ from keel.mesh.node.units import install_channel_address, start_units
 from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commitconfirm, tunnel
-from keel.outcome import Done, Incomplete, Plan, Step
+from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
@@ -68,9 +68,7 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
         rows.append(("installation.mode", Mode.CLOUD_ADVANCED.value, spec.installation.mode.value))
         rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
     return tuple(
-        Difference(name=name, now=now, wanted=wanted)
-        for name, now, wanted in sorted(rows)
-        if now != wanted
+        Difference(name, now, wanted) for name, now, wanted in sorted(rows) if now != wanted
     )
 
 
@@ -110,7 +108,7 @@ def apply(host: Host) -> Done[Applied]:
     with store.between_passes(host):
         before = _etcd_plan(host, spec, node)
         left = localetcd.reconcile(host, node)
-        changed += [_describe(step) for step in before.steps]
+        changed += [step.text for step in before.steps]
         if startguard.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting is None:
@@ -129,7 +127,7 @@ def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[Pend
         commitconfirm.refuse_pending(host)
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
-        changed = tuple(_describe(step) for step in steps if step.action in included)
+        changed = tuple(step.text for step in steps if step.action in included)
         if not any(step.action == Action.RESET for step in steps):
             return ()
         if not others(node):
@@ -156,7 +154,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
             specfile.update_cache(host)
     if Action.ENABLE in due:  # outside the lock, which the started units take
         start_units(host)
-    return tuple(_describe(step) for step in steps)
+    return tuple(step.text for step in steps)
 
 
 def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
@@ -174,8 +172,4 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
 
 def _etcd_plan(host: Host, spec: Spec, node: Node) -> Plan:
     """Until the spec enables etcd, only the tend looks after it."""
-    return localetcd.plan(host, spec, node) if spec.etcd_enabled else Plan()
-
-
-def _describe(step: Step) -> str:
-    return f"{step.action} {step.subject}: {step.why}"
+    return localetcd.plan_for(State(host, node, spec)) if spec.etcd_enabled else Plan()

@@ -51,7 +51,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     """The saved copy of monitor.channels matches the spec."""
 
 
-class Difference(Struct, frozen=True, kw_only=True):
+class Difference(Struct, frozen=True):
     name: str
     now: str
     wanted: str

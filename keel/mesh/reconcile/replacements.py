@@ -9,6 +9,8 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh import etcdstate
@@ -19,7 +21,6 @@ from keel.mesh.etcdmsg.verifygrants import check_signer
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import dsse
 from keel.mesh.node import setaside, store
 from keel.ports import Host
 from keel.types import Secret
@@ -34,9 +35,7 @@ def mend(host: Host, damage: StateCorrupt) -> None:
 
 
 def _replace(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
-    rules = [
-        (rebuild, text) for pattern, rebuild, text in REPLACEMENTS if damage.path.match(pattern)
-    ]
+    rules = [rule for pattern, rule in REPLACEMENTS.items() if damage.path.match(pattern)]
     if damage.path in tried or not rules:
         raise damage
     tried.add(damage.path)
@@ -98,9 +97,9 @@ def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
 def _pin_root(host: Host, _damage: StateCorrupt) -> None:
     """Accept only the statement's root with the next grant. Without one the token's pin stays."""
     with contextlib.suppress(StateCorrupt):
-        root = signer.newest_root(State(host))
-        if root is not None:
-            host.files.write(host.paths.etcd_pinned, root.encode())
+        if statement := signer.current_statement(State(host)):
+            newest = max(statement.generations, key=lambda root: root.number)
+            host.files.write(host.paths.etcd_pinned, newest.root.encode())
 
 
 def _own_root(host: Host, damage: StateCorrupt) -> bytes:
@@ -124,18 +123,8 @@ def _cluster(host: Host, _damage: StateCorrupt) -> bytes:
     record = savereceived.parse_record(raw)
     if record.formation != marker.formation:
         return codec.dumps(Cluster())
-    return codec.dumps(
-        Cluster(
-            stage=Stage.FORMED,
-            formation=record.formation,
-            nonce=record.nonce,
-            attempt=marker.attempt,
-            record=dsse.record_hash(dsse.decode(raw, max_bytes=len(raw))),
-            epoch=record.epoch,
-            cluster_id=record.cluster_id,
-            replaced=record.replaces,
-        )
-    )
+    cluster = savereceived.apply_record(Cluster(), raw, record.replaces)
+    return codec.dumps(replace(cluster, stage=Stage.FORMED, attempt=marker.attempt))
 
 
 def _marker(host: Host, _damage: StateCorrupt) -> bytes | None:
@@ -152,57 +141,52 @@ ASKED_AGAIN = "it is asked for again"
 NEW_KEY = "a new one is made, and its certificate asked for"
 SIGNER_ASKS = "this signer signs nothing until the members showed what it had signed"
 
-REPLACEMENTS: tuple[tuple[str, Rebuild | None, str], ...] = (
-    ("keel/mesh/genesis", _from_copy, "its copy was put in its place"),
-    ("keel/mesh/trust.json", _from_copy, "its copy was put in its place"),
-    (
-        "keel/mesh/roster/*",
+REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
+    "keel/mesh/genesis": (_from_copy, "its copy was put in its place"),
+    "keel/mesh/trust.json": (_from_copy, "its copy was put in its place"),
+    "keel/mesh/roster/*": (
         _catch_up,
         "the other members have that record, and send it with the next sync",
     ),
-    (
-        "keel/mesh/invites/*",
+    "keel/mesh/invites/*": (
         None,
         "the token of that invite lets nobody in any more: make a new one",
     ),
-    ("keel/mesh/pending-join/*/*", None, "the inviter gives the same answer again"),
-    ("keel/mesh/window.json", None, "the change to the network that waited is undone"),
-    ("keel/mesh/network.json", None, "port, MTU and endpoints are those of the spec"),
-    (
-        "keel/mesh/clock.json",
+    "keel/mesh/pending-join/*/*": (None, "the inviter gives the same answer again"),
+    "keel/mesh/window.json": (None, "the change to the network that waited is undone"),
+    "keel/mesh/network.json": (None, "port, MTU and endpoints are those of the spec"),
+    "keel/mesh/clock.json": (
         None,
         "the clock is judged by the members and NTP alone until they agreed with it once",
     ),
-    ("keel/etcd/grants.jsonl", _whole_lines, SIGNER_ASKS),
-    ("keel/etcd/formation.json", _pause_signing, SIGNER_ASKS),
-    ("keel/etcd/growth.json", _pause_signing, SIGNER_ASKS),
-    ("keel/etcd/restored.json", _restart_catch_up, SIGNER_ASKS),
-    ("keel/etcd/holder", _statement, "the roster has it as well"),
-    ("keel/etcd/signing", _signing_record, "the roster has it as well"),
-    ("keel/etcd/trust.pem", _pin_root, ASKED_AGAIN),
-    ("keel/etcd/roots/*/root.pem", _own_root, "the trusted roots have it as well"),
-    ("keel/etcd/*/*/cert.pem", None, ASKED_AGAIN),
-    ("keel/etcd/intermediate/*/key.pem", _drop_certificate, NEW_KEY),
-    ("keel/etcd/server/*/key.pem", _drop_certificate, NEW_KEY),
-    ("keel/etcd/leaf/*/*.pem", None, "a new one is issued"),
-    (
-        "keel/etcd/cluster.json",
+    "keel/etcd/grants.jsonl": (_whole_lines, SIGNER_ASKS),
+    "keel/etcd/formation.json": (_pause_signing, SIGNER_ASKS),
+    "keel/etcd/growth.json": (_pause_signing, SIGNER_ASKS),
+    "keel/etcd/restored.json": (_restart_catch_up, SIGNER_ASKS),
+    "keel/etcd/holder": (_statement, "the roster has it as well"),
+    "keel/etcd/signing": (_signing_record, "the roster has it as well"),
+    "keel/etcd/trust.pem": (_pin_root, ASKED_AGAIN),
+    "keel/etcd/roots/*/root.pem": (_own_root, "the trusted roots have it as well"),
+    "keel/etcd/*/*/cert.pem": (None, ASKED_AGAIN),
+    "keel/etcd/intermediate/*/key.pem": (_drop_certificate, NEW_KEY),
+    "keel/etcd/server/*/key.pem": (_drop_certificate, NEW_KEY),
+    "keel/etcd/leaf/*/*.pem": (None, "a new one is issued"),
+    "keel/etcd/cluster.json": (
         _cluster,
         "it is made anew where the cluster's record and the marker of etcd's data are there",
     ),
-    ("keel/etcd/record", None, "the signer sends it again"),
-    ("keel/etcd/lived", _disk_age, "this node's own record has it as well"),
-    (
-        "keel/etcd/queue.json",
+    "keel/etcd/record": (None, "the signer sends it again"),
+    "keel/etcd/lived": (_disk_age, "this node's own record has it as well"),
+    "keel/etcd/queue.json": (
         None,
         "what waited is asked for again; type again what you were told that it waits",
     ),
-    ("keel/etcd/pinned", None, ASKED_AGAIN),
-    ("keel/etcd/crl.der", None, ASKED_AGAIN),
-    ("keel/etcd/forming.json", None, "it is begun anew"),
-    ("keel/etcd/failures.json", None, "it is begun anew"),
-    ("keel/etcd/alerts.json", None, "it is begun anew"),
-    ("keel/snapshots/*", None, "the next snapshot writes it anew"),
-    ("keel-etcd/marker.json", _marker, "it is made anew where the cluster was formed"),
-)
+    "keel/etcd/pinned": (None, ASKED_AGAIN),
+    "keel/etcd/crl.der": (None, ASKED_AGAIN),
+    "keel/etcd/forming.json": (None, "it is begun anew"),
+    "keel/etcd/failures.json": (None, "it is begun anew"),
+    "keel/etcd/alerts.json": (None, "it is begun anew"),
+    "keel/snapshots/*": (None, "the next snapshot writes it anew"),
+    "keel-etcd/marker.json": (_marker, "it is made anew where the cluster was formed"),
+}
 """Path pattern below /var/lib, how to rebuild the file (None: drop it), and the text for status."""

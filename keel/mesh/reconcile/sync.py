@@ -21,10 +21,10 @@ from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.members import list_names
 from keel.mesh.monitoring import alertwatch, livenessfile
 from keel.mesh.monitoring.liveness import PeerSample
-from keel.mesh.node import lastpass, netsettings, removed, selfrecord, specfile, store
+from keel.mesh.node import lastpass, netsettings, selfrecord, specfile, store
 from keel.mesh.node.clockcheck import advance_highest_time, save_offsets
 from keel.mesh.node.store import Node, others
-from keel.mesh.node.units import kick_tend, listen, listens
+from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
@@ -74,9 +74,12 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     was_away = host.files.exists(host.paths.behind)
     node, learned, errors = _exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
-    catchup.record_sync(host, answered=len(reached), asked=len(reached) + len(errors))
+    if reached or not errors:  # a node that is alone has nobody to catch up with
+        host.files.remove(host.paths.behind)
+    else:
+        catchup.mark_behind(host)
     if reached and node.told_removed:
-        removed.forget(host)
+        host.files.remove(host.paths.told_removed)
         kick_tend(host)
     if was_away:
         _announce_self(host, spec, reached)
@@ -120,7 +123,8 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
         invites = inviter.forget_ended(host, node)
         node = selfrecord.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
-        listen(host)
+        if not listens(host):  # systemd does not retry a socket that failed, as on a port in use
+            start_channel(host)
         # WireGuard ignores handshakes from a clock that went back, until the peer is removed
         for peer in _peers_to_renew(host, spec, node, invites, device):
             host.wireguard.remove_peer(device.name, peer.key)

@@ -30,12 +30,13 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
 from keel.mesh.node import lastpass, selfrecord
+from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile.damage import run_with_repair
 from keel.mesh.rotation import member, signer
 from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
-from keel.unitnames import ETCD_UNIT, FAST_TIMER
+from keel.unitnames import FAST_TIMER
 
 STAGES = {
     etcdstate.Stage.IDLE: "no etcd runs here yet",
@@ -173,7 +174,7 @@ def _reconcile_etcd(this: Pass) -> StepResult:
     if local.status is None:
         memberremoval.refuse_unlisted(host, state.node)
     elif state.cluster.stage is etcdstate.Stage.FORMED:
-        plan = localetcd.plan_for(state, local, host.units.state(ETCD_UNIT))
+        plan = localetcd.plan_for(state, local)
         if not plan.steps and not plan.waiting:
             return nothing("etcd", STAGES[state.cluster.stage])
     before = files.load_cluster(host)
@@ -189,7 +190,9 @@ def _reconcile_etcd(this: Pass) -> StepResult:
 def _stop_removed(state: State) -> StepResult:
     """Nothing of a removed member may serve or be used any more."""
     state.host.files.remove(state.host.paths.installed_credentials)
-    memberremoval.stop_removed(state.host, state.node)
+    if state.node.key in state.node.view.removed and localetcd.is_installed(state.host):
+        state.host.overlay.stop()  # only by the roster, not on hearsay
+    raise refusal(state.host)
 
 
 def _switch_fast_timer(host: Host, node: Node, steps: tuple[StepResult, ...]) -> None:

@@ -177,8 +177,7 @@ def undo_abandoned(host: Host, spec: Spec) -> str | None:
 
 
 def apply_state(host: Host, spec: Spec) -> Node:
-    """Apply the state, with any pending change, to the machine and the self record. Hold the
-    lock."""
+    """Apply the state and any pending change to the machine and the self record. Hold the lock."""
     node = store.require(host)
     tunnel.bring_up(host, spec, node, load_invites(host))
     return selfrecord.refresh(host, netsettings.in_force(host, spec), node)

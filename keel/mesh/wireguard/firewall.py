@@ -11,9 +11,7 @@ from ipaddress import IPv6Address, IPv6Network
 from keel.errors import Internal
 from keel.ports import CHANNEL_PORT
 
-DELETE_TABLE = (
-    "table inet keel\ndelete table inet keel\n"  # deletes the table, whether it exists or not
-)
+DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # whether it exists or not
 
 _INTERFACE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 

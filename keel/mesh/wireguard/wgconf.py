@@ -67,7 +67,7 @@ def parse_link(text: str) -> LinkFacts:
         raise BadValue("ip", "not what `ip -j address show` prints") from error
 
 
-def find_peer(device: WgDevice | None, key: WgKey) -> WgPeerState | None:
+def find_peer(device: WgDevice | None, key: WgKey | None) -> WgPeerState | None:
     return next((peer for peer in device.peers if peer.key == key), None) if device else None
 
 
