@@ -34,7 +34,6 @@ T = TypeVar("T")
 
 MAX_DEPTH = 24
 MAX_STATE_BYTES = 1 << 20
-MAX_CACHED_BYTES = 8 << 10
 MAX_INTEGER = 2**64
 """etcd's numbers have 64 bits; a larger one could overflow a later calculation."""
 
@@ -63,24 +62,14 @@ def loads(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = True) -> T
     return from_json(cls, value, strict=strict)
 
 
-_loads_cached: Any = functools.lru_cache(maxsize=128)(loads)
-
-
 def read_state(cls: type[T], path: Path, raw: bytes | None) -> T | None:
     """A state file's record; None when there is no file; StateCorrupt when it does not parse."""
     if raw is None:
         return None
     try:
-        return loads_cached(cls, raw, max_bytes=MAX_STATE_BYTES)
+        return loads(cls, raw, max_bytes=MAX_STATE_BYTES, strict=False)
     except BadValue as error:
         raise StateCorrupt(path, error.summary()) from error
-
-
-def loads_cached(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = False) -> T:
-    """`loads` with a cache keyed by the bytes, for a pass reads most state files ten times or more.
-    Records are frozen, so callers can share them. Not for secrets."""
-    load = loads if len(raw) > MAX_CACHED_BYTES else _loads_cached
-    return load(cls, raw, max_bytes=max_bytes, strict=strict)
 
 
 def to_json(value: object) -> Any:

@@ -40,7 +40,6 @@ FormationId = NewType("FormationId", str)
 EtcdMemberId = NewType("EtcdMemberId", int)
 EtcdClusterId = NewType("EtcdClusterId", int)
 
-NAME_PATTERN = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 LOCALHOST = IPv6Address("::1")
 
 
@@ -143,7 +142,7 @@ def parse_wg_key(text: str) -> WgKey:
 
 def parse_name(text: str) -> NodeName:
     """A node's name: a DNS label in lower case; ValueError otherwise."""
-    if not NAME_PATTERN.fullmatch(text):
+    if not re.fullmatch(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", text):
         raise ValueError("a name has 1 to 63 of a-z, 0-9 and -, and neither starts nor ends with -")
     return NodeName(text)
 

@@ -21,10 +21,12 @@ TRUST = Group(
     "about who is a member.",
     children=(
         _entry(
-            "list", "remove.listed", "show every member and whether it is a trust root of this node"
+            "list",
+            "remove.trust_list",
+            "show every member and whether it is a trust root of this node",
         ),
-        _entry("add", "remove.add", "make a member a trust root of this node"),
-        _entry("drop", "remove.drop", "take a trust root back"),
+        _entry("add", "remove.trust_add", "make a member a trust root of this node"),
+        _entry("drop", "remove.trust_drop", "take a trust root back"),
     ),
 )
 
@@ -38,10 +40,10 @@ BACKUP = Group(
         _entry(
             "now", "etcdbackup.now", "take a snapshot of this member's etcd, check it and copy it"
         ),
-        _entry("list", "etcdbackup.listed", "the snapshots on this node, the newest first"),
+        _entry("list", "etcdbackup.list_snapshots", "the snapshots on this node, the newest first"),
         _entry("copy", "etcdbackup.copy", "copy the newest snapshot to the places that lack it"),
         _entry("key", "etcdbackup.key", "make a key to encrypt copies to"),
-        _entry("open", "etcdbackup.opened", "decrypt a copy"),
+        _entry("open", "etcdbackup.decrypt", "decrypt a copy"),
     ),
 )
 

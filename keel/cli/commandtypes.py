@@ -31,7 +31,6 @@ def report(
     exit: Exit = Exit.DONE,
     **fields: object,
 ) -> Report:
-    """A Report whose JSON document has this schema and these fields."""
     document = {"schema": schema, **codec.to_json(fields)}
     return Report(text=text, document=document, notes=tuple(notes), exit=exit)
 
@@ -59,8 +58,6 @@ def flag(name: str, text: str, **settings: Any) -> Argument:
 
 
 def either(*arguments: Argument) -> Argument:
-    """Mutually exclusive arguments."""
-
     def add(parser: Any) -> None:
         group = parser.add_mutually_exclusive_group()
         for add_argument in arguments:

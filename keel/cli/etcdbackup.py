@@ -58,7 +58,7 @@ def now(host: Host, *, if_due: bool) -> Report:
 
 
 @reads("keel mesh etcd backup list --json")
-def listed(host: Host) -> Report:
+def list_snapshots(host: Host) -> Report:
     """With the revision that each ends at, and how many keys it has."""
     rows = []
     for snapshot in snapshots.stored(host):
@@ -117,7 +117,7 @@ def key(host: Host, *, file: Path) -> Report:
     argument("--key", "FILE", "what `backup key` wrote", type=absolute, required=True),
     argument("--to", "FILE", "a new file for the snapshot", type=absolute, required=True),
 )
-def opened(host: Host, *, file: Path, key: Path, to: Path) -> Report:
+def decrypt(host: Host, *, file: Path, key: Path, to: Path) -> Report:
     """Writes the snapshot to a new file, for etcdutl; refused when the copy is not whole or is for
     another key. Works on any machine with keel."""
     copies.decrypt(host, file, key, to)

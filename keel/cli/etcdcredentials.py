@@ -8,12 +8,7 @@ from keel import codec
 from keel.cli import prompt, render
 from keel.cli.commandtypes import Report, absolute, argument, changes, flag, report
 from keel.errors import UsageError
-from keel.mesh.etcdca import (
-    credentialcommands,
-    credentialgate,
-    credentials as programs,
-    offlinecredential,
-)
+from keel.mesh.etcdca import credentialcommands, credentialgate, credentials as programs
 from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.ports import Host
@@ -117,7 +112,7 @@ def _list(host: Host, name: str | None) -> Report:
 
 def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, command=COMMAND, twice=False)
-    issued = offlinecredential.make(host, name, bundle, ask, to)
+    issued = credentialcommands.issue_offline(host, name, bundle, ask, to)
     exported, ends = codec.time_text(issued.exported), codec.format_time(issued.not_after)
     paths, root = _files(to), f"g{issued.generation}, {issued.root}"
     return report(

@@ -114,7 +114,6 @@ def color_of(argv: Sequence[str]) -> str:
 
 
 def build(path: str, node: Group | Entry) -> Parser:
-    """The parser of one group or command."""
     target = node.load() if isinstance(node, Entry) else node
     parser = Parser(
         prog=path,

@@ -138,7 +138,7 @@ ROOT = argument("--root", "NODE", "a member: name or address", dest="member", re
 
 
 @reads("keel mesh trust list")
-def listed(host: Host) -> Report:
+def trust_list(host: Host) -> Report:
     """Shows every other member: operator for a root that was added here, joined for the inviter,
     blocked for one that this node alone has done with, none otherwise."""
     rows = [
@@ -151,14 +151,14 @@ def listed(host: Host) -> Report:
 
 
 @changes("keel mesh trust add --root web-2", ROOT)
-def add(host: Host, *, member: str) -> Report:
+def trust_add(host: Host, *, member: str) -> Report:
     """Makes a member a trust root of this node, by its operator's word, and says so in this node's
     own record. A block of it on this node is lifted."""
     return _change_trust(host, member, add=True)
 
 
 @changes("keel mesh trust drop --root web-2", ROOT)
-def drop(host: Host, *, member: str) -> Report:
+def trust_drop(host: Host, *, member: str) -> Report:
     """The member is no trust root of this node any more. It stays a member."""
     return _change_trust(host, member, add=False)
 

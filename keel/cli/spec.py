@@ -1,7 +1,7 @@
 """`keel spec show|check|apply` and `keel diff`."""
 
 import errno
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -113,13 +113,11 @@ def _old_port(pending: Iterable[differences.Difference], spec: model.Spec) -> tu
     )
 
 
-def _hints(names: set[str]) -> tuple[str, ...]:
-    hints = []
+def _hints(names: set[str]) -> Iterator[str]:
     if names - {differences.CERTIFICATES}:
-        hints.append("hint: `keel spec apply` makes it so")
+        yield "hint: `keel spec apply` makes it so"
     if differences.CERTIFICATES in names:
-        hints.append("hint: `keel mesh etcd tend` renews what is due, or says what is in the way")
-    return tuple(hints)
+        yield "hint: `keel mesh etcd tend` renews what is due, or says what is in the way"
 
 
 def _fixed(fixed: Iterable[differences.Difference]) -> list[str]:

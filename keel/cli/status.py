@@ -36,9 +36,8 @@ def etcd_status(host: Host) -> Report:
 
 
 def collect_document(host: Host) -> statusdocument.Document:
-    """Collect the status of the mesh and of etcd, as the document keel.status/1."""
     spec = specfile.load(host)
-    mesh, etcd = status_flow.collect_from(State(host, spec=spec))
+    mesh, etcd = status_flow.collect_all(State(host, spec=spec))
     capability = selfrecord.own_capability(host, spec)
     return statusdocument.document(spec, mesh, etcd, capability, host.clock.now())
 

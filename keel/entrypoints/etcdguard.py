@@ -76,7 +76,7 @@ def _hash_inputs(files: DurableFiles, paths: Paths) -> str:
     total = hashlib.sha256()
     installed = [paths.etcd_config / name for name in files.names(paths.etcd_config)]
     state = (paths.etcd_cluster, paths.etcd_record, paths.etcd_trust, paths.etcd_marker)
-    for path in (*installed, *state, paths.lived, paths.etcd_drop_in, paths.etcd_condition):
+    for path in (*installed, *state, paths.disk_age, paths.etcd_drop_in, paths.etcd_condition):
         content = files.read(path)
         digest = "-" if content is None else hashlib.sha256(content).hexdigest()
         total.update(f"{path} {digest}\n".encode())

@@ -64,8 +64,6 @@ class KeyCount(Struct, frozen=True, kw_only=True):
 
 
 class DataHash(Struct, frozen=True, kw_only=True):
-    """The hash of one member's key-value data."""
-
     revision: int
     compacted: int
     hash: int

@@ -67,7 +67,6 @@ def alarm_in(error: str) -> tuple[int, Alarm] | None:
 
 
 def corrupt_members(errors: Iterable[str]) -> frozenset[int]:
-    """Whose data etcd calls corrupt, by the errors of a status."""
     alarms = filter(None, map(alarm_in, errors))
     return frozenset(member for member, alarm in alarms if alarm is Alarm.CORRUPT)
 

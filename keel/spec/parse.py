@@ -36,14 +36,14 @@ Reader = Callable[[object, str], Any]
 @lru_cache(maxsize=8)
 def parse_spec(raw: bytes, *, file: Path | None = None) -> Spec:
     """Cached: YAML is slow, and every message and every step of a pass asks for the spec."""
-    from keel.spec import faults, yamltext  # a pass uses the stored parse, and loads no YAML
+    from keel.spec import yamltext  # a pass uses the stored parse, and loads no YAML
 
     try:
         return spec_of(yamltext.load(raw))
     except SpecError as error:
         problem = error.problem
         if error.where:  # the YAML itself is valid
-            problem = faults.add_line(raw.decode(), error.where, problem)
+            problem = yamltext.add_line(raw.decode(), error.where, problem)
         raise SpecError(error.where, problem, file=file) from error.__cause__
 
 

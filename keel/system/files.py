@@ -171,7 +171,6 @@ class DurableFiles:
 
 @contextmanager
 def disk_errors(path: Path) -> Iterator[None]:
-    """Turn an OSError into DiskTrouble."""
     try:
         yield
     except OSError as error:

@@ -18,9 +18,6 @@ from keel.types import LOCALHOST
 
 PORT = 2399
 UNIT = "keel-snapshot-etcd.service"
-RESTORE_SECONDS = 1800.0
-START_SECONDS = 120.0
-STOP_SECONDS = 60.0
 
 
 class SnapshotEtcd(Struct, frozen=True):
@@ -56,7 +53,7 @@ class SnapshotEtcd(Struct, frozen=True):
         data = f"--data-dir={self.paths.opened_snapshot}"
         try:
             argv = ["etcdutl", "snapshot", "restore", str(file), data]
-            self.proc.run(argv, timeout_seconds=RESTORE_SECONDS)
+            self.proc.run(argv, timeout_seconds=1800.0)
         except ProcFailed as error:
             raise Refused(
                 "snapshot-unreadable",
@@ -68,11 +65,8 @@ class SnapshotEtcd(Struct, frozen=True):
     def _start(self, data: Path, *options: str) -> EtcdApi:
         client, credential = self.client_at(PORT)
         url = f"https://[{LOCALHOST}]:{PORT}"
-        tls = (
-            f"cert-file={credential}",
-            f"key-file={credential}",
-            f"trusted-ca-file={self.paths.etcd_trust}",
-        )
+        trust = self.paths.etcd_trust
+        tls = (f"cert-file={credential}", f"key-file={credential}", f"trusted-ca-file={trust}")
         self.proc.run(
             (
                 *("systemd-run", "--quiet", "--collect", f"--unit={UNIT}"),
@@ -89,7 +83,7 @@ class SnapshotEtcd(Struct, frozen=True):
                 *(f"--peer-{option}" for option in tls),
             )
         )
-        for _ in attempts(self.clock, START_SECONDS, pause=0.2):
+        for _ in attempts(self.clock, 120.0, pause=0.2):
             try:
                 client.count_keys()
                 return client
@@ -100,4 +94,4 @@ class SnapshotEtcd(Struct, frozen=True):
 
     def _stop(self) -> None:
         # systemctl fails with status 5 if the transient unit is gone
-        self.proc.run(["systemctl", "stop", "--", UNIT], timeout_seconds=STOP_SECONDS, check=False)
+        self.proc.run(["systemctl", "stop", "--", UNIT], timeout_seconds=60.0, check=False)

@@ -38,7 +38,6 @@ class WireGuardTools:
         self._ipv6 = root / "proc/sys/net/ipv6"
 
     def show(self, interface: str) -> WgDevice | None:
-        """None when the interface does not exist."""
         link = self._link(interface)
         return None if link is None else self._device(interface, link)
 

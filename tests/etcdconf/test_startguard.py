@@ -218,7 +218,7 @@ def test_a_learner_that_served_and_has_no_data_never_starts(node, lost):
 
 def test_a_start_over_its_own_data_asks_how_long_it_lived(node):
     with_data(install(node))
-    node.paths.lived.write_bytes(codec.dumps(Lived(counter=3)))
+    node.paths.disk_age.write_bytes(codec.dumps(Lived(counter=3)))
     peers = Answers(lived=3)
     assert run(node, peers).marker is None
     assert peers.asked == ["lived"]

@@ -16,8 +16,7 @@ from pathlib import Path
 from keel.errors import DiskTrouble
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.invite import pendingjoin
-from keel.mesh.invite.files import load_invites
+from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.node import store
 from keel.ports import Host
 from tests.fakes.disk import Primitive
@@ -122,7 +121,7 @@ def _read_all(victim: FakeNode) -> None:
     store.load(host)
     load_invites(host)
     for mesh in host.files.names(host.paths.pending_joins):
-        pendingjoin.load(host, mesh)
+        load_pending_join(host, mesh)
     for load in (
         *(files.load_cluster, files.load_bootstrap_log, files.load_ledger, files.load_crl),
         *(files.load_roots, lambda host: State(host).authority, files.load_intermediate),

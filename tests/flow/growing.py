@@ -58,7 +58,7 @@ def grow(world: World, *names: str, rounds: int = 20) -> None:
 
 
 def status_of(world: World, name: str) -> EtcdReport:
-    return status.collect_from(State(world.host(name), spec=world.spec(name)))[1]
+    return status.collect_all(State(world.host(name), spec=world.spec(name)))[1]
 
 
 def waits(world: World, name: str) -> str:

@@ -37,7 +37,7 @@ def put_back(scratch: Path) -> World:
     world.timers()
     shutil.rmtree(state)
     kept.rename(state)
-    (world.host("a").paths.holder_compared).unlink(missing_ok=True)
+    (world.host("a").paths.signer_compared).unlink(missing_ok=True)
     return world
 
 

@@ -66,7 +66,7 @@ def b_signs_for(world: World, names: str) -> None:
     ledger = files.load_ledger(world.host("b"))
     assert len({one.address for one in ledger.lines if one.event is Event.GRANTED}) == 3
     assert not world.host("b").paths.signer_state.exists()
-    assert not world.host("b").paths.holder_restored.exists()
+    assert not world.host("b").paths.signer_restored.exists()
 
 
 def it_moved(world: World) -> None:
@@ -110,7 +110,7 @@ def it_signs_anew(world: World) -> None:
         granted = files.load_intermediate(host)
         assert certs.is_issued_by(granted[1].certificate, new)
         assert failed(world, name) == []
-    assert not world.host("b").paths.holder_restored.exists()
+    assert not world.host("b").paths.signer_restored.exists()
 
 
 STORIES = {

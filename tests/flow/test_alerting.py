@@ -371,7 +371,7 @@ def test_that_the_spec_cannot_be_read_is_told_to_the_channels_that_stood_there(w
 
 
 def test_channels_that_were_taken_out_or_damaged_are_told_nothing(world):
-    kept = world.host("a").paths.known_spec
+    kept = world.host("a").paths.spec_cache
     tend(world)
     path = world.net.nodes["a"].paths.spec
     before = path.read_text()

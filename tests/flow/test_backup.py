@@ -110,7 +110,7 @@ def test_a_failure_is_a_warning_until_one_succeeds(world):
     with pytest.raises(Refused, match="needs 512 MB of free disk"):
         step(world)
     world.tend("a")
-    seen, etcd = status.collect_from(State(world.host("a"), spec=world.spec("a")))
+    seen, etcd = status.collect_all(State(world.host("a"), spec=world.spec("a")))
     found = statusdocument.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
     assert ("snapshot-failed", "warning") in [(one.code, one.severity) for one in found]
     world.net.nodes["a"].machine.free = 10 << 30

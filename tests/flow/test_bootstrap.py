@@ -170,7 +170,7 @@ def test_a_node_without_the_overlay_joins_without_etcd(world):
 
 
 def test_a_signer_whose_state_is_damaged_still_admits_to_the_mesh(world):
-    world.net.nodes["a"].paths.grants.write_bytes(b"{}\n")
+    world.net.nodes["a"].paths.ledger.write_bytes(b"{}\n")
     joined = world.join("c", world.tokens["c"])
     assert joined.etcd.grant is None
     assert joined.etcd.note == "a file of its state cannot be read"

@@ -229,5 +229,5 @@ def test_a_signer_begins_no_bootstrap_while_its_network_changes(world):
     waits = world.tend_step("a", "birth")
     assert waits.waiting[0].waiting_for == "the change to the network"
     assert files.load_cluster(host).formation is None
-    host.files.remove(host.paths.window)
+    host.files.remove(host.paths.pending_change)
     assert until_born(world) == 3

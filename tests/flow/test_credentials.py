@@ -428,7 +428,7 @@ def test_what_is_forgotten_here_can_still_be_revoked(world):
 
 def test_one_that_the_signer_has_forgotten_is_revoked_all_the_same(world):
     provide(world, "b")
-    serial, ledger = certs.serial_of(laid(world, "b").leaf), world.host("a").paths.grants
+    serial, ledger = certs.serial_of(laid(world, "b").leaf), world.host("a").paths.ledger
     lines = ledger.read_bytes().splitlines(keepends=True)
     ledger.write_bytes(b"".join(lines[:-1]))  # it signs by an older copy
     assert typed(world, "b", "mesh etcd credentials patroni --revoke")[:2] == (0, "patroni revoked")

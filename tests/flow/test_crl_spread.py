@@ -184,7 +184,7 @@ def test_under_clocks_that_are_all_before_the_root_the_crl_stands_and_can_be_rep
 
 def test_a_crl_that_no_record_carries_is_told_as_a_failure(world):
     host = world.host("a")
-    before = host.files.read(host.paths.grants)
+    before = host.files.read(host.paths.ledger)
     line = files.load_ledger(host).lines[0]
     many = [
         codec.dumps(
@@ -198,7 +198,7 @@ def test_a_crl_that_no_record_carries_is_told_as_a_failure(world):
         )
         for number in range(1, 1500)
     ]
-    host.files.write(host.paths.grants, before + b"\n".join(many) + b"\n")
+    host.files.write(host.paths.ledger, before + b"\n".join(many) + b"\n")
     assert world.tend_step("a", "revocation").result is Result.FAILED
     assert "crl-too-large" in failed(world, "a")
 

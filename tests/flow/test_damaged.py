@@ -10,8 +10,7 @@ import pytest
 from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files as etcdstore, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.invite import pendingjoin
-from keel.mesh.invite.files import forget_invite, load_invites
+from keel.mesh.invite.files import forget_invite, load_invites, load_pending_join
 from keel.mesh.monitoring import status
 from keel.mesh.node import selfrecord, store
 from keel.ports import Files, Host
@@ -34,7 +33,7 @@ def world(scratch):
 def read_all(host):
     node = store.load(host)
     load_invites(host)
-    pendingjoin.load(host, node.mesh)
+    load_pending_join(host, node.mesh)
     etcdstore.load_pinned(host)
     _ = State(host).authority
     signer.signer_epoch(State(host))
@@ -144,7 +143,7 @@ DAMAGE: dict[str, tuple[Callable[[Host], Path], Callable[[Path], Path]]] = {
     "a record under another's name": (a_record, misnamed),
     "a record of a forged signature": (a_record, forged),
     "an invite under another's name": (an_invite, misnamed),
-    "window": (lambda host: host.paths.window, garbled),
+    "window": (lambda host: host.paths.pending_change, garbled),
     "pending join": (a_pending_join, garbled),
     "fingerprint of the root": (lambda host: host.paths.etcd_pinned, garbled),
     "no key of the root": (lambda host: host.paths.generation(1) / "root.key", gone),
@@ -181,10 +180,10 @@ def test_a_root_beside_anothers_key_is_not_used(world):
 
 def test_another_record_in_the_place_of_the_holders_statement_is_not_obeyed(world):
     host = world.host("a")
-    host.paths.holder_statement.write_bytes(host.paths.genesis.read_bytes())
+    host.paths.signer_statement.write_bytes(host.paths.genesis.read_bytes())
     with pytest.raises(StateCorrupt) as caught:
         read_all(host)
-    assert caught.value.path == host.paths.holder_statement
+    assert caught.value.path == host.paths.signer_statement
 
 
 def test_a_granted_intermediate_counts_until_the_next_one_is_granted(world):

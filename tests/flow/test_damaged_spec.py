@@ -35,7 +35,7 @@ world = given(three_members)
 
 def test_what_the_yaml_says_is_kept_until_it_changes(world):
     """Beside it, where the channel's process cannot write."""
-    spec, known = world.net.nodes["a"].paths.spec, world.net.nodes["a"].paths.known_spec
+    spec, known = world.net.nodes["a"].paths.spec, world.net.nodes["a"].paths.spec_cache
     world.sync("a")
     first = known.read_bytes()
     assert specfile.read_strict(world.host("a")).network.wireguard.port == 51999
@@ -53,9 +53,9 @@ def test_a_spec_of_comments_alone_is_kept_once_as_any_other(world):
     paths = world.net.nodes["c"].paths
     paths.spec.write_text("# all as it is by itself\n")
     world.sync("c")
-    first = paths.known_spec.stat()
+    first = paths.spec_cache.stat()
     world.sync("c")
-    assert paths.known_spec.stat().st_ino == first.st_ino
+    assert paths.spec_cache.stat().st_ino == first.st_ino
 
 
 @pytest.mark.parametrize("how", ["leaves", "deletes"])
@@ -63,13 +63,13 @@ def test_what_is_kept_of_the_spec_goes_with_it(world, how):
     """It may hold a webhook's secret, and no pass of a node without a mesh would renew it."""
     paths = world.net.nodes["c"].paths
     world.sync("c")
-    assert paths.known_spec.exists()
+    assert paths.spec_cache.exists()
     if how == "leaves":
         world.leave("c")
     else:
         paths.spec.unlink()
         world.sync("c")
-    assert not paths.known_spec.exists()
+    assert not paths.spec_cache.exists()
 
 
 def garbled(path):

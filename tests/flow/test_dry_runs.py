@@ -366,7 +366,7 @@ def test_a_confirmation_shows_the_settings_that_stay_and_an_undoing_what_goes(wo
 
 
 def test_a_change_whose_record_is_torn_is_shown_to_be_undone(world):
-    world.net.nodes["a"].paths.window.write_bytes(b"{")
+    world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
     line, torn = "network undo", "a change whose record cannot be read"
     assert shown(world, "a", line) == [("undo-change", torn)]
     assert typed(world, "a", line)[:2] == (0, f"{torn} undone")
@@ -503,7 +503,7 @@ def test_a_change_that_nobody_confirmed_is_shown_to_be_undone_first(world, line)
     world.open_window("a", "b")  # its timer is gone
     undone = [("undo-change", "the removal of b"), ("raise", "interface")]
     assert shown(world, "a", line) == undone
-    world.net.nodes["a"].paths.window.write_bytes(b"{")
+    world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
     torn = ("undo-change", "a change whose record cannot be read")
     assert shown(world, "a", line) == [torn, undone[1]]
     assert typed(world, "a", line)[0] == 0

@@ -59,7 +59,7 @@ def queued(world, name):
 
 def shown(world, name):
     """What status says that it waits for."""
-    return status.collect_from(State(world.host(name), spec=world.spec(name)))[1].waiting
+    return status.collect_all(State(world.host(name), spec=world.spec(name)))[1].waiting
 
 
 def hastens(world, name):

@@ -128,9 +128,7 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
         assert warned["code"] == "etcd-auth"
         assert "auth disable" in warned["remedy"]
         assert "election" not in status.status_text(found)
-    (waiting,) = localetcd.plan_for(
-        State(world.host("c"), world.loaded("c"), world.spec("c"))
-    ).waiting
+    (waiting,) = localetcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
     assert waiting == localetcdplan.BARRED
     world.etcd.users = False
     world.timers(*BORN)

@@ -8,7 +8,8 @@ from keel.codec import BadValue
 from keel.errors import KeelError, LockHeld, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer
-from keel.mesh.invite import messages, pendingjoin
+from keel.mesh.invite import messages
+from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invitestate import Phase, derive
 from keel.mesh.invite.token import parse_token
 from keel.mesh.lifecycle import inviter as admit, joiner
@@ -194,7 +195,7 @@ def test_a_join_that_its_node_s_own_sync_confirms_first_is_a_join(world):
     done = world.joined("d", token)
     assert synced
     assert done.changed == (f"member/{done.value.node.address} joined",)
-    assert pendingjoin.load(victim.host, token.mesh) is None
+    assert load_pending_join(victim.host, token.mesh) is None
     assert world.agree("ad")
 
 
@@ -225,7 +226,7 @@ def test_a_token_of_one_that_left_meets_silence(world):
         world.join("c", token)
     assert world.loaded("c").view == before
     assert isinstance(world.sync("c"), Done)
-    assert pendingjoin.load(world.host("c"), token.mesh) is None
+    assert load_pending_join(world.host("c"), token.mesh) is None
 
 
 def test_a_member_that_is_refused_by_another_inviter_keeps_its_open_confirmation(world):

@@ -12,7 +12,7 @@ import pytest
 from keel import codec
 from keel.cli import status
 from keel.mesh import etcd
-from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
@@ -134,7 +134,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, na
     node = world.net.nodes[name]
     for path in (*node.paths.mesh.rglob("*.json"), *node.paths.etcd.glob("*.json")):
         add_a_field(path)
-    add_a_field(node.paths.lived)
+    add_a_field(node.paths.disk_age)
     before = state(node)
     status.collect_document(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER)
@@ -163,15 +163,15 @@ def write_again(host):
     for invite in load_invites(host):
         save_invite(host, invite)
     files.save_cluster(host, files.load_cluster(host))
-    host.save(host.paths.lived, files.load_disk_age(host))
+    host.save(host.paths.disk_age, files.load_disk_age(host))
     files.save_queue(host, files.load_queue(host))
-    files.save_learner_log(host, files.load_learner_log(host))
+    host.save(host.paths.learner_log, files.load_learner_log(host))
     files.save_bootstrap_log(host, files.load_bootstrap_log(host))
     ledger = files.load_ledger(host)
-    host.files.remove(host.paths.grants)
+    host.files.remove(host.paths.ledger)
     for line in ledger.lines:
         files.append_grant(host, line)
-    files.save_roots(host, files.load_roots(host))
+    host.files.write(host.paths.etcd_trust, bundle.encode_bundle(files.load_roots(host)))
     number, authority = files.load_intermediate(host) or pytest.fail("no intermediate")
     host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(authority.certificate))
     files.save_leaves(host, files.load_leaves(host) or pytest.fail("no leaves"))

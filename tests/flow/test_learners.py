@@ -164,7 +164,7 @@ def test_while_a_change_to_the_network_waits_nobody_comes_in(world):
         "the change to the network"
     ]
     assert learners(world) == []
-    world.host("a").paths.window.unlink()
+    world.host("a").paths.pending_change.unlink()
     grow(world, *"abcd")
 
 

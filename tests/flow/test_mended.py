@@ -85,18 +85,18 @@ def test_who_lost_a_removal_obeys_nobody_until_it_was_sent_again(world):
     world.net.partition("b", "acd")
     world.timers("b")
     assert gone not in world.loaded("b").view.removed
-    assert host.files.exists(host.paths.behind)
+    assert host.files.exists(host.paths.catching_up)
     world.net.heal()
     world.timers("b")
     assert gone in world.loaded("b").view.removed
-    assert not host.files.exists(host.paths.behind)
+    assert not host.files.exists(host.paths.catching_up)
 
 
 def test_a_signer_signs_nothing_before_it_knows_again_what_it_signed(world):
     host = world.host("a")
     before = files.load_ledger(host)
-    lines = host.paths.grants.read_bytes().splitlines(keepends=True)
-    host.paths.grants.write_bytes(b"".join([lines[0], b"\x00" * 512 + b"\n", *lines[2:]]))
+    lines = host.paths.ledger.read_bytes().splitlines(keepends=True)
+    host.paths.ledger.write_bytes(b"".join([lines[0], b"\x00" * 512 + b"\n", *lines[2:]]))
     world.net.partition("a", "bc")
     world.timers("a")
     assert len(files.load_ledger(host).lines) == len(before.lines) - 1
@@ -138,13 +138,13 @@ def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(worl
 def test_a_member_that_lost_root_and_statement_is_granted_again(world):
     host = world.host("c")
     held = files.load_roots(host)
-    for lost in ((host.paths.etcd_trust, host.paths.holder_statement), (host.paths.etcd_trust,)):
+    for lost in ((host.paths.etcd_trust, host.paths.signer_statement), (host.paths.etcd_trust,)):
         for path in lost:
             path.write_bytes(b"")
         world.timers("c", rounds=2)
         assert files.load_roots(host) == held
     host.paths.etcd_trust.write_bytes(b"")
-    host.paths.holder_statement.unlink()
+    host.paths.signer_statement.unlink()
     world.timers("c")
     assert files.load_roots(host) == held
 
@@ -165,7 +165,7 @@ def test_a_join_that_was_begun_goes_on_without_its_notes(world):
 def test_a_root_of_which_no_copy_is_left_stops_the_signer(world):
     host = world.host("a")
     root = host.paths.generation(1) / "root.pem"
-    for path in (host.paths.etcd_trust, host.paths.holder_statement, root):
+    for path in (host.paths.etcd_trust, host.paths.signer_statement, root):
         path.write_bytes(b"")
     with pytest.raises(StateCorrupt):
         damage.run_with_repair(host, lambda: State(host).authority)
@@ -183,7 +183,7 @@ def test_what_is_no_file_any_more_is_set_aside_as_it_is(world):
 
 def test_an_empty_ledger_is_none_that_granted_nothing(world):
     host = world.host("a")
-    host.paths.grants.write_bytes(b"")
+    host.paths.ledger.write_bytes(b"")
     world.net.partition("a", "bc")
     world.timers("a")
     with raises(Refused, "holder-restored"):

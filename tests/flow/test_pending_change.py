@@ -94,12 +94,12 @@ def by_hand(world):
 
 
 def record_torn(world):
-    world.net.nodes["a"].paths.window.write_bytes(b"{")
+    world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
     world.net.clock.sleep(121)
 
 
 def record_torn_and_rebooted(world):
-    world.net.nodes["a"].paths.window.write_bytes(b"{")
+    world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
     rebooted(world)
 
 

@@ -41,7 +41,7 @@ def tend_without_status(world):
 
 
 def tend_with_status(world):
-    world.host("a").paths.looked.unlink()
+    world.host("a").paths.alerts_checked.unlink()
     assert world.tend_step("a", notify.NAME).text == "0 open, nothing new to tell"
 
 
@@ -101,12 +101,12 @@ def tend_interrupted(world, at_read: int, event: Callable[[], object]) -> bool:
             node.files = channel_files
             event()
 
-    node.paths.looked.unlink()
+    node.paths.alerts_checked.unlink()
     node.files = WatchedFiles(node.disk, before_read)
     results = world.tend("a")
     assert [step for step in results if step.result is Result.FAILED] == [], at_read
     assert not [step for step in results if "put back" in step.text], at_read
-    assert not node.paths.holder_restored.exists(), at_read
+    assert not node.paths.signer_restored.exists(), at_read
     assert not [line for line in node.console.said if line.startswith("alert:")], at_read
     return node.files is channel_files
 

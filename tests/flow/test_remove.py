@@ -142,7 +142,7 @@ def test_who_is_alone_is_never_behind(fresh):
     fresh.node("a", mode="cloud")
     fresh.create("a")
     fresh.boot("a")
-    assert fresh.host("a").files.exists(fresh.host("a").paths.behind)
+    assert fresh.host("a").files.exists(fresh.host("a").paths.catching_up)
     fresh.sync("a")
     catchup.refuse_while_behind(fresh.host("a"), "b")
 

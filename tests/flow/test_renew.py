@@ -238,7 +238,7 @@ def test_diff_shows_a_certificate_that_ends_within_a_week(world):
 def test_without_a_signer_an_intermediate_waits(world):
     days(world, 270)
     host, node = world.host("b"), world.loaded("b")
-    host.paths.holder_statement.unlink()
+    host.paths.signer_statement.unlink()
     entries = {h: e for h, e in node.roster.entries.items() if e.kind != HOLDER}
     alone = replace(node, roster=replace(node.roster, entries=entries))
     with pytest.raises(Refused) as caught:

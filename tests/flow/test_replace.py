@@ -196,7 +196,7 @@ def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):
     world.net.nodes["b"].units.stop(UNIT)
     world.net.clock.sleep(20)
     known = world.member("a", "b")
-    host.save(host.paths.lived, Lived(counter=0))
+    host.save(host.paths.disk_age, Lived(counter=0))
     recover(world, "b")
     assert files.load_disk_age(host).counter >= known.lived
 

@@ -313,7 +313,7 @@ def test_a_signer_that_was_put_back_learns_of_it(tmp_path):
 def test_a_survivor_without_a_certificate_gets_no_record(tmp_path):
     world = two_left(tmp_path)
     host = world.host("a")
-    host.files.remove(host.paths.grants)
+    host.files.remove(host.paths.ledger)
     with raises(PeerError, "reset-not-granted"):
         reset(world, "c", "d", at="b")
 

@@ -69,7 +69,7 @@ def asks(world, *, seconds_ago=0.0):
     """b has begun, and was killed since."""
     host = world.host("b")
     note = restart.RestartRequest(since=host.clock.monotonic() - seconds_ago)
-    store.save_hint(host, host.paths.restart, codec.dumps(note))
+    store.save_hint(host, host.paths.restart, note)
 
 
 @pytest.mark.parametrize(

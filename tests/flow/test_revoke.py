@@ -128,10 +128,10 @@ def test_revoked_twice_it_is_one_line_and_one_number(world):
 
 def test_the_next_crl_loses_no_serial_though_the_ledger_did(world):
     host = world.host("a")
-    before = host.paths.grants.read_bytes()
+    before = host.paths.ledger.read_bytes()
     revoke(world, "c")
     first = crl(world).revoked
-    host.paths.grants.write_bytes(before)
+    host.paths.ledger.write_bytes(before)
     assert etcdrevoke.issue(host, world.loaded("a")) == 3
     assert first
     assert crl(world).revoked == first

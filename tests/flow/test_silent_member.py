@@ -37,7 +37,7 @@ def world(scratch):
 
 
 def look(world):
-    return status.collect_from(State(world.host("a"), spec=world.spec("a")))
+    return status.collect_all(State(world.host("a"), spec=world.spec("a")))
 
 
 def sync_after_a_boot(world):

@@ -116,16 +116,16 @@ def test_nothing_is_signed_until_more_than_half_of_the_others_answered(world):
 def test_who_knows_no_more_is_asked_once_a_boot(world):
     host, node = world.host("a"), world.loaded("a")
     assert signercatchup.catch_up(State(host, node)).result is Result.NOTHING
-    assert host.files.exists(host.paths.holder_compared)
+    assert host.files.exists(host.paths.signer_compared)
     world.net.nodes["a"].effects.done.clear()
     signercatchup.catch_up(State(host, node))
     assert world.net.nodes["a"].effects.done == []
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.net.partition("a", "bcd")
-    assert not host.files.exists(host.paths.holder_compared)
+    assert not host.files.exists(host.paths.signer_compared)
     assert signercatchup.catch_up(State(host, world.loaded("a"))).result is Result.NOTHING
-    assert not host.files.exists(host.paths.holder_compared)
+    assert not host.files.exists(host.paths.signer_compared)
 
 
 def test_another_node_than_the_signer_remembers_nothing(world):

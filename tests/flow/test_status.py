@@ -202,7 +202,7 @@ def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_t
     assert [one["state"] for one in found["members"]] == ["down", "down"]
     spec, now = world.spec("a"), world.net.clock.now()
     held = statusdocument.warnings(
-        spec, *status.collect_from(State(world.host("a"), spec=spec)), now
+        spec, *status.collect_all(State(world.host("a"), spec=spec)), now
     )
     assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
 

@@ -14,6 +14,7 @@ from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdstate import Failure, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
+from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Member
@@ -243,8 +244,9 @@ def failed(world):
     """Something that the tend cannot do, kept until it is gone."""
     formed(world)
     host = world.host("a")
-    files.save_failures(
+    store.save_anyway(
         host,
+        host.paths.etcd_failures,
         etcdstate.fail(
             files.load_failures(host),
             code="etcd-stray-foreign",
@@ -381,7 +383,7 @@ def test_the_cluster_s_own_status_shows_what_failed(world):
 
 def seen_from_a(world):
     spec = world.spec("a")
-    return spec, *status.collect_from(State(world.host("a"), spec=spec))
+    return spec, *status.collect_all(State(world.host("a"), spec=spec))
 
 
 def told(world, spec, seen, etcd):
@@ -420,7 +422,7 @@ def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
 def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
     data_lost_and_tended(world)
     spec = world.spec("c")
-    seen, etcd = status.collect_from(State(world.host("c"), spec=spec))
+    seen, etcd = status.collect_all(State(world.host("c"), spec=spec))
     assert told(world, spec, seen, etcd) == [("etcd-down", SPARE)]
     (failure,) = etcd.failures
     other = replace(failure, code="odd", text="it is odd")

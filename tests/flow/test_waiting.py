@@ -17,7 +17,7 @@ def pair(tmp_path):
 
 
 def waits(world, name):
-    found = status.collect_from(State(world.host(name), spec=world.spec(name)))[1]
+    found = status.collect_all(State(world.host(name), spec=world.spec(name)))[1]
     return found.phase, found.waiting
 
 

@@ -195,7 +195,7 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
     ]
     (said,) = apply.apply(node.host).changed
     assert said.startswith("keep-channels monitor.channels")
-    assert b"a@b.example" in node.paths.known_spec.read_bytes()
+    assert b"a@b.example" in node.paths.spec_cache.read_bytes()
     assert "a@b.example" not in said
     assert apply.differences(node.host) == ()
     assert apply.apply(node.host).changed == ()

@@ -5,21 +5,21 @@ Pings and records are still accepted: a ping asks for nothing, and records prove
 """
 
 from keel.errors import Refused
+from keel.mesh.node.units import kick_sync
 from keel.ports import Host
-from keel.unitnames import SYNC_UNIT
 
 
 def mark_behind(host: Host) -> None:
-    if not host.files.exists(host.paths.behind):
+    if not host.files.exists(host.paths.catching_up):
         host.files.make_dir(host.paths.run)
-        host.files.write(host.paths.behind, b"")
+        host.files.write(host.paths.catching_up, b"")
 
 
 def refuse_while_behind(host: Host, member: str) -> None:
     """While this node is catching up, start a sync and refuse the request."""
-    if not host.files.exists(host.paths.behind):
+    if not host.files.exists(host.paths.catching_up):
         return
-    host.units.start(SYNC_UNIT, block=False)
+    kick_sync(host)
     raise Refused(
         "channel-behind",
         f"it was away and asks the others first whether {member} is still a member",

@@ -11,7 +11,6 @@ from msgspec import Struct, field
 from keel import codec
 from keel.errors import BadValue, KeelError, Refused
 
-MAX_PLAIN_BYTES = 4096
 _RULE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 _MAX_TEXT = 600
 _SEE_THERE = "`keel mesh status` and `journalctl -u keel-channel` on that member say more"
@@ -58,7 +57,7 @@ def plain(code: str, summary: str) -> bytes:
 
 def parse_plain(raw: bytes) -> Plain | None:
     try:
-        refusal = codec.loads(Plain, raw, max_bytes=MAX_PLAIN_BYTES)
+        refusal = codec.loads(Plain, raw, max_bytes=4096)
     except BadValue:
         return None
     text = refusal.code + refusal.summary

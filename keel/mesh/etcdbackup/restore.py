@@ -71,7 +71,6 @@ def _serve(host: Host, file: Path) -> Iterator[EtcdApi]:
 
 
 def _batches(changes: Iterator[Change]) -> Iterator[list[Change]]:
-    """Group the changes into transactions."""
     batch: list[Change] = []
     size = 0
     for change in changes:

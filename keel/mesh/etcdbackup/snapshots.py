@@ -26,7 +26,6 @@ from keel.types import LOCALHOST, EtcdClusterId
 
 SAVE_SECONDS = 3600.0
 """Eight gigabytes, etcd's largest database, from a slow disk to the same."""
-STAMP = "%Y%m%dT%H%M%SZ"
 NAME = re.compile(r"(\d{8}T\d{6}Z)(\..*)")
 DATA, NOTE, PARTIAL, ENCRYPTED = ".db", ".json", ".new", ".sealed"
 
@@ -56,7 +55,7 @@ def newest(host: Host) -> datetime | None:
 
 
 def path(host: Host, taken: datetime, kind: str = DATA) -> Path:
-    return host.paths.snapshots / f"{taken.strftime(STAMP)}{kind}"
+    return host.paths.snapshots / f"{taken.strftime('%Y%m%dT%H%M%SZ')}{kind}"
 
 
 def take(

@@ -1,28 +1,39 @@
 """`keel mesh etcd credentials`: lists, provides, exports and revokes programs' certificates."""
 
-from collections.abc import Mapping
-from datetime import datetime
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
 from pathlib import Path
 
+from cryptography import x509
 from msgspec import Struct
 from msgspec.structs import replace
 
 from keel.errors import EtcdError, Refused
-from keel.mesh.etcdca import credentials
+from keel.mesh import etcdpki
+from keel.mesh.etcdca import credentials, signerexport, signerstate
+from keel.mesh.etcdca.credentialgate import unknown_program
 from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
+from keel.mesh.etcdca.signerstate import SignerState
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential
 from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki.certs import Authority
+from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.files import CredentialNote
+from keel.mesh.etcdstate.signer import signing_root
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.addressing import address_of
 from keel.mesh.membership.members import name_of
 from keel.mesh.node import store
+from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import LOCALHOST
+from keel.types import LOCALHOST, Fingerprint, Secret
+
+OFFLINE_LIFE = timedelta(days=7)  # short, because no ledger lists the certificate
 
 
 class ListedProgram(Struct, frozen=True, kw_only=True):
@@ -202,14 +213,6 @@ def _load_note(host: Host, name: str) -> CredentialNote:
     return note
 
 
-def unknown_program(name: str, detail: str = "") -> Refused:
-    return Refused(
-        "credential-unknown",
-        f"this member got no certificate for {name}{detail}",
-        "`keel mesh etcd credentials` lists them, each with the member to type this on",
-    )
-
-
 def _ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
     """The signer's list of certificates, or why there is none."""
     answer = credentials.ask_signer(host, node, "the list", LIST, Ask(), CredentialsAnswer)
@@ -226,4 +229,63 @@ def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
         owner=note.owner,
         path=host.paths.installed_credential(name) if note.owner else None,
         run=credentials.load_command(host, name),
+    )
+
+
+class Offline(Struct, frozen=True, kw_only=True):
+    not_after: datetime
+    generation: int
+    root: Fingerprint
+    exported: datetime
+
+
+def issue_offline(
+    host: Host, name: str, source: Path, ask: Callable[[], Secret], to: Path
+) -> Offline:
+    """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase.
+    This works on any machine, without the mesh."""
+    refuse_existing(host, to)
+    host.begin((True, "write", str(to), "certificate for a week, key and roots"))
+    refuse_wrong_clock(host)
+    export = signerexport.decrypt(host, source, ask())
+    root, trusted = _choose_root(host, source, export)
+    key, now = files.new_key(host, certs.algorithm_of(root.certificate)), host.clock.now()
+    address = address_of(export.mesh, export.signer)
+    leaf = etcdpki.sign_leaf(
+        root,
+        Kind.PROGRAM,
+        etcdpki.new_request(key, address),
+        address=address,
+        name=f"{name}.offline",  # no other program's name has a dot
+        serial=host.random.bytes(etcdpki.SERIAL_BYTES),
+        now=now,
+        life=OFFLINE_LIFE,
+    )
+    contents = credentials.render_files(trusted, leaf, key)
+    host.files.rename(stage_directory(host, to, contents), to)
+    return Offline(
+        not_after=leaf.not_valid_after_utc,
+        generation=certs.generation_of(root.certificate),
+        root=certs.fingerprint(root.certificate),
+        exported=export.time,
+    )
+
+
+def _choose_root(
+    host: Host, source: Path, export: SignerState
+) -> tuple[Authority, tuple[x509.Certificate, ...]]:
+    """The root to sign with and those to trust: as this machine knows them, else as exported."""
+    exported = signerstate.authorities(export)
+    known = tuple(root for root in files.load_roots(host) if certs.mesh_of(root) == export.mesh)
+    if not known:
+        return exported[0], tuple(authority.certificate for authority in exported)
+    signs = signing_root(State(host), programs=True) or known[0]
+    for authority in exported:
+        if authority.certificate == signs:
+            return authority, known
+    raise Refused(
+        "bundle-old",
+        f"{source} has the key of root g{certs.generation_of(exported[0].certificate)}, and root"
+        f" g{certs.generation_of(signs)} signs now, as this machine knows",
+        "look for a newer export; or `keel mesh etcd credentials NAME --out DIR`, with the signer",
     )

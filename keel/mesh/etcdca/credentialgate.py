@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdca import credentials
-from keel.mesh.etcdca.credentialcommands import unknown_program
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import files
@@ -107,3 +106,11 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> Credentia
 
 def _remaining_root(record: SigningRecord) -> x509.Certificate:
     return roots(record)[-1 if record.direction is Direction.BACK else 0]
+
+
+def unknown_program(name: str, detail: str = "") -> Refused:
+    return Refused(
+        "credential-unknown",
+        f"this member got no certificate for {name}{detail}",
+        "`keel mesh etcd credentials` lists them, each with the member to type this on",
+    )

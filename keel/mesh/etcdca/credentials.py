@@ -246,7 +246,6 @@ def fetch_programs(
 
 
 def report_programs(host: Host) -> ProgramsAnswer:
-    """The programs of this member that have a certificate."""
     programs = []
     for name, note in files.load_credentials(host).items():
         if note.revoked or note.certificate is None:

@@ -33,6 +33,5 @@ def probe(state: State, members: Collection[Member]) -> Answers:
 def ask(
     host: Host, node: Node, members: Iterable[Member]
 ) -> Mapping[Member, Answered[ProbeAnswer] | KeelError]:
-    """An answer or an error for each member."""
     probes = dict.fromkeys(members, Probe())
     return rpc.call_all(host, node, probes, PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS)

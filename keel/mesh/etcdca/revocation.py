@@ -33,11 +33,10 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
+from keel.mesh.node.units import kick_sync, kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.types import SigningKey
-from keel.unitnames import SYNC_UNIT
 
 REVOKE = "revoke"
 NAME = "revocation"
@@ -118,7 +117,7 @@ def issue(
     )
     store.merge_into(host, node, (node.seal(CRL, record),))
     files.save_crl(host, der)
-    host.units.start(SYNC_UNIT, block=False)
+    kick_sync(host)
     return number
 
 
@@ -175,7 +174,7 @@ def handle_revoke(request: Request) -> RevokeAnswer:
             )
         number = revoke(host, node, key, Reason.CESSATION)
     if merged.added:
-        host.units.start(SYNC_UNIT, block=False)
+        kick_sync(host)
     kick_tend(host)
     return RevokeAnswer(crl_number=number)
 
@@ -229,7 +228,7 @@ def revoke_unconfirmed(state: State) -> StepResult:
     host = state.host
     if not _unconfirmed_with_grant(state):
         return nothing(CLAIMS, "no join that was granted to has lapsed")
-    if host.files.exists(host.paths.behind) or state.clock_is_off:
+    if host.files.exists(host.paths.catching_up) or state.clock_is_off:
         return waits(CLAIMS, until_clock("the end of a claim"))
     with state.locked() as current:
         for key in _unconfirmed_with_grant(current):

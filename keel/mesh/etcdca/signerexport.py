@@ -85,8 +85,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     host.begin((True, "sign", "this node", instead))
     state = decrypt(host, source, ask()) if ask else signerstate.collect(host, node, source)
     with State(host).locked() as current:
-        node = current.node
-        raw = signerrecord.draft_takeover(host, node, state)
+        raw = signerrecord.draft_takeover(host, current.node, state)
         now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
         files.save_restored(host, Restored(since=now, heard=(previous,)))  # not to be waited for
         signerstate.stage(host, structs.replace(state, time=now))

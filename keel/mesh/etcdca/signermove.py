@@ -156,8 +156,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
     with store.locked(host):
         state = signerstate.collect(host, node)
     raw = _send(host, node, to, state)
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
         if signerrecord.find_newer(State(host, merged)) != raw:
             raise PeerError(to.display, "bad-answer", "its record is not what was asked for")

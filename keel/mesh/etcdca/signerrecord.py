@@ -20,10 +20,10 @@ from keel.mesh.membership.records import SIGNING, Direction, SignerRecord, Signi
 from keel.mesh.membership.truststore import may_ask
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
+from keel.mesh.node.units import kick_sync
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import Fingerprint
-from keel.unitnames import SYNC_UNIT
 
 NAME = "signer"
 
@@ -126,8 +126,7 @@ def _unchanged(record: SigningRecord | None) -> StepResult:
 
 def follow(host: Host) -> StepResult:
     """Adopt the newest acceptable record, publish it, and update the trusted roots."""
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         newer = find_newer(State(host, node))
         if newer is not None:
             files.save_signing_record(host, newer)
@@ -144,9 +143,9 @@ def follow(host: Host) -> StepResult:
         published = bool(store.merge_locked(host, node, envelopes)[1].added)
         roots, on_disk = signer.roots(record), files.load_roots(host)
         if on_disk and on_disk != roots:
-            files.save_roots(host, roots)
+            host.files.write(host.paths.etcd_trust, bundle.encode_bundle(roots))
     if published:
-        host.units.start(SYNC_UNIT, block=False)
+        kick_sync(host)
     if published or newer is not None:
         return done(NAME, f"root g{record.signs} signs by record {record.epoch}", is_open=True)
     return _unchanged(record)

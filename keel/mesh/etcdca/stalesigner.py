@@ -9,7 +9,6 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
-from keel import codec
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki import bundle
 from keel.mesh.etcdstate import Restored, files
@@ -65,13 +64,15 @@ def suspend_signing(host: Host) -> None:
 
 def load_claims(host: Host) -> dict[SigningKey, float]:
     """The members whose claims are ignored now, and since when."""
-    hint, now = store.load_hint(host, UnprovenClaims, host.paths.doubted), host.clock.monotonic()
+    hint, now = (
+        store.load_hint(host, UnprovenClaims, host.paths.unproven_claims),
+        host.clock.monotonic(),
+    )
     since = hint.since if hint else {}
     return {key: then for key, then in since.items() if 0 <= now - then < IGNORED_SECONDS}
 
 
 def ignore_claims(host: Host, members: Iterable[Member]) -> None:
-    """Ignore the claims of these members for an hour."""
     if claims := {member.key: host.clock.monotonic() for member in members}:
         hint = UnprovenClaims(since=load_claims(host) | claims)
-        store.save_hint(host, host.paths.doubted, codec.dumps(hint))
+        store.save_hint(host, host.paths.unproven_claims, hint)

@@ -83,7 +83,7 @@ def _update_log(host: Host, members: Sequence[ClusterMember]) -> LearnerLog:
         before = files.load_learner_log(host)
         log = learnerplan.update_log(before, members, host.clock.now())
         if log != before:
-            files.save_learner_log(host, log)
+            host.save(host.paths.learner_log, log)
     return log
 
 
@@ -301,7 +301,7 @@ def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> s
 def _retire(host: Host, key: SigningKey, member_id: EtcdMemberId) -> None:
     with store.locked(host):
         log = learnerplan.retire(files.load_learner_log(host), key, member_id)
-        files.save_learner_log(host, log)
+        host.save(host.paths.learner_log, log)
 
 
 def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:

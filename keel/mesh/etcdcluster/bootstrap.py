@@ -60,8 +60,7 @@ def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
     formed = state.bootstrap_log.formed is not None
     answers = {} if formed else probe_capable(State(host, node))
     leader = formed or bool(memberlist.with_leader(host, node, answers))
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         grant = codec.dumps(signing.grant(host, node, claim.enrolment))
         joiner = BootstrapMember(address=claim.address, key=claim.ed25519)
         view = _view(State(host, node), answers, joiner=joiner, sees_leader=leader)
@@ -118,8 +117,7 @@ def _advance(host: Host, node: Node) -> StepResult:
     answers = probe_capable(State(host, node))
     leader = bool(memberlist.with_leader(host, node, answers))
     record = None
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         view = _view(State(host, node), answers, sees_leader=leader)
         log, decision = view.log, bootstrapplan.plan_bootstrap(view, host.clock.now())
         if isinstance(decision, StartBootstrap):

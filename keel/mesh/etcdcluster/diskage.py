@@ -42,7 +42,7 @@ def count_disk_age(state: State) -> StepResult:
         age = files.load_disk_age(host)
         if not counted:
             age = replace(age, counter=age.counter + 1)
-            host.save(host.paths.lived, age)
+            host.save(host.paths.disk_age, age)
             # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.save_hint(host, host.paths.disk_age_counted, stamp)
@@ -67,7 +67,9 @@ def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
         probe, seconds = Probe(of_me=True), min(PROBE_SECONDS, deadline.remaining(host.clock))
         answers = rpc.poll(host, node, peers, probe, PROBE, ProbeAnswer, timeout_seconds=seconds)
         if answers:
-            if host.files.exists(host.paths.behind):  # any member may have the record of a reset
+            if host.files.exists(
+                host.paths.catching_up
+            ):  # any member may have the record of a reset
                 with contextlib.suppress(KeelError):
                     host.units.start(SYNC_UNIT)
             _refuse_ended(State(host), answers.values())

@@ -9,8 +9,6 @@ from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
 from keel.ports import Host, attempts
 
-MOVE_SECONDS = 15.0
-
 
 def move(host: Host, node: Node, name: str) -> bool:
     """Returns False if `name` was the leader already."""
@@ -33,7 +31,7 @@ def move(host: Host, node: Node, name: str) -> bool:
         return False
     leader = host.etcd_at(listed.leader_at)
     leader.move_leader(target.id)
-    for _ in attempts(host.clock, MOVE_SECONDS, pause=0.5):
+    for _ in attempts(host.clock, 15.0, pause=0.5):
         if leader.status().leader == target.id:
             return True
     raise DeadlinePassed("the change of the leader", name)

@@ -33,7 +33,7 @@ from keel.ports.etcdids import id_text, member_id, peer_url
 from keel.types import LOCALHOST, EtcdMemberId
 
 MOST_ASKED = 2
-"""How many voters `known` tries when this node's etcd has no list."""
+"""How many voters `best_known` tries when this node's etcd has no list."""
 REFUSALS = {
     Cause.UNHEALTHY: "etcd waits until every voter has been connected for five seconds",
     Cause.NOT_IN_SYNC: "etcd itself says that it has not caught up",

@@ -131,7 +131,6 @@ def refuse(
 def warnings(
     impact: QuorumImpact, members: Sequence[ClusterMember], subject: IPv6Address
 ) -> tuple[str, ...]:
-    """What the operator should know before `subject` goes."""
     left = _remaining(members, subject)
     if impact is QuorumImpact.ENDS_CLUSTER:
         return (

@@ -24,10 +24,10 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import RESET, ResetRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
+from keel.mesh.node.units import kick_sync
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import FormationId
-from keel.unitnames import SYNC_UNIT
 
 NAME = "reset"
 
@@ -44,8 +44,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
     if files.load_bootstrap_log(host).formed != formation:  # the survivor may be the one cut off
         answers = probe_capable(State(host, node))
         refuse_living(memberlist.with_leader(host, node, answers))
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         if live_grant(files.load_ledger(host), survivor.key) is None:
             raise Refused(
                 "reset-not-granted",
@@ -59,14 +58,14 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             nonce, now = host.nonce(), host.clock.now()
             attempt = bootstrapplan.new_attempt(node.mesh, formation, nonce, alone, now=now)
             files.save_bootstrap_log(host, bootstraps.note_leader(log, attempt))
-            files.save_learner_log(host, LearnerLog())
+            host.save(host.paths.learner_log, LearnerLog())
         record = bootstrap.sign(host, node, RecordState.EXISTING)
         if newest(State(host, node), formation) is None:
             epoch = savereceived.parse_record(record).epoch
             body = ResetRecord(mesh=node.mesh, ed25519=node.key, formation=formation, epoch=epoch)
             root, pair = signing.require_signer(host), node.identity.signing
             store.merge_into(host, node, (seal_by_root(RESET, body, root, member=pair),))
-    host.units.start(SYNC_UNIT, block=False)
+    kick_sync(host)
     return record
 
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from keel import codec
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.rpc import Request
@@ -79,7 +78,7 @@ def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
         if own is None:  # it is no part of a quorum
             return _until_served(host, act)
         since = host.clock.monotonic()
-        store.save_hint(host, host.paths.restart, codec.dumps(RestartRequest(since=since)))
+        store.save_hint(host, host.paths.restart, RestartRequest(since=since))
         objection = _ask_voters(host, node, own)
         if objection is None and host.clock.monotonic() - since < PERMISSION_SECONDS:
             return _until_served(host, act)

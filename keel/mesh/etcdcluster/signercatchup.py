@@ -100,13 +100,13 @@ def _is_behind(state: State) -> bool:
         with store.locked(host):
             stalesigner.suspend_signing(host)
         return True
-    if host.files.exists(host.paths.holder_compared):
+    if host.files.exists(host.paths.signer_compared):
         return False
     answers = probe_capable(State(host, state.node))  # which notes if this signer is behind
     if files.load_restored(host) is not None:
         return True
     if len(answers) * 2 > len(capable_others(state.node)):
-        store.save_hint(host, host.paths.holder_compared, b"")
+        store.save_hint(host, host.paths.signer_compared, b"")
     return False
 
 
@@ -184,5 +184,5 @@ def _resume_signing(host: Host, node: Node, note: Restored) -> int:
     files.save_bootstrap_log(host, replace(log, epoch=max(log.epoch, note.epoch) + 1))
     revocation.recover_revocations(host, node)
     number = revocation.issue(host, node, above=note.crl_number, restored=True)
-    host.files.remove(host.paths.holder_restored)
+    host.files.remove(host.paths.signer_restored)
     return number

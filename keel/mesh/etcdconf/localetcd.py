@@ -39,7 +39,7 @@ DONE: Mapping[Action, str] = {
 """The steps that are worth a line on the console."""
 
 
-def plan_for(state: State, own: LocalStatus | None = None, unit: UnitState | None = None) -> Plan:
+def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = None) -> Plan:
     """What this node's etcd needs next, given its status and its unit. Asks no other member."""
     host, node, spec = state.host, state.node, state.spec
     own, unit = own or localstatus.ask_local(host), unit or host.units.state(ETCD_UNIT)
@@ -89,7 +89,7 @@ def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
     the first request to etcd."""
     for _ in range(MAX_STEPS):
         state = State(host, node, specfile.load(host))
-        remaining = plan_for(state, own)
+        remaining = plan(state, own)
         own = None
         if not remaining.steps:
             break

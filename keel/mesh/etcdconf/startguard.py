@@ -211,7 +211,7 @@ def _observe(host: Host) -> StartView:
             "this node lacks its certificate for the cluster, or the roots or the CRL beside it",
             "run `keel mesh etcd tend`, which gets what is missing",
         )
-    age = host.load(Lived, host.paths.lived) or Lived()
+    age = host.load(Lived, host.paths.disk_age) or Lived()
     return StartView(
         address=address,
         address_present=host.overlay.address_usable(address),

@@ -31,12 +31,12 @@ from keel.mesh.node import selfrecord, specfile, store
 from keel.mesh.node.clockcheck import refuse_wrong_clock
 from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node, others
+from keel.mesh.node.units import kick_sync
 from keel.mesh.reconcile import tend
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.outcome import Done, Incomplete, Plan, Result
 from keel.ports import Host
 from keel.types import SigningKey
-from keel.unitnames import SYNC_UNIT
 
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
 """What depends on a root. `roots` is moved last, so that an interrupted move is taken up again."""
@@ -99,7 +99,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
     if due[Action.MAKE_ROOT]:
         with store.locked(host):
             signing.publish_first_root(host)
-        host.units.start(SYNC_UNIT, block=False)
+        kick_sync(host)
         note("etcd/root g1 created")
     if due[Action.GRANT_SELF]:
         enrol.grant_self(host, store.require(host))
@@ -166,8 +166,7 @@ def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bo
 
 
 def _set_root_aside(host: Host) -> None:
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         stamp = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
         directory = host.paths.left / f"{node.mesh}-etcd-{stamp}"
         host.files.make_dir(directory)

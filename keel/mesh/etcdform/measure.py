@@ -23,7 +23,6 @@ from keel.ports.etcd import DataState, ForeignEtcd, StrayMember
 from keel.spec.model import Spec
 from keel.unitnames import ETCD_UNIT
 
-TRIES = 8
 LINK_SECONDS = 12.0
 """For all tries to all members; the channel has to answer within 30 s."""
 HELD_UP_SECONDS = 0.9
@@ -64,11 +63,10 @@ def examine(host: Host, spec: Spec, node: Node, members: Sequence[Member]) -> tu
 
 
 def measure(host: Host, spec: Spec, peers: Iterable[IPv6Address]) -> Measured:
-    """Measure this node, and its paths to `peers`."""
     disk = codec.loads(DiskCheck, host.worker(WorkerRequest.DISK_CHECK), max_bytes=MAX_ANSWER_BYTES)
     device = host.wireguard.show(spec.network.wireguard.interface)
     times = host.machine.connect_times(
-        tuple(peers), CHANNEL_PORT, tries=TRIES, timeout_seconds=LINK_SECONDS
+        tuple(peers), CHANNEL_PORT, tries=8, timeout_seconds=LINK_SECONDS
     )
     return Measured(
         mode=spec.installation.mode,

@@ -48,7 +48,7 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
         current=signer.current_statement(state),
     )
     if not state.roots:  # from then on only the signing record changes them
-        files.save_roots(host, checked.roots)
+        host.files.write(host.paths.etcd_trust, bundle.encode_bundle(checked.roots))
     crl = State(host).crl  # verified under the roots just written
     if crl is None or crl.number < checked.crl_number:
         files.save_crl(host, grant.crl)

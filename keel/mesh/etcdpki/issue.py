@@ -107,8 +107,7 @@ def sign_leaf(
     life: timedelta | None = None,
 ) -> x509.Certificate:
     """A certificate of kind PROGRAM or SERVER. For `name`, see profile.template_for."""
-    public = check_request(request).public
-    return _issue(kind, public, root, address, serial, now, name, life)
+    return _issue(kind, check_request(request).public, root, address, serial, now, name, life)
 
 
 def member_leaf(

@@ -22,8 +22,6 @@ from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.publicrecord import StateRecord
 from keel.types import SigningKey
 
-MAX_LINE_BYTES = 64 * 1024
-
 
 class Event(StrEnum):
     GRANTED = "granted"  # an intermediate
@@ -115,7 +113,6 @@ def read_ledger(path: Path, raw: bytes | None) -> Ledger:
 
 
 def readable_lines(raw: bytes) -> bytes:
-    """The readable lines of a damaged ledger."""
     readable = []
     for line in raw.split(b"\n"):
         with contextlib.suppress(BadValue):
@@ -179,4 +176,4 @@ def expired_serials(ledger: Ledger, by: datetime) -> frozenset[Serial]:
 
 
 def _parse(raw: bytes) -> GrantLine:
-    return codec.loads(GrantLine, raw, max_bytes=MAX_LINE_BYTES, strict=False)
+    return codec.loads(GrantLine, raw, max_bytes=64 * 1024, strict=False)

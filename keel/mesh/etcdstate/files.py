@@ -64,7 +64,7 @@ def prepare(host: Host) -> None:
 
 def load_cluster(host: Host) -> Cluster:
     cluster = host.load(Cluster, host.paths.etcd_cluster)
-    if cluster is None and host.files.exists(host.paths.lived):
+    if cluster is None and host.files.exists(host.paths.disk_age):
         raise StateCorrupt(host.paths.etcd_cluster, "missing, though etcd served here")
     return cluster or Cluster()
 
@@ -98,10 +98,6 @@ def load_pinned(host: Host) -> frozenset[Fingerprint]:
         raise StateCorrupt(host.paths.etcd_pinned, "not a fingerprint") from error
 
 
-def save_roots(host: Host, roots: tuple[x509.Certificate, ...]) -> None:
-    host.files.write(host.paths.etcd_trust, bundle.encode_bundle(roots))
-
-
 def load_crl(host: Host) -> bytes | None:
     raw = read_crl(host)
     if raw is not None and not crls.is_crl(raw):
@@ -120,15 +116,15 @@ def save_crl(host: Host, der: bytes) -> None:
 
 def load_signer_statement(host: Host) -> bytes | None:
     """The envelope of the statement that names the signer."""
-    return _load_envelope(host, host.paths.holder_statement)
+    return _load_envelope(host, host.paths.signer_statement)
 
 
 def load_statement(host: Host) -> SignerRecord | None:
-    return _parse(host, host.paths.holder_statement, partial(dsse.reopen, SignerRecord))
+    return _parse(host, host.paths.signer_statement, partial(dsse.reopen, SignerRecord))
 
 
 def save_signer_statement(host: Host, raw: bytes) -> None:
-    host.files.write(host.paths.holder_statement, raw)
+    host.files.write(host.paths.signer_statement, raw)
 
 
 def load_signing_envelope(host: Host) -> bytes | None:
@@ -223,30 +219,30 @@ def load_generation(host: Host, number: int) -> Authority | None:
 
 
 def load_ledger(host: Host) -> Ledger:
-    path = host.paths.grants
+    path = host.paths.ledger
     return read_ledger(path, host.files.read(path, max_bytes=MAX_LEDGER_BYTES))
 
 
 def append_grant(host: Host, line: GrantLine) -> None:
-    raw = host.files.read(host.paths.grants, max_bytes=MAX_LEDGER_BYTES) or b""
+    raw = host.files.read(host.paths.ledger, max_bytes=MAX_LEDGER_BYTES) or b""
     whole = raw[: raw.rfind(b"\n") + 1]  # the last release may have left a torn line
-    host.files.write(host.paths.grants, whole + codec.dumps(line) + b"\n")
+    host.files.write(host.paths.ledger, whole + codec.dumps(line) + b"\n")
 
 
 def load_bootstrap_log(host: Host) -> BootstrapLog:
-    return host.load(BootstrapLog, host.paths.reservation) or BootstrapLog()
+    return host.load(BootstrapLog, host.paths.bootstrap_log) or BootstrapLog()
 
 
 def save_bootstrap_log(host: Host, log: BootstrapLog) -> None:
-    host.save(host.paths.reservation, log)
+    host.save(host.paths.bootstrap_log, log)
 
 
 def load_restored(host: Host) -> Restored | None:
-    return host.load(Restored, host.paths.holder_restored)
+    return host.load(Restored, host.paths.signer_restored)
 
 
 def save_restored(host: Host, restored: Restored) -> None:
-    host.save(host.paths.holder_restored, restored)
+    host.save(host.paths.signer_restored, restored)
 
 
 def load_queue(host: Host) -> Queue:
@@ -260,10 +256,6 @@ def save_queue(host: Host, queue: Queue) -> None:
 
 def load_learner_log(host: Host) -> LearnerLog:
     return host.load(LearnerLog, host.paths.learner_log) or LearnerLog()
-
-
-def save_learner_log(host: Host, log: LearnerLog) -> None:
-    host.save(host.paths.learner_log, log)
 
 
 def load_credential(host: Host, name: str) -> CredentialNote | None:
@@ -284,22 +276,17 @@ def save_credential(host: Host, name: str, note: CredentialNote) -> None:
 
 
 def load_failures(host: Host) -> Failures:
-    path = host.paths.etcd_failures
-    return codec.read_state(Failures, path, store.read_anyway(host, path)) or Failures()
-
-
-def save_failures(host: Host, failures: Failures) -> None:
-    store.save_anyway(host, host.paths.etcd_failures, codec.dumps(failures))
+    return store.load_anyway(host, Failures, host.paths.etcd_failures) or Failures()
 
 
 def load_disk_age(host: Host) -> Lived:
-    age = host.load(Lived, host.paths.lived)
+    age = host.load(Lived, host.paths.disk_age)
     if (
         age is None
         and load_cluster(host).stage is Stage.FORMED
         and store.require(host).published_age
     ):
-        raise StateCorrupt(host.paths.lived, "missing, though the others were told its count")
+        raise StateCorrupt(host.paths.disk_age, "missing, though the others were told its count")
     return age or Lived()
 
 

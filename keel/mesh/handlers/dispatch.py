@@ -23,11 +23,11 @@ from keel.mesh.membership import roster
 from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import lastpass, selfrecord, store
 from keel.mesh.node.store import Node
+from keel.mesh.node.units import kick_sync
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import SigningKey
-from keel.unitnames import SYNC_UNIT
 
 JOIN = "join"  # etcd's part of a join is limited like a kind of message
 
@@ -116,7 +116,7 @@ def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnsw
     """A claimant's first hello confirms its join; a member's brings its newest self record."""
     if inviter.confirm(host, spec, sender, body.record, enrol.queue_relay):
         bootstrap.confirm_join(host, sender)
-        host.units.start(SYNC_UNIT, block=False)
+        kick_sync(host)
     elif body.record is not None:
         merge_records(host, spec, (body.record,), sender)
     capable = selfrecord.is_capable(host, spec)

@@ -38,16 +38,15 @@ from keel.mesh.membership.truststore import may_ask
 from keel.mesh.monitoring.commandlog import TypedAnswer
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
+from keel.mesh.node.units import kick_sync, kick_tend
 from keel.mesh.rotation import member
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.types import SigningKey
-from keel.unitnames import FAST_TIMER, SYNC_UNIT
+from keel.unitnames import FAST_TIMER
 
 
 def kinds() -> Mapping[str, Handler]:
-    """The handler of each kind of message under /v1/etcd."""
     return {
         etcdmsg.PROBE: Handler(etcdmsg.Probe, _probe),
         bootstrap.CLUSTER: Handler(etcdmsg.TakeRecord, _store_record, STARTS_PASS),
@@ -134,7 +133,7 @@ def _enroll(request: Request) -> etcdmsg.EnrollAnswer:
         node, merged = store.merge_into(host, request.node, body.admissions)
         granted = signing.grant(host, node, body.enrolment)
     if merged.added:  # a relayed joiner may be new here: the sync adds its peer
-        host.units.start(SYNC_UNIT, block=False)
+        kick_sync(host)
     kick_tend(host)
     return etcdmsg.EnrollAnswer(grant=granted)
 
@@ -203,8 +202,7 @@ def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
 def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:
     """Store the grant of `keel mesh etcd form`, which may bring this member's first root."""
     host = request.host
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         _authorize_form(host, node, request.member.key)
         checked = savereceived.store_grant(host, node, request.body.grant, trusted=True)
     kick_tend(host)

@@ -1,13 +1,15 @@
-"""Invites on disk."""
+"""On disk: the inviter's invites, and the joiner's unfinished join, beside its new keys."""
 
 from pathlib import Path
 
 from keel import codec
 from keel.errors import BadValue, StateCorrupt
 from keel.mesh.invite.invitestate import MAX_RECORD_BYTES, InviteState
+from keel.mesh.invite.messages import Admitted
 from keel.mesh.node.store import read_all
 from keel.ports import Host
-from keel.types import InviteId
+from keel.publicrecord import StateRecord
+from keel.types import InviteId, MeshId, SigningKey
 
 
 def load_invites(host: Host) -> tuple[InviteState, ...]:
@@ -34,3 +36,17 @@ def _parse(path: Path, raw: bytes) -> InviteState:
     if path.name != f"{invite.invite}.json":
         raise StateCorrupt(path, "not the invite that its name says")
     return invite
+
+
+class PendingJoin(StateRecord, frozen=True, kw_only=True):
+    invite: InviteId
+    inviter: SigningKey
+    admitted: Admitted | None = None
+
+
+def load_pending_join(host: Host, mesh: MeshId) -> PendingJoin | None:
+    return host.load(PendingJoin, host.paths.pending_join(mesh) / "join.json")
+
+
+def save_pending_join(host: Host, mesh: MeshId, pending: PendingJoin) -> None:
+    host.save(host.paths.pending_join(mesh) / "join.json", pending)

@@ -1,7 +1,6 @@
 """`keel mesh create`: the first node makes the mesh."""
 
 from keel.errors import Refused
-from keel.mesh.invite.files import load_invites
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Genesis
 from keel.mesh.membership.truststore import TrustStore
@@ -46,7 +45,7 @@ def create(host: Host, spec: Spec) -> Done[Node]:
         host.installation.complete(etcd=etcd)
         node = before or _found_mesh(host, spec)
         node = selfrecord.refresh(host, spec, node)
-        tunnel.bring_up(host, spec, node, load_invites(host))
+        tunnel.bring_up(host, spec, node)
     start_units(host)
     changed = () if before else (f"mesh/{node.mesh} created",)
     return Done(value=node, changed=changed)

@@ -31,13 +31,13 @@ from keel.mesh.node import selfrecord, store
 from keel.mesh.node.clockcheck import clock_is_off, refuse_wrong_clock
 from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
+from keel.mesh.node.units import kick_sync, kick_tend
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host
 from keel.spec.model import Spec
 from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
-from keel.unitnames import PASSES_UNIT, SYNC_UNIT
+from keel.unitnames import PASSES_UNIT
 
 NTP_SECONDS = 3600.0
 """How long after a boot NTP may still correct the clock. Without NTP, invites must end too."""
@@ -74,9 +74,8 @@ def make_invite(
         )
     with commitconfirm.changing(host) as node:
         refuse_removed(host, node)
-        invites = load_invites(host)
         state = invitestate.new_invite(
-            invites,
+            load_invites(host),
             invite=InviteId(host.random.bytes(16).hex()),
             secret=Secret(host.random.bytes(32)),
             mesh=node.mesh,
@@ -91,7 +90,7 @@ def make_invite(
             (True, "add-peer", "who has the token", why),
         )
         save_invite(host, state)
-        tunnel.bring_up(host, spec, node, (*invites, state))
+        tunnel.bring_up(host, spec, node)
     token = Token(
         mesh=node.mesh,
         invite=state.invite,
@@ -152,8 +151,8 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
             node, _ = store.merge_into(host, node, (claim.admission,))
             node, _ = store.sign(host, node, recordbuilder.new_removal, claim.ed25519)
         save_invite(host, cancelled)
-        tunnel.bring_up(host, spec, node, load_invites(host))
-    host.units.start(SYNC_UNIT, block=False)
+        tunnel.bring_up(host, spec, node)
+    kick_sync(host)
     kick_tend(host)
     return Done(value=cancelled, changed=(f"invite/{cancelled.invite} cancelled",))
 
@@ -162,8 +161,7 @@ def redeem_request(
     host: Host, spec: Spec, source: IPv6Address, raw: bytes, give_etcd_part: GiveEtcdPart
 ) -> bytes:
     """Answer a request to /v1/join (A1)."""
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         invites, view, now = load_invites(host), _join_view(node), host.clock.now()
         proven = checks.authenticate(raw, source=source, invites=invites, view=view)
         if proven is None:
@@ -225,7 +223,7 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
 def due_to_forget(host: Host, node: Node, invites: Iterable[InviteState]) -> list[InviteState]:
     """The invites that ended a day ago; none while the clock is wrong or in doubt."""
     due = [state for state in invites if invitestate.may_forget(state, host.clock.now())]
-    if not due or host.files.exists(host.paths.behind) or clock_is_off(host):
+    if not due or host.files.exists(host.paths.catching_up) or clock_is_off(host):
         return []
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
     return [] if needs_ntp and not host.machine.clock_synchronized() else due
@@ -257,8 +255,8 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
     if Nonce(invite.invite) in used:  # A4
         raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())
-    if host.files.exists(host.paths.behind) and invite.made < booted:
-        host.units.start(SYNC_UNIT, block=False)
+    if host.files.exists(host.paths.catching_up) and invite.made < booted:
+        kick_sync(host)
         raise Refused(
             "join-behind",
             "the inviter was away and asks the others first whether the invite was used since",

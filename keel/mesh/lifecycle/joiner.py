@@ -19,10 +19,9 @@ from msgspec import Struct
 from keel.errors import BadSignature, BadValue, KeelError, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import HELLO, JOIN_PATH, Hello, HelloAnswer
-from keel.mesh.invite import messages, pendingjoin
-from keel.mesh.invite.files import load_invites
+from keel.mesh.invite import messages
+from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_join
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
-from keel.mesh.invite.pendingjoin import PendingJoin
 from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, joinplan
 from keel.mesh.membership import members, roster
@@ -70,7 +69,7 @@ def join(
                 host.files.remove(host.paths.pending_joins / name)
             if before is None:
                 host.installation.complete(etcd=False)
-        pending = pendingjoin.load(host, token.mesh)
+        pending = load_pending_join(host, token.mesh)
         if before is not None:
             _bring_up(host, spec, before)
             if joined := _confirm_again(host, before, token, pending):
@@ -155,7 +154,7 @@ def _first_contact(
         identity = _identity(host, token.mesh, before)
         if before is None:  # on a member this could overwrite an open confirmation
             pending = PendingJoin(invite=token.invite, inviter=token.inviter)
-            pendingjoin.save(host, token.mesh, pending)
+            save_pending_join(host, token.mesh, pending)
         request = partial(
             JoinRequest,
             mesh=token.mesh,
@@ -183,7 +182,7 @@ def _first_contact(
     with store.locked(host):
         granted = PendingJoin(invite=token.invite, inviter=token.inviter, admitted=admitted)
         host.files.make_dir(host.paths.pending_join(token.mesh))
-        pendingjoin.save(host, token.mesh, granted)
+        save_pending_join(host, token.mesh, granted)
     return admitted
 
 
@@ -202,7 +201,7 @@ def _undo_first_contact(host: Host, spec: Spec) -> None:
             host.wireguard.drop_interface(spec.network.wireguard.interface)
             host.installation.clear()
         else:
-            tunnel.bring_up(host, spec, node, load_invites(host))
+            tunnel.bring_up(host, spec, node)
 
 
 def _redeem(
@@ -276,7 +275,7 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
 def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     with store.locked(host):
         host.installation.complete(etcd=selfrecord.is_capable(host, spec))
-        tunnel.bring_up(host, spec, node, load_invites(host))
+        tunnel.bring_up(host, spec, node)
     start_units(host)
 
 

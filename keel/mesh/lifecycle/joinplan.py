@@ -5,8 +5,8 @@ from datetime import datetime
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
-from keel.mesh.invite import pendingjoin
 from keel.mesh.invite.checks import NEW_INVITE, SET_CLOCK
+from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invitestate import LIFE
 from keel.mesh.invite.token import Token
 from keel.mesh.lifecycle import create
@@ -49,7 +49,7 @@ def plan(
 ) -> Plan:
     inviter = node.view.by_key(token.inviter) if node else None
     whom = inviter.display if inviter else "the inviter"
-    pending = pendingjoin.load(host, token.mesh)
+    pending = load_pending_join(host, token.mesh)
     begun = pending is not None and pending.invite == token.invite
     bring_up = (True, "raise", "interface", "the overlay address and the channel")
     if node is not None and begun:

@@ -35,9 +35,6 @@ from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
-BLOCKED = "removed by `keel mesh remove`"
-VOTED = "voted out by `keel mesh remove`"
-
 
 class Removed(Struct, frozen=True, kw_only=True):
     name: str
@@ -162,7 +159,7 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     by_right = means is Means.REMOVAL and live and right is not Right.NONE
     if by_right or subject in node.view.removed:
         return store.sign(host, node, recordbuilder.new_removal, subject)
-    why = VOTED if means is Means.VOTE else BLOCKED
+    why = f"{'voted out' if means is Means.VOTE else 'removed'} by `keel mesh remove`"
     store.save_trust(host, with_block(node.trust, subject, why=why, now=host.clock.now()))
     node = store.require(host)
     own = recordbuilder.current_vote(node.roster, node.key, subject)

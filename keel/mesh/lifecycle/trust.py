@@ -8,11 +8,11 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.truststore import Origin, TrustRoot
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node.units import kick_sync
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Done
 from keel.ports import Host
 from keel.spec.model import Spec
-from keel.unitnames import SYNC_UNIT
 
 
 def listing(host: Host) -> tuple[tuple[str, str, str], ...]:
@@ -55,6 +55,6 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
         store.save_trust(host, wanted)
         selfrecord.refresh(host, spec, store.require(host))
     if lifts:
-        host.units.start(SYNC_UNIT, block=False)  # which lets it in again
+        kick_sync(host)  # which lets it in again
     what = "trusted" if add else "no longer trusted"
     return Done(value=member, changed=(f"member/{member.display} {what}",))

@@ -5,7 +5,6 @@ is an Ed25519 key in hex, or `root:` and the fingerprint of etcd's root certific
 the root are only carried here: keel.mesh.etcdmsg verifies them.
 """
 
-import functools
 import hashlib
 import re
 from typing import TypeVar
@@ -23,7 +22,6 @@ T = TypeVar("T")
 
 MAX_SIGNATURES = 4  # today's kinds have one or two
 MAX_SIGNATURE_BYTES = 512  # RSA-4096
-MAX_CACHED_BYTES = 8 << 10
 
 
 _TYPE = re.compile(r"application/vnd\.keel\.([a-z][a-z0-9-]{0,39})\.v([1-9][0-9]{0,2})\+json")
@@ -76,12 +74,6 @@ def encode(envelope: Envelope) -> bytes:
 def decode(raw: bytes, *, max_bytes: int) -> Envelope:
     """Parse an envelope, or raise BadValue. Only the bytes that `encode` makes are accepted, so
     that nobody can send one record in endless spellings."""
-    parse = _parse if len(raw) <= MAX_CACHED_BYTES else _parse.__wrapped__
-    return parse(raw, min(max_bytes, len(raw)))
-
-
-@functools.lru_cache(maxsize=64)  # a pass reads its cluster record and its grant many times
-def _parse(raw: bytes, max_bytes: int) -> Envelope:
     envelope = codec.loads(Envelope, raw, max_bytes=max_bytes)
     kind_of(envelope)
     if not 1 <= len(envelope.signatures) <= MAX_SIGNATURES:
@@ -149,4 +141,4 @@ def open_as(cls: type[T], envelope: Envelope, kind: str, key: SigningKey) -> T:
 def reopen(cls: type[T], raw: bytes) -> T:
     """Parse an envelope that was verified before it was stored."""
     payload = decode(raw, max_bytes=len(raw)).payload
-    return codec.loads_cached(cls, payload, max_bytes=len(payload), strict=True)
+    return codec.loads(cls, payload, max_bytes=len(payload))

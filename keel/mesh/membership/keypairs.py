@@ -56,7 +56,6 @@ def passphrase_pair(passphrase: Secret, salt: bytes) -> WgPair:
 
 
 def seal(recipient: WgKey, data: bytes) -> bytes:
-    """Encrypt to a public key."""
     return public.SealedBox(public.PublicKey(base64.b64decode(recipient))).encrypt(data)
 
 

@@ -5,9 +5,8 @@ Imports no X.509 code: that would add half to the CPU of a sync, which runs ever
 
 import json
 from collections.abc import Collection, Iterable
-from datetime import datetime
+from datetime import datetime, timedelta
 
-from keel import codec
 from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.monitoring import alertstate
 from keel.mesh.monitoring.alertstate import JOURNAL, Alerts
@@ -25,8 +24,7 @@ Gauge = tuple[str, str, str]
 
 
 def load_alerts(host: Host) -> Alerts:
-    path = host.paths.alerts
-    return codec.read_state(Alerts, path, store.read_anyway(host, path)) or Alerts()
+    return store.load_anyway(host, Alerts, host.paths.alerts) or Alerts()
 
 
 def wake_tend_if_due(host: Host, node: Node) -> None:
@@ -36,7 +34,7 @@ def wake_tend_if_due(host: Host, node: Node) -> None:
     except StateCorrupt:
         return  # the next tend reports the damage
     if due:
-        host.files.remove(host.paths.looked)
+        host.files.remove(host.paths.alerts_checked)
         kick_tend(host)
 
 
@@ -57,7 +55,8 @@ def _is_alert_due(host: Host, node: Node) -> bool:
 def report_silent_tend(host: Host) -> None:
     """If the tend no longer runs, replace its stale metrics with that warning."""
     if lastpass.silent_seconds(host) is not None:
-        write_textfile(host, lastpass.last_tend(host), {"tend-silent"})
+        tended = host.clock.now() - timedelta(seconds=lastpass.seconds_since_tend(host))
+        write_textfile(host, tended, {"tend-silent"})
 
 
 def gauge(name: str, text: str, value: float, **labels: str) -> Gauge:

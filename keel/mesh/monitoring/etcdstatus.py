@@ -177,19 +177,16 @@ def _collect(
     if crl is None and (raw := files.load_crl(host)):
         crl = crls.read_crl(raw, state.roots)  # raises what is wrong with it
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
-    known = (
-        MemberList() if stage is Stage.IDLE else memberlist.best_known(host, local.status, voters)
-    )
+    in_cluster = stage is not Stage.IDLE
+    known = memberlist.best_known(host, local.status, voters) if in_cluster else MemberList()
     roles = {**roles, node.key: _role(stage, local.status)}
     capable = selfrecord.is_capable(host, state.spec)
     phase = _phase(state, local.status, known, capable)
     signer = signer_member(state)
     signer_name = signer.display if signer else "a signer of the etcd root"
     lost = signerview.find_lost(state, [key for key in roles if roles[key] is not Role.NONE])
-    waiting = [
-        *(_local_waits(state, local, unit) if capable else ()),
-        *enrol.pending_requests(state),
-    ]
+    waiting = [*_local_waits(state, local, unit)] if capable else []
+    waiting += enrol.pending_requests(state)
     if not (waiting or lost) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
     if known.leader:  # that a learner waits for its vote shows in its role
@@ -217,7 +214,7 @@ def _collect(
         status=local.status,
         refuses_keel=local.barred,
         starting=stage is Stage.FORMED and unit.comes_up,
-        disk_restored=stage is not Stage.IDLE and diskage.is_restored(host, node),
+        disk_restored=in_cluster and diskage.is_restored(host, node),
         corrupt_ids=localstatus.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=localetcd.settings_without_effect(host, unit) if capable else (),
     )
@@ -264,7 +261,7 @@ def _phase(state: State, status: EtcdStatus | None, known: MemberList, capable: 
 
 def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
     try:
-        return localetcd.plan_for(state, local, unit).waiting
+        return localetcd.plan(state, local, unit).waiting
     except Refused as error:
         return (_wait_for_operator(error),)
 
@@ -281,18 +278,17 @@ def _admission_wait(state: State, phase: Phase, roles: Roles, signer: str) -> Wa
         return Waiting(what="the cluster", waiting_for=OPERATOR, why=why)
     if phase is Phase.WAITING:
         why = "it has not granted this node's certificate yet"
-        return Waiting(what="a place in the cluster", waiting_for=signer, why=why)
+        return Waiting(what=memberplace.A_PLACE, waiting_for=signer, why=why)
     if phase is not Phase.READY:
         return None
     wait = memberplace.queue_wait(state.host, state.node.key, signer)
     if wait is None and any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
         why = "others formed the cluster; this node is in the queue"
-        return Waiting(what="a place in the cluster", waiting_for=signer, why=why)
+        return Waiting(what=memberplace.A_PLACE, waiting_for=signer, why=why)
     return wait
 
 
 def certificates(state: State) -> Iterator[tuple[str, x509.Certificate]]:
-    """This node's certificates, each with its kind."""
     for root in state.roots:
         yield ROOT, root
     if state.intermediate is not None:

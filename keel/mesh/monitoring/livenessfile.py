@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 
-from keel import codec
 from keel.mesh.channel import broadcast
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import liveness
@@ -19,5 +18,5 @@ def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]
     """Sample the counters and save them. `answers`: each member's reply or error of just now."""
     answered = [member.wireguard for member in broadcast.answered(answers) if member.wireguard]
     samples = liveness.take(load(host), device, now=host.clock.monotonic(), answered=answered)
-    store.save_hint(host, host.paths.liveness, codec.dumps(samples))
+    store.save_hint(host, host.paths.liveness, samples)
     return samples

@@ -48,14 +48,14 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         notices = alertstate.due(alerts, JOURNAL, now)
         alerts = alertstate.mark_sent(alerts, JOURNAL, notices, now)
         if alerts != before:
-            store.save_anyway(host, host.paths.alerts, codec.dumps(alerts))
+            store.save_anyway(host, host.paths.alerts, alerts)
     for notice in notices:
         host.console.say(f"alert: {notice.text}; {notice.alert.remedy}")
     unit_failed = False
     if any(alertstate.due(alerts, key, now) for key in channels):
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
-    store.save_hint(host, host.paths.looked, f"{host.clock.monotonic():.0f}".encode())
+    store.save_hint(host, host.paths.alerts_checked, f"{host.clock.monotonic():.0f}".encode())
     # last: a textfile that cannot be written must stop no alert
     write_textfile(host, now, {warning.code for warning in warnings}, gauges)
     if unit_failed:
@@ -71,7 +71,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
 
 
 def _is_status_recent(host: Host, failures: Failures) -> bool:
-    raw = host.files.read(host.paths.looked)
+    raw = host.files.read(host.paths.alerts_checked)
     age = host.clock.monotonic() - float(raw) if raw and raw.isdigit() else -1.0
     if not 0 <= age < QUIET_INTERVAL_SECONDS:
         return False
@@ -85,7 +85,7 @@ def _take_status(
     where status folds one into another warning, or fails itself."""
     failed = [of_failure(failure) for failure in failures.entries]
     try:
-        mesh, etcd = status.collect_from(state, failures)
+        mesh, etcd = status.collect_all(state, failures)
         warnings = statusdocument.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
         own = warn("etcd-failed", subject="status", detail=error.summary(), remedy=error.remedy())
@@ -124,7 +124,7 @@ def deliver(
                     alerts = alertstate.mark_sent(alerts, key, due[key], now)
                 else:
                     alerts = alertstate.mark_failed(alerts, key, error.problem, now)
-                store.save_anyway(host, host.paths.alerts, codec.dumps(alerts))
+                store.save_anyway(host, host.paths.alerts, alerts)
     if missing:
         return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
     return Done(value=tuple(accepted), changed=tuple(f"told {label}" for label in accepted))

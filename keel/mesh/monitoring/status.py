@@ -12,7 +12,7 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.invite import pendingjoin
+from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import etcdstatus, liveness, livenessfile
@@ -66,7 +66,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
         return down == len(self.members) > 1
 
 
-def collect_from(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
+def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
     """Collect the status of the mesh and of etcd. The local etcd is asked during the ping."""
     host = state.host
     local: list[LocalStatus] = []
@@ -144,7 +144,7 @@ def _local_warnings(
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
     if host.files.exists(host.paths.pending_join(node.mesh)):
-        join = pendingjoin.load(host, node.mesh)  # None if it ended just now
+        join = load_pending_join(host, node.mesh)  # None if it ended just now
         inviter = node.view.by_key(join.inviter) if join else None
         yield warn("join-unconfirmed", subject=inviter.display if inviter else "its inviter")
     if change is not None:

@@ -30,6 +30,11 @@ ALL_SILENT_SECONDS = 600.0
 HANDSHAKE_LIFE = timedelta(seconds=180)
 """WireGuard makes a new handshake every two minutes and trusts none for longer than three."""
 
+_UNBLOCK = (
+    "`keel mesh remove {name}` on {by}, which admitted it, or `keel mesh remove --vote"
+    " {name}` on more than half of the members removes it for all; `keel mesh trust add --root"
+    " {name}` lets it in again"
+)
 Document = dict[str, object]
 
 
@@ -266,14 +271,6 @@ def _blocks(mesh: MeshReport) -> Iterator[Warning]:
     for block in mesh.node.trust.blocks:
         if blocked := view.by_key(block.key):
             remover = view.by_key(blocked.remover) if blocked.remover else None
-            remedy = _unblock(blocked.display, remover.display) if remover else ""
+            remedy = _UNBLOCK.format(name=blocked.display, by=remover.display) if remover else ""
             votes = removalpolicy.count_text(view.tallies.get(block.key))
             yield warn("member-blocked", subject=blocked.display, detail=votes, remedy=remedy)
-
-
-def _unblock(name: str, admitter: str) -> str:
-    return (
-        f"`keel mesh remove {name}` on {admitter}, which admitted it, or `keel mesh remove --vote"
-        f" {name}` on more than half of the members removes it for all; `keel mesh trust add --root"
-        f" {name}` lets it in again"
-    )

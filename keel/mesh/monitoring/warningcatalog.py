@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
+from functools import partial
 
 from msgspec import Struct
 
@@ -18,7 +19,7 @@ class Severity(StrEnum):
     CRITICAL = "critical"
 
 
-class Kind(Struct, frozen=True, kw_only=True):
+class Kind(Struct, frozen=True):
     """`text` and `remedy` are templates that take `subject` and `detail`."""
 
     severity: Severity
@@ -36,12 +37,8 @@ class Warning(Struct, frozen=True, kw_only=True):
     """When it began, if that is known. Otherwise its alert counts from the first sighting."""
 
 
-def _critical(text: str, remedy: str) -> Kind:
-    return Kind(severity=Severity.CRITICAL, text=text, remedy=remedy)
-
-
-def _warning(text: str, remedy: str) -> Kind:
-    return Kind(severity=Severity.WARNING, text=text, remedy=remedy)
+_critical = partial(Kind, Severity.CRITICAL)
+_warning = partial(Kind, Severity.WARNING)
 
 
 KINDS: Mapping[str, Kind] = {

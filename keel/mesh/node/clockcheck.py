@@ -63,7 +63,7 @@ def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> N
     now = host.clock.now()
     if ahead := tuple(clockskew.ahead_by(time, asked, now).total_seconds() for time in times):
         offsets = Offsets(ahead=ahead, now=now, monotonic=host.clock.monotonic())
-        store.save_hint(host, host.paths.clocks, codec.dumps(offsets))
+        store.save_hint(host, host.paths.clocks, offsets)
 
 
 def advance_highest_time(host: Host) -> None:

@@ -1,8 +1,5 @@
 """When the last tend ended, and why the last sync failed. Both are kept in /run."""
 
-from datetime import datetime, timedelta
-
-from keel import codec
 from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
 from keel.ports import Host
@@ -12,7 +9,7 @@ SILENT_SECONDS = 900.0  # three periods of the tend's timer
 
 def note_tend(host: Host) -> None:
     """Record a tend, or a moment from which the next is awaited."""
-    store.save_hint(host, host.paths.tended, codec.dumps(host.clock.monotonic()))
+    store.save_hint(host, host.paths.tended, host.clock.monotonic())
 
 
 def note_boot(host: Host) -> None:
@@ -21,17 +18,13 @@ def note_boot(host: Host) -> None:
         note_tend(host)
 
 
-def last_tend(host: Host) -> datetime:
-    return host.clock.now() - timedelta(seconds=_age(host))
-
-
 def silent_seconds(host: Host) -> int | None:
     """The time since the last tend, if the next is overdue."""
-    age = _age(host)
+    age = seconds_since_tend(host)
     return int(age) if age >= SILENT_SECONDS else None
 
 
-def _age(host: Host) -> float:
+def seconds_since_tend(host: Host) -> float:
     return host.clock.monotonic() - (_stamp(host) or 0.0)
 
 

@@ -123,11 +123,10 @@ def differences(before: Settings, after: Settings) -> tuple[str, ...]:
 def _why_operator_confirms(
     change: Change, witnesses: Collection[SigningKey], sessions: Sessions, prefix: IPv6Network
 ) -> str:
-    match change:
-        case PeerRemoval():
-            touched = change.address in sessions
-        case SettingsChange():
-            touched = any(remote in prefix for remote in sessions)
+    if isinstance(change, PeerRemoval):
+        touched = change.address in sessions
+    else:
+        touched = any(remote in prefix for remote in sessions)
     if touched:
         return "an SSH session to this node goes over what it changes"
     return "" if witnesses else "no member answered just before"

@@ -31,7 +31,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     """The next self record, if one is needed. None while this node is catching up: its disk may be
     from a backup, and its next counter used already."""
     me = node.me
-    if me is None or host.files.exists(host.paths.behind):
+    if me is None or host.files.exists(host.paths.catching_up):
         return None
     wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
     body = SelfRecord(

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import codec
 from keel.errors import SpecError, StateCorrupt
 from keel.mesh.node import netsettings, store
 from keel.ports import Host
@@ -32,7 +31,7 @@ def load(host: Host) -> Spec:
 
 
 def read_or_recover(host: Host) -> Spec:
-    """Like `wanted`, but a member keeps running on a broken spec; `unread` then has the error."""
+    """Like `read_strict`, but a member keeps running on a broken spec; `unread` has the error."""
     try:
         return read_strict(host)
     except SpecError as error:
@@ -83,12 +82,12 @@ def update_cache(host: Host) -> None:
         from keel.spec import yamltext  # slow to load
 
         cached = CachedSpec(hash=_hash(raw), values=yamltext.load(raw))
-        store.save_hint(host, host.paths.known_spec, codec.dumps(cached))
+        store.save_hint(host, host.paths.spec_cache, cached)
 
 
 def delete_cache(host: Host) -> None:
     """Delete the cache, which may have a secret that the spec no longer has."""
-    host.files.remove(host.paths.known_spec)
+    host.files.remove(host.paths.spec_cache)
 
 
 def cached_monitor(host: Host) -> Monitor:
@@ -98,7 +97,7 @@ def cached_monitor(host: Host) -> Monitor:
 def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
     """The cached spec, if it is still valid, and is that of `raw` where that is given."""
     with contextlib.suppress(SpecError, StateCorrupt):
-        cached = store.load_hint(host, CachedSpec, host.paths.known_spec)
+        cached = store.load_hint(host, CachedSpec, host.paths.spec_cache)
         if cached is not None and (raw is None or cached.hash == _hash(raw)):
             return parse.spec_of(cached.values)
     return None

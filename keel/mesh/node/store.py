@@ -7,8 +7,8 @@
 
 import base64
 import functools
-from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from ipaddress import IPv6Address, IPv6Network
 from pathlib import Path
 from typing import TypeVar
@@ -100,6 +100,13 @@ class Node(Struct, frozen=True, kw_only=True):
 def locked(host: Host) -> AbstractContextManager[None]:
     """The one lock for mutation on this host; never hold it across a remote call."""
     return host.locks.hold(host.paths.lock, what="the mesh", wait_seconds=LOCK_WAIT_SECONDS)
+
+
+@contextmanager
+def locked_node(host: Host) -> Iterator[Node]:
+    """Hold the lock, and yield the node as it is now."""
+    with locked(host):
+        yield require(host)
 
 
 def between_passes(host: Host) -> AbstractContextManager[None]:
@@ -247,11 +254,11 @@ def sign(
     return merge_into(host, node, (raw,))[0], (raw,)
 
 
-def save_hint(host: Host, path: Path, raw: bytes) -> None:
-    """Write a file that keel can do without. A full disk is only logged."""
+def save_hint(host: Host, path: Path, content: object) -> None:
+    """Write bytes or a record that keel can do without. A full disk is only logged."""
     try:
         host.files.make_dir(host.paths.run)
-        host.files.write(path, raw)
+        host.files.write(path, content if isinstance(content, bytes) else codec.dumps(content))
     except DiskTrouble as trouble:
         host.console.say(f"not kept: {trouble.summary()}: {trouble.remedy()}")
 
@@ -260,37 +267,38 @@ def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
     """A damaged hint counts as missing."""
     raw = host.files.read(path)
     try:
-        return None if raw is None else codec.loads_cached(cls, raw, max_bytes=len(raw))
+        return None if raw is None else codec.loads(cls, raw, max_bytes=len(raw), strict=False)
     except BadValue:
         return None
 
 
-def save_anyway(host: Host, path: Path, raw: bytes) -> None:
+def save_anyway(host: Host, path: Path, record: Struct) -> None:
     """Write a file that is needed to report a full disk, to /run if the disk refuses it."""
     spare = host.paths.run / path.name
     try:
         host.files.make_dir(path.parent)
-        host.files.write(path, raw)
+        host.save(path, record)
     except DiskTrouble:
-        save_hint(host, spare, raw)
+        save_hint(host, spare, record)
     else:
         host.files.remove(spare)
 
 
-def read_anyway(host: Host, path: Path) -> bytes | None:
-    return host.files.read(host.paths.run / path.name) or host.files.read(path)
+def load_anyway(host: Host, cls: type[T], path: Path) -> T | None:
+    raw = host.files.read(host.paths.run / path.name) or host.files.read(path)
+    return codec.read_state(cls, path, raw)
 
 
 def change_is_pending(host: Host) -> bool:
-    return host.files.exists(host.paths.window)
+    return host.files.exists(host.paths.pending_change)
 
 
 def load_pending_change(host: Host) -> PendingChange | None:
-    return host.load(PendingChange, host.paths.window)
+    return host.load(PendingChange, host.paths.pending_change)
 
 
 def save_pending_change(host: Host, pending: PendingChange) -> None:
-    host.save(host.paths.window, pending)
+    host.save(host.paths.pending_change, pending)
 
 
 def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:

@@ -89,6 +89,10 @@ def start_units(host: Host) -> None:
     host.units.start(*unitnames.TIMERS, unitnames.MESH_UNIT, block=False)
 
 
+def kick_sync(host: Host) -> None:
+    host.units.start(unitnames.SYNC_UNIT, block=False)
+
+
 def kick_tend(host: Host) -> None:
     """Run a tend now. If one is running, systemd starts no second: then the fast timer does."""
     host.units.start(unitnames.TEND_UNIT, unitnames.FAST_TIMER, block=False)

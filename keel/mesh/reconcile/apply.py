@@ -9,7 +9,6 @@ from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import localetcd, localetcdplan, startguard
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.invite.files import load_invites
 from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import netsettings, selfrecord, specfile, store
 from keel.mesh.node.pendingchange import PendingChange, settings_of
@@ -41,7 +40,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
     spec, node = specfile.read_strict(host), store.load(host)
     if node is None:
         return ()
-    interface = specfile.load(host).network.wireguard.interface  # `fixed` reports another one
+    interface = specfile.load(host).network.wireguard.interface  # see fixed_differences
     wireguard = replace(spec.network.wireguard, interface=interface)
     spec = replace(spec, network=replace(spec.network, wireguard=wireguard))
     failures = files.load_failures(host).entries
@@ -122,8 +121,7 @@ def apply(host: Host) -> Done[Applied]:
 def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
     """Change port, MTU and endpoints, and describe what was done. It has to be confirmed, unless
     there is no other member to be cut off from."""
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         commitconfirm.refuse_pending(host)
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
@@ -138,14 +136,13 @@ def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[Pend
 
 
 def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         due = {step.action for step in steps}
         if Action.WRITE_CHANNEL in due:
             install_channel_address(host, node.address)
         if Action.RAISE in due:
-            tunnel.bring_up(host, spec, node, load_invites(host))
+            tunnel.bring_up(host, spec, node)
         if Action.BOUND_TCP in due:
             host.machine.bound_tcp()
         if Action.UNBOUND_TCP in due:
@@ -172,4 +169,4 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
 
 def _etcd_plan(host: Host, spec: Spec, node: Node) -> Plan:
     """Until the spec enables etcd, only the tend looks after it."""
-    return localetcd.plan_for(State(host, node, spec)) if spec.etcd_enabled else Plan()
+    return localetcd.plan(State(host, node, spec)) if spec.etcd_enabled else Plan()

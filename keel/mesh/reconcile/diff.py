@@ -115,7 +115,6 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
 
 
 def etcd_differences(plan: Plan) -> Iterator[Difference]:
-    """The steps of the local etcd's plan, as differences."""
     for step in plan.steps:
         name, wanted = _ETCD[localetcdplan.Action(step.action)]
         yield Difference(name=name, now=step.why, wanted=wanted)

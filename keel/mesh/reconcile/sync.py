@@ -14,8 +14,7 @@ from keel.errors import KeelError, PeerError
 from keel.mesh.channel import broadcast, catchup, exchange, rpc
 from keel.mesh.channel.exchange import RosterAnswer
 from keel.mesh.channel.messages import Answered
-from keel.mesh.invite import pendingjoin
-from keel.mesh.invite.files import load_invites
+from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invitestate import InviteState
 from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.members import list_names
@@ -71,11 +70,11 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     if selfrecord.is_capable(host, spec):
         alertwatch.report_silent_tend(host)
     _finish_join(host, node)
-    was_away = host.files.exists(host.paths.behind)
+    was_away = host.files.exists(host.paths.catching_up)
     node, learned, errors = _exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
     if reached or not errors:  # a node that is alone has nobody to catch up with
-        host.files.remove(host.paths.behind)
+        host.files.remove(host.paths.catching_up)
     else:
         catchup.mark_behind(host)
     if reached and node.told_removed:
@@ -99,7 +98,7 @@ def plan(host: Host, spec: Spec) -> Plan:
     ended = inviter.due_to_forget(host, node, load_invites(host))
     invites = tuple(invite for invite in load_invites(host) if invite not in ended)
     names = list_names(others(node))
-    joining = pendingjoin.load(host, node.mesh) is not None
+    joining = load_pending_join(host, node.mesh) is not None
     peer_names = tunnel.peer_names(node, invites, host.clock.now())
     device = host.wireguard.show(spec.network.wireguard.interface)
     outdated = selfrecord.due(host, spec, node) is not None
@@ -116,8 +115,7 @@ def plan(host: Host, spec: Spec) -> Plan:
 
 def _reconcile_local(host: Host, spec: Spec) -> Node:
     """Do what needs no other member: ended invites, the self record, the interface's peers."""
-    with store.locked(host):
-        node = store.require(host)
+    with store.locked_node(host) as node:
         store.keep_copies(host)
         specfile.update_cache(host)
         invites = inviter.forget_ended(host, node)
@@ -191,7 +189,7 @@ def _peers_to_renew(
 
 def _finish_join(host: Host, node: Node) -> None:
     """Repeat a join's confirmation that the inviter has not answered yet."""
-    pending = pendingjoin.load(host, node.mesh)
+    pending = load_pending_join(host, node.mesh)
     if pending is None or pending.admitted is None:
         return
     deadline = Deadline.after(host.clock, joiner.TRY_SECONDS)

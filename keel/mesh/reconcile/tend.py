@@ -29,7 +29,7 @@ from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
-from keel.mesh.node import lastpass, selfrecord
+from keel.mesh.node import lastpass, selfrecord, store
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile.damage import run_with_repair
@@ -115,7 +115,7 @@ class Pass:
                 failures, code=code, subject=step, text=text, remedy=remedy, now=now
             )
         if failures != before:
-            files.save_failures(self.host, failures)
+            store.save_anyway(self.host, self.host.paths.etcd_failures, failures)
         self.failures = failures
 
 
@@ -164,7 +164,7 @@ def _load_failures(host: Host) -> etcdstate.Failures:
     try:
         return files.load_failures(host)
     except StateCorrupt:
-        files.save_failures(host, etcdstate.Failures())
+        store.save_anyway(host, host.paths.etcd_failures, etcdstate.Failures())
         return etcdstate.Failures()
 
 
@@ -174,7 +174,7 @@ def _reconcile_etcd(this: Pass) -> StepResult:
     if local.status is None:
         memberremoval.refuse_unlisted(host, state.node)
     elif state.cluster.stage is etcdstate.Stage.FORMED:
-        plan = localetcd.plan_for(state, local)
+        plan = localetcd.plan(state, local)
         if not plan.steps and not plan.waiting:
             return nothing("etcd", STAGES[state.cluster.stage])
     before = files.load_cluster(host)

@@ -7,7 +7,6 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel import codec
 from keel.mesh.node import store
 from keel.mesh.rotation.phases import Phase, RotationStatus
 from keel.ports import Host
@@ -23,16 +22,12 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
 
 def save(host: Host, status: RotationStatus, since: datetime) -> None:
     if status.phase is Phase.IDLE:
-        forget(host)
+        host.files.remove(host.paths.rotation_seen)
         return
     names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
     seen = RotationSummary(phase=status.phase, since=since, waits_for=names)
     if seen != load(host):
-        store.save_hint(host, host.paths.rotation_seen, codec.dumps(seen))
-
-
-def forget(host: Host) -> None:
-    host.files.remove(host.paths.rotation_seen)
+        store.save_hint(host, host.paths.rotation_seen, seen)
 
 
 def load(host: Host) -> RotationSummary | None:

@@ -8,7 +8,6 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 
-from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.rpc import Request
@@ -47,7 +46,7 @@ def follow(state: State) -> StepResult:
     waiting = _step(host, node, record)
     why = f"it waits for {waiting.waiting_for}: {waiting.why}" if waiting else None
     report = RotationAnswer(epoch=record.epoch, why=why)
-    store.save_hint(host, host.paths.rotation, codec.dumps(report))
+    store.save_hint(host, host.paths.rotation, report)
     if waiting:
         return waits(NAME, waiting, is_open=True)
     signer = signer_member(State(host, node))

@@ -89,7 +89,7 @@ def advance(state: State) -> StepResult:
     """The tend's step: take the next automatic step, if it is due."""
     host = state.host
     if state.authority is None:
-        laststatus.forget(host)  # this node may have been the signer before
+        host.files.remove(host.paths.rotation_seen)  # this node may have been the signer before
         return nothing(NAME, "this node is not the signer")
     if state.signing_record is None or not _is_open(host, state.signing_record):
         return nothing(NAME, Phase.IDLE.value)
@@ -306,7 +306,7 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
         case Action.DESTROY:
             for key in _retired_keys(host, record):
                 host.files.remove(key)
-            laststatus.forget(host)
+            host.files.remove(host.paths.rotation_seen)
             return "the root that went has no key here any more"
 
 

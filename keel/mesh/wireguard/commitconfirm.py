@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Sequence
 from keel import codec
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.invite.files import load_invites
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.truststore import is_blocked
 from keel.mesh.node import netsettings, pendingchange, selfrecord, store
@@ -179,7 +178,7 @@ def undo_abandoned(host: Host, spec: Spec) -> str | None:
 def apply_state(host: Host, spec: Spec) -> Node:
     """Apply the state and any pending change to the machine and the self record. Hold the lock."""
     node = store.require(host)
-    tunnel.bring_up(host, spec, node, load_invites(host))
+    tunnel.bring_up(host, spec, node)
     return selfrecord.refresh(host, netsettings.in_force(host, spec), node)
 
 
@@ -202,7 +201,7 @@ def _undo(host: Host, spec: Spec) -> str | None:
 
 
 def _end(host: Host, spec: Spec) -> None:
-    host.files.remove(host.paths.window)
+    host.files.remove(host.paths.pending_change)
     apply_state(host, spec)
     host.units.unschedule(UNDO_UNIT)
 
@@ -219,12 +218,10 @@ def _describe_pending(host: Host) -> str | None:
 
 
 def _is_committed(host: Host, change: Change) -> bool:
-    match change:
-        case PeerRemoval(subject=key):
-            node = store.require(host)
-            return node.view.by_key(key) is None or is_blocked(node.trust, key)
-        case SettingsChange(after=after):
-            return netsettings.load(host) == after
+    if isinstance(change, SettingsChange):
+        return netsettings.load(host) == change.after
+    node = store.require(host)
+    return node.view.by_key(change.subject) is None or is_blocked(node.trust, change.subject)
 
 
 def _is_abandoned(host: Host) -> bool:

@@ -13,19 +13,21 @@ from keel.mesh.membership.members import Member
 from keel.mesh.node import netsettings, selfrecord, store
 from keel.mesh.node.pendingchange import settings_of
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import drop_in, install_channel_address, wake_tend
+from keel.mesh.node.units import drop_in, install_channel_address, kick_sync, wake_tend
 from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
 from keel.ports import Host, WgDevice, WgPeer
 from keel.spec.model import Spec, TcpBound
 from keel.types import Endpoint, RecordHash, SigningKey, WgKey
-from keel.unitnames import SYNC_UNIT
+
+Invites = tuple[InviteState, ...]
 
 
-def bring_up(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState]) -> WgDevice:
+def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None) -> WgDevice:
     """Return the interface as it was before. The firewall is loaded before any peer that it
     restricts. Hold the lock."""
     spec = netsettings.in_force(host, spec)
+    invites = load_invites(host) if invites is None else invites
     if netsettings.load(host) is None:
         netsettings.save(host, settings_of(spec))
     wanted = spec.network.wireguard
@@ -35,22 +37,21 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState])
     host.wireguard.set_address(wanted.interface, node.address, node.prefix)
     rules = firewall.ruleset(interface=wanted.interface, prefix=node.prefix, address=node.address)
     host.proc.run(("nft", "-f", "-"), stdin=rules.encode())
-    _change_peers(host, device, wanted_peers(spec, node, tuple(invites), host.clock.now()))
+    _change_peers(host, device, wanted_peers(spec, node, invites, host.clock.now()))
     if _wants_tcp_bound(host, spec):
         host.machine.bound_tcp()
     install_channel_address(host, node.address)
     return device
 
 
-def plan(host: Host, spec: Spec, node: Node, invites: Iterable[InviteState]) -> Plan:
+def plan(host: Host, spec: Spec, node: Node, invites: Invites) -> Plan:
     """What `bring_up` would do now."""
-    spec, invites = netsettings.in_force(host, spec), tuple(invites)
+    spec = netsettings.in_force(host, spec)
     wanted, now = spec.network.wireguard, host.clock.now()
     device = host.wireguard.show(wanted.interface)
     differences = _differences(spec, node, device)
-    changes = wgconf.plan_peers(
-        wanted_peers(spec, node, invites, now), device.peers if device else ()
-    )
+    peers = wanted_peers(spec, node, invites, now)
+    changes = wgconf.plan_peers(peers, device.peers if device else ())
     names = peer_names(node, invites, now)
     unbounded = _wants_tcp_bound(host, spec) and host.machine.tcp_bound_now() == "off"
     outdated = host.files.read(host.paths.channel_drop_in) != drop_in(node.address)
@@ -77,7 +78,7 @@ def _differences(spec: Spec, node: Node, device: WgDevice | None) -> str:
     return names and f"not as the state says: {names}"
 
 
-def peer_names(node: Node, invites: tuple[InviteState, ...], now: datetime) -> Mapping[WgKey, str]:
+def peer_names(node: Node, invites: Invites, now: datetime) -> Mapping[WgKey, str]:
     return {
         **{temporary_peer(node, state).key: f"invite {state.invite}" for state in invites},
         **{claim.wireguard: claim.name for claim in claimed_members(invites, now).values()},
@@ -111,9 +112,7 @@ def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None
             host.console.say(f"a peer of {device.name} could not be changed: {error.summary()}")
 
 
-def wanted_peers(
-    spec: Spec, node: Node, invites: tuple[InviteState, ...], now: datetime
-) -> tuple[WgPeer, ...]:
+def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tuple[WgPeer, ...]:
     """Members, joiners and invites. Where a key or an address comes twice, the first has it."""
     keepalive = spec.network.wireguard.keepalive
     candidates = [
@@ -167,7 +166,7 @@ def merge_records(
         node, merged = store.merge_locked(host, store.require(host), records)
         if merged.added and sender in node.view.removed:
             # The sender is leaving, and needs its peer for this answer. The sync removes it.
-            host.units.start(SYNC_UNIT, block=False)
+            kick_sync(host)
         elif merged.added:
             update_peers(host, spec, node)
     wake_tend(host, node, merged)
