@@ -6,9 +6,8 @@ from typing import Any
 from msgspec.structs import asdict
 
 from keel import codec
-from keel.cli import prompt, render
+from keel.cli import prompt, remove, render
 from keel.cli.commandtypes import Report, argument, changes, changes_text, flag, reads, report
-from keel.cli.remove import CONSENTS
 from keel.mesh import etcd
 from keel.mesh.etcdcluster import quorumpolicy
 from keel.mesh.lifecycle import create as create_flow, joiner, leave as leave_flow, networkchange
@@ -83,7 +82,7 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
 @changes(
     "keel mesh leave",
     flag("--yes", "do not ask for this node's name: for scripts"),
-    *CONSENTS,
+    *remove.CONSENTS,
     argument(
         "--confirm",
         "NAME",

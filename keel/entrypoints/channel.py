@@ -17,15 +17,12 @@ from keel.entrypoints.compositionroot import compose
 from keel.errors import KeelError
 from keel.mesh import etcd
 from keel.mesh.channel import workerapi
-from keel.mesh.channel.workerapi import WorkerRequest
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import specfile, store
 from keel.mesh.wireguard.firewall import invite_range
-from keel.ports import Host, WorkerCall
-from keel.ports.etcdids import PEER_PORT
+from keel.ports import Host, WorkerCall, etcdids
 from keel.system import deadtcp
 from keel.system.channelserver import ChannelServer, inherited_sockets
-from keel.system.deadtcp import Connection
 from keel.system.workerserver import WorkerClient, WorkerUnits
 
 log = logging.getLogger(__name__)
@@ -51,14 +48,14 @@ def run() -> int:
     serving = threading.Thread(target=server.run, name="channel")
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
-    host.worker(WorkerRequest.READY)
-    watch(serving, lambda: deadtcp.end_dead(host.proc, node.prefix, PEER_PORT))
+    host.worker(workerapi.WorkerRequest.READY)
+    watch(serving, lambda: deadtcp.end_dead(host.proc, node.prefix, etcdids.PEER_PORT))
     return 0
 
 
 def watch(
     serving: threading.Thread,
-    end_dead: Callable[[], Iterable[Connection]],
+    end_dead: Callable[[], Iterable[deadtcp.Connection]],
     *,
     every: float = WATCH_SECONDS,
 ) -> None:

@@ -34,8 +34,7 @@ class Peers(Struct, frozen=True):
 
 
 def check(host: Host) -> None:
-    invocation = os.environ.get("INVOCATION_ID", "")
-    start = partial(guard, host, Peers(host), invocation=invocation)
+    start = partial(guard, host, Peers(host), invocation=os.environ.get("INVOCATION_ID", ""))
     allowed = run_with_repair(host, partial(start, environment=os.environ))
     sys.stderr.write(f"etcd may start: {allowed.why}\n")
 

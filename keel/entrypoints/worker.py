@@ -22,8 +22,7 @@ from keel.errors import KeelError
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import worker
 from keel.mesh.node import selfrecord, specfile, store
-from keel.mesh.reconcile import sync, tend
-from keel.mesh.reconcile.damage import run_with_repair
+from keel.mesh.reconcile import damage, sync, tend
 from keel.ports import Host, Units
 from keel.system.channelserver import inherited_sockets
 from keel.system.workerserver import WorkerServer
@@ -125,6 +124,6 @@ def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
         reached = ", ".join(sync.sync(host, specfile.read_or_recover(host)).value.reached)
         sys.stderr.write(f"exchanged rosters with {reached or 'nobody'}\n")
 
-    jobs[TEND_UNIT] = Job("tend", partial(run_with_repair, host, run_tend))
-    jobs[SYNC_UNIT] = Job("sync", partial(run_with_repair, host, run_sync))
+    jobs[TEND_UNIT] = Job("tend", partial(damage.run_with_repair, host, run_tend))
+    jobs[SYNC_UNIT] = Job("sync", partial(damage.run_with_repair, host, run_sync))
     return host, units

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from keel import codec
 from keel.errors import SpecError
 from keel.spec import model
-from keel.spec.model import Spec
 from keel.types import Endpoint, Mode, parse_name, parse_wg_key
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
@@ -34,7 +33,7 @@ Reader = Callable[[object, str], Any]
 
 
 @lru_cache(maxsize=8)
-def parse_spec(raw: bytes, *, file: Path | None = None) -> Spec:
+def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
     """Cached: YAML is slow, and every message and every step of a pass asks for the spec."""
     from keel.spec import yamltext  # a pass uses the stored parse, and loads no YAML
 
@@ -47,23 +46,23 @@ def parse_spec(raw: bytes, *, file: Path | None = None) -> Spec:
         raise SpecError(error.where, problem, file=file) from error.__cause__
 
 
-def render_spec(spec: Spec) -> str:
+def render_spec(spec: model.Spec) -> str:
     """The spec with every default filled in, as YAML that parses to the same spec."""
     from keel.spec import yamltext
 
     return yamltext.dump(as_document(spec))
 
 
-def as_document(spec: Spec) -> dict[str, Any]:
+def as_document(spec: model.Spec) -> dict[str, Any]:
     """Plain values of the spec in the file's own shape; also what `--json` shows."""
     document: dict[str, Any] = codec.to_json(spec)
     del document["unread"], document["installation"]["stated"]
     return document
 
 
-def spec_of(value: object) -> Spec:
+def spec_of(value: object) -> model.Spec:
     """The spec from the plain values of its YAML."""
-    spec = _section(Spec(), value, "")
+    spec = _section(model.Spec(), value, "")
     section = value.get("installation") if isinstance(value, Mapping) else None
     installation = replace(spec.installation, stated=bool(section and section.get("mode")))
     return replace(spec, installation=installation)

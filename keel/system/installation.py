@@ -64,8 +64,7 @@ class LocalInstallation:
             return
         self._reconcile({place: text for place, text in _wanted() if etcd or place != FOR_ETCD})
         if etcd:
-            argv = [f"/{LOCAL / PREPARE_ETCD}"]
-            done = self._proc.run(argv, timeout_seconds=PREPARE_SECONDS)
+            done = self._proc.run([f"/{LOCAL / PREPARE_ETCD}"], timeout_seconds=PREPARE_SECONDS)
             for line in done.stderr.decode("utf-8", "replace").splitlines():
                 self._console.say(line.removeprefix("keel: "))
 

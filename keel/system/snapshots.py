@@ -7,9 +7,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from keel.errors import DiskTrouble
-from keel.system import sealing
-from keel.system.disk import open_descriptor
-from keel.system.files import disk_errors
+from keel.system import disk, files, sealing
 from keel.types import Secret, WgKey
 
 PIECE = 1 << 20
@@ -23,7 +21,7 @@ class SnapshotDisk:
 
     def seal(self, path: Path) -> bool:
         """Sync the file; whether it ends with its own SHA-256, as etcd's snapshots do."""
-        with disk_errors(path), open_descriptor(path, os.O_RDONLY) as descriptor:
+        with files.disk_errors(path), disk.open_descriptor(path, os.O_RDONLY) as descriptor:
             os.fsync(descriptor)
             size = os.fstat(descriptor).st_size
             left = size - DIGEST_BYTES
@@ -37,7 +35,7 @@ class SnapshotDisk:
 
     def finish(self, path: Path) -> None:
         """Append its SHA-256 to a closed database, which makes it a snapshot."""
-        with disk_errors(path), path.open("r+b") as file:
+        with files.disk_errors(path), path.open("r+b") as file:
             digest = hashlib.file_digest(file, hashlib.sha256)
             file.write(digest.digest())
             file.flush()
@@ -54,7 +52,7 @@ class SnapshotDisk:
         self, source: Path, target: Path, convert: Callable[[BinaryIO, BinaryIO], None]
     ) -> None:
         """Create `target` from `source` and sync it; remove it after any failure."""
-        with disk_errors(target):
+        with files.disk_errors(target):
             descriptor = os.open(
                 target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600
             )
@@ -70,5 +68,5 @@ class SnapshotDisk:
             raise
 
     def size(self, path: Path) -> int:
-        with disk_errors(path):
+        with files.disk_errors(path):
             return path.lstat().st_size

@@ -16,9 +16,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from keel.errors import DeadlinePassed, Internal, KeelError, ProcFailed, UsageError
-from keel.mesh.channel import workerapi
-from keel.mesh.channel.refusals import refusal_of
-from keel.mesh.channel.workerapi import ANSWERED, MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.channel import refusals, workerapi
 from keel.ports import Clock
 from keel.unitnames import PASSES_SOCKET
 
@@ -41,7 +39,7 @@ class WorkerServer:
     def __init__(
         self,
         sockets: Sequence[socket.socket],
-        answer: Callable[[WorkerRequest], bytes],
+        answer: Callable[[workerapi.WorkerRequest], bytes],
         *,
         clock: Clock,
         needed: Callable[[], bool],
@@ -80,24 +78,24 @@ class WorkerServer:
             request = workerapi.parse_request(sock.recv(workerapi.MAX_REQUEST_BYTES + 1))
         except OSError:
             request = None
-        if request in ANSWERED and self._slots.acquire(blocking=False):
+        if request in workerapi.ANSWERED and self._slots.acquire(blocking=False):
             threading.Thread(target=self._reply, args=(request, sock), daemon=True).start()
             return
         sock.close()
         if request is None:
             log.warning("what is no word was dropped")
-        elif request not in ANSWERED:
+        elif request not in workerapi.ANSWERED:
             try:
                 self._answer(request)
             except KeelError as error:
                 log.warning("%s: %s", request, error.summary())
 
-    def _reply(self, request: WorkerRequest, sock: socket.socket) -> None:
+    def _reply(self, request: workerapi.WorkerRequest, sock: socket.socket) -> None:
         with sock, contextlib.suppress(OSError):  # the client may have given up
             try:
                 raw = workerapi.done(self._answer(request))
             except KeelError as error:
-                raw = workerapi.refused(refusal_of(error))
+                raw = workerapi.refused(refusals.refusal_of(error))
             finally:
                 self._slots.release()
             sock.settimeout(REQUEST_SECONDS)
@@ -115,7 +113,7 @@ class WorkerClient:
             return self._send(request)
         except OSError as error:
             why = error.strerror or "nobody answers"
-            if request not in ANSWERED:
+            if request not in workerapi.ANSWERED:
                 log.warning("%s: %s; the timer's pass comes", request, why)
                 return b""
             if isinstance(error, TimeoutError):
@@ -127,10 +125,10 @@ class WorkerClient:
             sock.settimeout(SEND_SECONDS)
             sock.connect(str(self._path))
             sock.send(request.encode())
-            if request not in ANSWERED:
+            if request not in workerapi.ANSWERED:
                 return b""
             sock.settimeout(self._answer_seconds)
-            return sock.recv(MAX_ANSWER_BYTES)
+            return sock.recv(workerapi.MAX_ANSWER_BYTES)
 
 
 class WorkerUnits:

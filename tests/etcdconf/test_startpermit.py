@@ -6,7 +6,7 @@ import pytest
 
 from keel.entrypoints import etcdguard, etcdstartcheck
 from keel.errors import Exit
-from tests.etcdconf.test_prestart import Answers, at_its_address, install, marker_of, with_data
+from tests.etcdconf.test_startguard import Answers, at_its_address, install, marker_of, with_data
 from tests.etcdstate import make
 from tests.fakes.net import FakeNet
 
@@ -65,7 +65,7 @@ def touch(name):
 CHANGES = {
     name: touch(name)
     for name in (
-        *("etcd_cluster", "etcd_record", "etcd_trust", "etcd_marker", "lived"),
+        *("etcd_cluster", "etcd_record", "etcd_trust", "etcd_marker", "disk_age"),
         *("etcd_drop_in", "etcd_condition", "etcd_permit"),
     )
 } | {

@@ -245,14 +245,14 @@ def test_the_commands(world):
     assert step_.action == "take-snapshot"
     made = etcdbackup.now.run(host, if_due=False).text
     assert Path(made).exists()
-    found = etcdbackup.listed.run(host)
+    found = etcdbackup.list_snapshots.run(host)
     newest = found.document["snapshots"][0]  # type: ignore[index]
     assert (newest["path"], newest["keys"]) == (made, 0)
     assert made in found.text
     note = snapshots.path(host, taken(world)[0], snapshots.NOTE)
     for damage in (lambda: note.write_bytes(b"{"), note.unlink):
         damage()
-        assert "<none>" in etcdbackup.listed.run(host).text
+        assert "<none>" in etcdbackup.list_snapshots.run(host).text
     json.dumps(found.document)
 
 
@@ -424,7 +424,7 @@ def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, places):
     newest = snapshots.path(host, taken(world)[0])
     assert newest.read_bytes() not in sealed.read_bytes()
     opened = home / "opened.db"
-    decrypt = partial(etcdbackup.opened.run, file=sealed, key=key, to=opened)
+    decrypt = partial(etcdbackup.decrypt.run, file=sealed, key=key, to=opened)
     assert plan_command(host, decrypt).steps[0].subject == str(opened)
     decrypt(host)
     assert opened.read_bytes() == newest.read_bytes()

@@ -10,7 +10,7 @@ import pytest
 from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files as etcdstore, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.invite.files import forget_invite, load_invites, load_pending_join
+from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.monitoring import status
 from keel.mesh.node import selfrecord, store
 from keel.ports import Files, Host
@@ -78,7 +78,7 @@ def test_a_record_that_is_replaced_while_it_is_read_is_no_damage(world):
 def test_an_invite_that_ends_while_it_is_read_is_no_damage(world):
     host = world.host("a")
     (invite,) = load_invites(host)
-    ends = partial(forget_invite, host, invite.invite)
+    ends = partial(host.files.remove, host.paths.invite(invite.invite))
     assert load_invites(seen_while(world, host.paths.invites, ends)) == ()
 
 

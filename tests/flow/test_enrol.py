@@ -14,7 +14,7 @@ from keel.mesh.etcdca import enrol, signing
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdmsg import TakeGrant, TakeGrantAnswer
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import Queued, Reservation, Wanted, enqueue, files, signer
+from keel.mesh.etcdstate import Queued, Reservation, Wanted, enqueue, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership.members import find
@@ -223,7 +223,7 @@ def test_while_no_signer_is_known_nothing_is_hastened(fresh):
     fresh.create("x")
     fresh.admit("c", "x")
     assert queued(fresh, "x") == [(Wanted.RELAY, "c", 0)]
-    assert fresh.tend_step("x", "relay").text == signer.UNKNOWN
+    assert fresh.tend_step("x", "relay").text == "no signer of the etcd root is known here yet"
     assert not hastens(fresh, "x")
     assert enrol.pending_requests(State(fresh.host("x"), fresh.loaded("x"))) == ()
 

@@ -9,7 +9,7 @@ from keel.mesh import etcdpki
 from keel.mesh.etcdca import renew
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import Term
-from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import HOLDER
 from keel.mesh.node import clockcheck
@@ -243,7 +243,7 @@ def test_without_a_signer_an_intermediate_waits(world):
     alone = replace(node, roster=replace(node.roster, entries=entries))
     with pytest.raises(Refused) as caught:
         renew.renew(State(host, alone))
-    assert signer.UNKNOWN in caught.value.summary()
+    assert "no signer of the etcd root is known here yet" in caught.value.summary()
 
 
 ROOTS = {

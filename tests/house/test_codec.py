@@ -4,14 +4,13 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from enum import StrEnum
 from ipaddress import IPv6Address
-from pathlib import Path
 from typing import NewType
 
 import pytest
 from msgspec import Struct, field
 
 from keel import codec
-from keel.errors import BadValue, StateCorrupt
+from keel.errors import BadValue
 from keel.types import Endpoint
 from tests.cases import cases
 
@@ -112,32 +111,3 @@ def test_the_path_of_a_strangers_key_holds_nothing_that_steers_a_terminal():
     with pytest.raises(BadValue) as caught:
         codec.loads(Inner, b'{"\\u001b[2J": 1}', max_bytes=100)
     assert caught.value.path.isprintable()
-
-
-class Other(StateFile, frozen=True): ...
-
-
-@pytest.mark.parametrize("padding", [0, codec.MAX_CACHED_BYTES], ids=["remembered", "too large"])
-def test_a_state_file_is_read_by_its_bytes_and_its_kind(padding):
-    def raw(number):
-        return b'{"number":%d,"pad":"%s"}' % (number, b"x" * padding)
-
-    for _ in range(2):
-        for kind in (Other, StateFile):
-            for number in (1, 2):
-                found = codec.read_state(kind, Path("state"), raw(number))
-                assert (type(found), found and found.number) == (kind, number)
-        with pytest.raises(StateCorrupt, match="state"):
-            codec.read_state(Other, Path("state"), raw(1)[:-1])
-    again = [codec.read_state(Other, Path("state"), raw(1)) for _ in range(2)]
-    assert (again[0] is again[1]) == (padding == 0)
-
-
-def test_what_is_read_again_strictly_is_told_from_what_is_not():
-    raw = b'{"later":1,"number":1}'
-    for _ in range(2):
-        assert codec.loads_cached(Other, raw, max_bytes=99).extra == {"later": 1}
-        with pytest.raises(BadValue, match="unknown field"):
-            codec.loads_cached(Other, raw, max_bytes=99, strict=True)
-    with pytest.raises(BadValue, match="more than"):
-        codec.loads_cached(Other, raw, max_bytes=len(raw) - 1)

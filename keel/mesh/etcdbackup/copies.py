@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from keel import codec
 from keel.errors import BadValue, DeadlinePassed, ProcFailed, Refused, StateCorrupt
 from keel.mesh.etcdbackup import retention, snapshots
-from keel.mesh.etcdbackup.snapshots import DATA, ENCRYPTED
 from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
 from keel.outcome import Done, Incomplete
 from keel.ports import Host
@@ -75,10 +74,10 @@ def copy(
         due, file = _lacking(wanted, load(host), newest), snapshots.path(host, newest)
         host.begin(*((True, "copy", _label(target), str(file)) for target in due))
         for name in host.files.names(host.paths.snapshots):
-            if name.endswith(ENCRYPTED):  # left by an interrupted run
+            if name.endswith(snapshots.ENCRYPTED):  # left by an interrupted run
                 host.files.remove(host.paths.snapshots / name)
         if due and wanted.recipient is not None:
-            sealed = snapshots.path(host, newest, ENCRYPTED)
+            sealed = snapshots.path(host, newest, snapshots.ENCRYPTED)
             host.snapshots.encrypt(file, sealed, WgKey(wanted.recipient))
             file = sealed
         for target in due:
@@ -90,7 +89,7 @@ def copy(
                 failed.append(f"{place}: {problem}")
             else:
                 succeeded.append(place)
-        if file.suffix != DATA:
+        if file.suffix != snapshots.DATA:
             host.files.remove(file)
     if failed:
         return Incomplete(value=tuple(succeeded), missing=tuple(failed), remedy=REMEDY)
@@ -142,8 +141,7 @@ def _send(host: Host, target: SnapshotCopy, file: Path, name: str) -> str:
 def _record(host: Host, copied: Copied) -> None:
     kept = load(host)
     others = tuple(last for last in kept.places if last.place != copied.place)
-    state = replace(kept, places=(*others, copied))
-    host.save(host.paths.snapshot_copies, state)
+    host.save(host.paths.snapshot_copies, replace(kept, places=(*others, copied)))
 
 
 def make_key(host: Host, file: Path) -> WgKey:

@@ -14,7 +14,6 @@ from msgspec import Struct
 
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdbackup import raftlog, snapshots
-from keel.mesh.etcdbackup.raftlog import RaftLog
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.ports import Host
 from keel.ports.etcdids import member_name, peer_url
@@ -98,7 +97,7 @@ def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> N
     host.proc.run(("sync", "--file-system", "--", str(target)), timeout_seconds=COPY_SECONDS)
 
 
-def _read_log(host: Host, directory: Path) -> tuple[RaftLog, str]:
+def _read_log(host: Host, directory: Path) -> tuple[raftlog.RaftLog, str]:
     """Returns the log and the name of its last file."""
     names = [name for name in host.files.names(directory) if name.endswith(".wal")]
     if not names:

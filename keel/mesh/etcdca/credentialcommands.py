@@ -10,24 +10,17 @@ from msgspec.structs import replace
 
 from keel.errors import EtcdError, Refused
 from keel.mesh import etcdpki
-from keel.mesh.etcdca import credentials, signerexport, signerstate
-from keel.mesh.etcdca.credentialgate import unknown_program
-from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
-from keel.mesh.etcdca.signerstate import SignerState
+from keel.mesh.etcdca import credentialgate, credentials, renew, signerexport, signerstate
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files, signer
-from keel.mesh.etcdstate.files import CredentialNote
-from keel.mesh.etcdstate.signer import signing_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.addressing import address_of
 from keel.mesh.membership.members import name_of
-from keel.mesh.node import store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
+from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
@@ -142,12 +135,12 @@ def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str
     """Refuse new files that the local etcd rejects. If it is down, return the reason instead."""
     etcd = host.etcd_at(LOCALHOST)
     try:
-        etcd.status(timeout_seconds=HANDSHAKE_SECONDS)
+        etcd.status(timeout_seconds=renew.HANDSHAKE_SECONDS)
     except EtcdError as error:
         return error.summary()
     host.files.write(file, contents[credentials.CERTIFICATE] + contents[credentials.KEY])
     try:
-        etcd.status(credential=file, timeout_seconds=HANDSHAKE_SECONDS)
+        etcd.status(credential=file, timeout_seconds=renew.HANDSHAKE_SECONDS)
     except EtcdError as error:
         host.files.remove(file.parent)
         raise Refused(
@@ -185,8 +178,8 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
         if note is None:  # the signer may know a certificate that this disk lost
             issued, why = _ask_list(host, node)
             if not any((entry.member, entry.name) == (node.key, name) for entry in issued):
-                raise unknown_program(name, why and f", as far as it knows: {why}")
-            note = CredentialNote(since=host.clock.now())
+                raise credentialgate.unknown_program(name, why and f", as far as it knows: {why}")
+            note = files.CredentialNote(since=host.clock.now())
         directory = host.paths.installed_credential(name)
         host.begin(
             (True, "revoke", name, "etcd takes none of its certificates any more"),
@@ -196,14 +189,14 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
         return credentials.reconcile(host, node, name)
 
 
-def _load_note(host: Host, name: str) -> CredentialNote:
+def _load_note(host: Host, name: str) -> files.CredentialNote:
     if files.load_intermediate(host) is None:
         raise Refused(
             "no-certificate",
             "this node is no member of the etcd cluster, and knows no root",
             "run it on a member: `keel mesh etcd status` names them",
         )
-    note = files.load_credential(host, name) or CredentialNote(since=host.clock.now())
+    note = files.load_credential(host, name) or files.CredentialNote(since=host.clock.now())
     if note.revoked:
         raise Refused(
             "credential-not-now",
@@ -220,7 +213,7 @@ def _ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str
 
 
 def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
-    note = files.load_credential(host, name) or CredentialNote(since=host.clock.now())
+    note = files.load_credential(host, name) or files.CredentialNote(since=host.clock.now())
     return ListedProgram(
         member=node.name,
         name=name,
@@ -246,7 +239,7 @@ def issue_offline(
     This works on any machine, without the mesh."""
     refuse_existing(host, to)
     host.begin((True, "write", str(to), "certificate for a week, key and roots"))
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     export = signerexport.decrypt(host, source, ask())
     root, trusted = _choose_root(host, source, export)
     key, now = files.new_key(host, certs.algorithm_of(root.certificate)), host.clock.now()
@@ -272,14 +265,14 @@ def issue_offline(
 
 
 def _choose_root(
-    host: Host, source: Path, export: SignerState
-) -> tuple[Authority, tuple[x509.Certificate, ...]]:
+    host: Host, source: Path, export: signerstate.SignerState
+) -> tuple[certs.Authority, tuple[x509.Certificate, ...]]:
     """The root to sign with and those to trust: as this machine knows them, else as exported."""
     exported = signerstate.authorities(export)
     known = tuple(root for root in files.load_roots(host) if certs.mesh_of(root) == export.mesh)
     if not known:
         return exported[0], tuple(authority.certificate for authority in exported)
-    signs = signing_root(State(host), programs=True) or known[0]
+    signs = signer.signing_root(State(host), programs=True) or known[0]
     for authority in exported:
         if authority.certificate == signs:
             return authority, known

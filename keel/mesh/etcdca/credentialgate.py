@@ -10,11 +10,8 @@ from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdca import credentials
-from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.ledger import valid_credentials
-from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.files import CredentialNote
-from keel.mesh.etcdstate.signer import roots, signing_root
+from keel.mesh.etcdpki import certs, ledger
+from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import name_of
 from keel.mesh.membership.records import Direction, SigningRecord
@@ -29,8 +26,8 @@ COMMAND = "keel mesh etcd credentials"
 def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
     root = _remaining_root(record)
     target = certs.generation_of(root)
-    leaving = set(map(certs.generation_of, roots(record))) - {target}
-    live = valid_credentials(files.load_ledger(host), host.clock.now())
+    leaving = set(map(certs.generation_of, signer.roots(record))) - {target}
+    live = ledger.valid_credentials(files.load_ledger(host), host.clock.now())
     affected = {(line.ed25519, line.name or "") for line in live if line.generation in leaving}
     reports = credentials.fetch_programs(host, node, {key for key, _ in affected})
     waiting = []
@@ -70,7 +67,7 @@ def acknowledge(host: Host, name: str, fingerprint: str) -> None:
         files.save_credential(host, name, replace(note, acknowledged=True))
 
 
-def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> CredentialNote:
+def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.CredentialNote:
     note, record = files.load_credential(host, name), files.load_signing_record(host)
     if note is None or note.revoked:
         raise unknown_program(name)
@@ -81,7 +78,7 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> Credentia
             "`keel mesh etcd rotate-ca` on the signer shows what it waits for",
         )
     root = None if record is None or len(record.roots) == 1 else _remaining_root(record)
-    if root is None or signing_root(State(host), programs=True) != root:
+    if root is None or signer.signing_root(State(host), programs=True) != root:
         raise Refused(
             "rotation-none",
             "no rotation waits for programs' certificates now, as far as this member knows",
@@ -105,7 +102,7 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> Credentia
 
 
 def _remaining_root(record: SigningRecord) -> x509.Certificate:
-    return roots(record)[-1 if record.direction is Direction.BACK else 0]
+    return signer.roots(record)[-1 if record.direction is Direction.BACK else 0]
 
 
 def unknown_program(name: str, detail: str = "") -> Refused:

@@ -23,10 +23,8 @@ from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RevokeAnswer, credentialmessages as messages
 from keel.mesh.etcdmsg.credentialmessages import Program, ProgramsAnswer, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
-from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdpki.profile import BACKDATED, Kind
 from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.files import CredentialNote
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
@@ -121,7 +119,7 @@ def _is_due(state: State, name: str, leaf: x509.Certificate) -> bool:
     )
 
 
-def _key(host: Host, name: str, kind: Algorithm) -> Secret:
+def _key(host: Host, name: str, kind: certs.Algorithm) -> Secret:
     return files.make_key(host, host.paths.credential_key(name, kind), kind)
 
 
@@ -172,10 +170,10 @@ def ask_signer(
         return Waiting(what=what, waiting_for=signer.display, why=error.text)
 
 
-def _revoke(host: Host, node: Node, name: str, note: CredentialNote) -> Waiting | None:
+def _revoke(host: Host, node: Node, name: str, note: files.CredentialNote) -> Waiting | None:
     """Remove the files and keys at once, and the note when the signer has revoked them."""
     host.files.remove(host.paths.installed_credential(name))
-    for kind in Algorithm:
+    for kind in certs.Algorithm:
         host.files.remove(host.paths.credential_key(name, kind))
     what = f"the revocation of {name}'s certificate"
     body = messages.RevokeCredential(name=NodeName(name), certificate=note.certificate)
@@ -256,7 +254,7 @@ def report_programs(host: Host) -> ProgramsAnswer:
     return ProgramsAnswer(programs=tuple(programs))
 
 
-def pending_commands(host: Host) -> dict[str, CredentialNote]:
+def pending_commands(host: Host) -> dict[str, files.CredentialNote]:
     """The programs whose command has yet to succeed with new files, least recently tried first."""
     pending = [
         (name, note)
@@ -270,7 +268,7 @@ def load_command(host: Host, name: str) -> str:
     return (host.files.read(host.paths.installed_credential(name) / COMMAND) or b"").decode()
 
 
-def _run_command(host: Host, name: str, note: CredentialNote) -> None:
+def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
     """Run the command in a transient unit, outside the tend's sandbox."""
     command, unit = load_command(host, name), f"keel-credential-{name}"
     argv = (
@@ -297,10 +295,10 @@ def _run_command(host: Host, name: str, note: CredentialNote) -> None:
     _mark_in_use(host, name, note)
 
 
-def _mark_in_use(host: Host, name: str, note: CredentialNote) -> None:
+def _mark_in_use(host: Host, name: str, note: files.CredentialNote) -> None:
     files.save_credential(host, name, replace(note, told=_digest(host, note), tried=None))
 
 
-def _digest(host: Host, note: CredentialNote) -> str:
+def _digest(host: Host, note: files.CredentialNote) -> str:
     leaf = certs.parse_certificate(note.certificate or b"")
     return hashlib.sha256(_trust_pem(files.load_roots(host), leaf) + certs.pem(leaf)).hexdigest()

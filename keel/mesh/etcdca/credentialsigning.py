@@ -6,9 +6,8 @@ from datetime import timedelta
 from keel.errors import PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcdca import revocation, signing
-from keel.mesh.etcdmsg import RevokeAnswer, credentialmessages as messages
+from keel.mesh.etcdmsg import RevokeAnswer, credentialmessages as messages, verifygrants
 from keel.mesh.etcdmsg.credentialmessages import IssuedCredential, Program
-from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN
 from keel.mesh.etcdpki import certs, chain
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import (
@@ -21,9 +20,8 @@ from keel.mesh.etcdpki.ledger import (
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.ports import Host
 from keel.types import SigningKey
 
@@ -42,7 +40,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     try:
         key = etcdpki.check_request(request).key
     except PkiRejected as error:
-        raise Refused("credential-request", error.summary(), ASK_AGAIN) from error
+        raise Refused("credential-request", error.summary(), verifygrants.ASK_AGAIN) from error
     if live_grant(ledger, member.key) is None:
         why = f"{member.display} has no intermediate that counts"
         raise Refused("credential-not-granted", why, "run `keel mesh etcd tend` there")
@@ -149,7 +147,7 @@ def answer(host: Host, member: Member, body: object) -> object:
         case messages.RevokeCredential():
             with store.locked(host):
                 number = revoke(host, store.require(host), member, body.name, body.certificate)
-            kick_tend(host)  # to distribute the CRL
+            units.kick_tend(host)  # to distribute the CRL
             return RevokeAnswer(crl_number=number)
         case _:
             return messages.CredentialsAnswer(credentials=_list_newest(host))

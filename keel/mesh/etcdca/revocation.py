@@ -14,26 +14,22 @@ from cryptography import x509
 from keel.errors import DiskTrouble, PeerError, PkiRejected, Refused
 from keel.mesh import etcdconf
 from keel.mesh.channel import rpc
-from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import signing
-from keel.mesh.etcdconf import localetcd
-from keel.mesh.etcdconf.localetcdplan import until_clock
+from keel.mesh.etcdconf import localetcd, localetcdplan
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Authority, Serial
 from keel.mesh.etcdpki.crls import CRL_LIFE, Crl, Reason, Revoked, unite
 from keel.mesh.etcdpki.ledger import Event, GrantLine, expired_serials, live_grant
-from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.bootstraps import cancel
+from keel.mesh.etcdstate import bootstraps, files
 from keel.mesh.etcdstate.signer import signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Phase, claimed_members, open_at
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_sync, kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.types import SigningKey
@@ -117,7 +113,7 @@ def issue(
     )
     store.merge_into(host, node, (node.seal(CRL, record),))
     files.save_crl(host, der)
-    kick_sync(host)
+    units.kick_sync(host)
     return number
 
 
@@ -158,7 +154,7 @@ def _known_crls(state: State) -> list[Crl]:
     return valid
 
 
-def handle_revoke(request: Request) -> RevokeAnswer:
+def handle_revoke(request: rpc.Request) -> RevokeAnswer:
     """Handle `revoke`. The envelope's signature is only for a signer of the last release: here the
     authority is the removal in the roster."""
     host, body = request.host, request.body
@@ -174,8 +170,8 @@ def handle_revoke(request: Request) -> RevokeAnswer:
             )
         number = revoke(host, node, key, Reason.CESSATION)
     if merged.added:
-        kick_sync(host)
-    kick_tend(host)
+        units.kick_sync(host)
+    units.kick_tend(host)
     return RevokeAnswer(crl_number=number)
 
 
@@ -208,7 +204,7 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
 def revoke_removed(state: State) -> StepResult:
     """On the signer: revoke removed members, and publish what the CRL lacks of the ledger."""
     if state.clock_is_off:
-        return waits(NAME, until_clock("the revocation of who was removed"))
+        return waits(NAME, localetcdplan.until_clock("the revocation of who was removed"))
     crl = _complete_crl(state)
     if crl is not None and not _removed_with_grant(state):
         return nothing(NAME, f"CRL {crl.number} has all that was revoked")
@@ -229,11 +225,11 @@ def revoke_unconfirmed(state: State) -> StepResult:
     if not _unconfirmed_with_grant(state):
         return nothing(CLAIMS, "no join that was granted to has lapsed")
     if host.files.exists(host.paths.catching_up) or state.clock_is_off:
-        return waits(CLAIMS, until_clock("the end of a claim"))
+        return waits(CLAIMS, localetcdplan.until_clock("the end of a claim"))
     with state.locked() as current:
         for key in _unconfirmed_with_grant(current):
             # The reservation goes first: after a crash, only the grant leads back here.
-            files.save_bootstrap_log(host, cancel(files.load_bootstrap_log(host), key))
+            files.save_bootstrap_log(host, bootstraps.cancel(files.load_bootstrap_log(host), key))
             revoke(host, current.node, key, Reason.CESSATION)
     return done(CLAIMS, "revoked what was granted to joins that were not confirmed")
 

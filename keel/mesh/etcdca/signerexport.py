@@ -15,16 +15,13 @@ from keel import codec
 from keel.errors import BadSignature, BadValue, Refused, StateCorrupt
 from keel.mesh.channel import broadcast
 from keel.mesh.etcdca import healthprobe, signerrecord, signerstate, signing, stalesigner
-from keel.mesh.etcdca.signerstate import SignerState
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.membership.keypairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
-from keel.mesh.node import store
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import removed, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.ports import Host
 from keel.types import Fingerprint, MeshId, Secret, parse_hex
 
@@ -96,7 +93,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
 
 def _announce(host: Host) -> None:
     signerrecord.follow(host)
-    kick_tend(host)  # to ask the members what was signed meanwhile
+    units.kick_tend(host)  # to ask the members what was signed meanwhile
     node, raw = store.require(host), files.load_signing_envelope(host) or b""
     broadcast.push_records(host, node, store.others(node), (raw,))
 
@@ -152,7 +149,7 @@ def begin_new_root(host: Host, node: Node) -> None:
 def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     """Refuse until every capable member would follow a new root: the old signer, `name`, must be
     removed, and this node must be a trust root of each."""
-    refuse_removed(host, node)
+    removed.refuse_removed(host, node)
     state = State(host, node)
     gone = signer.verified_signer(state)
     others = [member for member in healthprobe.capable_others(node) if member.key != gone]
@@ -187,7 +184,7 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     )
 
 
-def decrypt(host: Host, file: Path, passphrase: Secret) -> SignerState:
+def decrypt(host: Host, file: Path, passphrase: Secret) -> signerstate.SignerState:
     try:
         raw = host.files.read(file, max_bytes=signerstate.MAX_BYTES)
     except StateCorrupt as error:  # whose remedy fits only keel's own files

@@ -9,19 +9,15 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadSignature, BadValue, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import signerrecord, signerstate, signing
-from keel.mesh.etcdca.signerstate import SignerState
 from keel.mesh.etcdmsg import RotationAnswer
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import roster
+from keel.mesh.membership import records, roster
 from keel.mesh.membership.keypairs import seal, unseal
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import HANDOVER
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.outcome import Waiting
 from keel.ports import Host
 
@@ -87,7 +83,7 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
     return None
 
 
-def handle_hand_over(request: Request) -> HandOverAnswer:
+def handle_hand_over(request: rpc.Request) -> HandOverAnswer:
     """Handle `hand-over`: store a piece. After the last, stage the files and draft the record."""
     host, node, body = request.host, request.node, request.body
     current = State(host, node)
@@ -117,14 +113,14 @@ def handle_hand_over(request: Request) -> HandOverAnswer:
     return HandOverAnswer(record=raw)
 
 
-def handle_sign_on(request: Request) -> RotationAnswer:
+def handle_sign_on(request: rpc.Request) -> RotationAnswer:
     """Handle `sign-on`: install the staged files and start signing."""
     host = request.host
     with store.locked(host):
         store.merge_locked(host, store.require(host), (request.body.record,))
     signerrecord.follow(host)
     signing.require_authority(host)
-    kick_tend(host)  # to ask the members what was signed meanwhile
+    units.kick_tend(host)  # to ask the members what was signed meanwhile
     return RotationAnswer(epoch=signer.signer_epoch(State(host)))
 
 
@@ -132,7 +128,7 @@ def _check_move(host: Host, node: Node, to: Member) -> None:
     signing.require_signer(host)
     if to.key == node.key:
         raise Refused("signer-here", "this node signs already", "name another member")
-    if not to.capable or not to.speaks(HANDOVER):
+    if not to.capable or not to.speaks(records.HANDOVER):
         raise Refused(
             "signer-unfit",
             f"{to.display} runs no etcd, or an older keel that cannot take over",
@@ -165,7 +161,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
     return raw
 
 
-def _send(host: Host, node: Node, to: Member, state: SignerState) -> bytes:
+def _send(host: Host, node: Node, to: Member, state: signerstate.SignerState) -> bytes:
     sealed = seal(to.claimed, codec.dumps(state))
     pieces = [sealed[at : at + PIECE_BYTES] for at in range(0, len(sealed), PIECE_BYTES)]
     for number, piece in enumerate(pieces):

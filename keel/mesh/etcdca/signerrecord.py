@@ -8,19 +8,14 @@ from cryptography import x509
 
 from keel.errors import Internal, PkiRejected, Refused
 from keel.mesh.etcdca import signerstate, signing
-from keel.mesh.etcdca.signerstate import SignerState
-from keel.mesh.etcdmsg import seal_by_root
-from keel.mesh.etcdmsg.verifygrants import is_signed_by
+from keel.mesh.etcdmsg import seal_by_root, verifygrants
 from keel.mesh.etcdpki import bundle, certs
-from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import dsse
+from keel.mesh.membership import dsse, truststore
 from keel.mesh.membership.records import SIGNING, Direction, SignerRecord, SigningRecord
-from keel.mesh.membership.truststore import may_ask
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_sync
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import Fingerprint
@@ -48,7 +43,7 @@ def decide(
 def draft(
     host: Host,
     node: Node,
-    authority: Authority,
+    authority: certs.Authority,
     *,
     roots: tuple[x509.Certificate, ...],
     direction: Direction = Direction.FORWARD,
@@ -73,7 +68,7 @@ def next_epoch(host: Host, node: Node) -> int:
     return 1 + max([signer.signer_epoch(State(host)), *published])
 
 
-def draft_takeover(host: Host, node: Node, state: SignerState) -> bytes:
+def draft_takeover(host: Host, node: Node, state: signerstate.SignerState) -> bytes:
     """Draft the record by which this node takes over with another signer's files. An open rotation
     continues, or rolls back if the files lack the new root's key."""
     record = files.load_signing_record(host)
@@ -145,7 +140,7 @@ def follow(host: Host) -> StepResult:
         if on_disk and on_disk != roots:
             host.files.write(host.paths.etcd_trust, bundle.encode_bundle(roots))
     if published:
-        kick_sync(host)
+        units.kick_sync(host)
     if published or newer is not None:
         return done(NAME, f"root g{record.signs} signs by record {record.epoch}", is_open=True)
     return _unchanged(record)
@@ -184,7 +179,7 @@ def find_newer(state: State) -> bytes | None:
         if not catches_up and body.epoch <= epoch:
             continue
         root = _verified_root(body, raw)
-        successor = signer_key in node.view.removed and may_ask(node.trust, body.ed25519)
+        successor = signer_key in node.view.removed and truststore.may_ask(node.trust, body.ed25519)
         if root is not None and (body.ed25519 == signer_key or root in trusted or successor):
             newest, record, epoch, signer_key = raw, body, body.epoch, body.ed25519
             trusted = bundle.fingerprints(signer.roots(body))
@@ -200,7 +195,7 @@ def _verified_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
     envelope = dsse.decode(raw, max_bytes=len(raw))
     for root in roots:
         named = certs.parse_root_name(root.subject) == (body.mesh, body.signs)
-        if named and is_signed_by(envelope, root):
+        if named and verifygrants.is_signed_by(envelope, root):
             return certs.fingerprint(root)
     return None
 

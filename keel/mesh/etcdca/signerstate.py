@@ -13,7 +13,6 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import Restored, files
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -61,7 +60,7 @@ def parse(raw: bytes) -> SignerState:
     return codec.loads(SignerState, raw, max_bytes=MAX_BYTES)
 
 
-def authority_of(state: SignerState, generation: int) -> Authority | None:
+def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
     data = {file.name: file.data for file in state.files}
     pem, key = (data.get(f"roots/g{generation}/root.{suffix}") for suffix in ("pem", "key"))
     if pem is None or key is None:
@@ -73,7 +72,7 @@ def authority_of(state: SignerState, generation: int) -> Authority | None:
         raise Refused("signer-state", why, "try another copy") from error
 
 
-def authorities(state: SignerState) -> tuple[Authority, ...]:
+def authorities(state: SignerState) -> tuple[certs.Authority, ...]:
     """Every root that has its key, newest first."""
     numbers = {int(number) for file in state.files for number, _ in KEYS.findall(file.name)}
     roots = (authority_of(state, number) for number in sorted(numbers, reverse=True))

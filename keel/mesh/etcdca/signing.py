@@ -17,8 +17,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import claimed_members
 from keel.mesh.membership import dsse, records
-from keel.mesh.node import store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
+from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.types import EtcdMemberId, MeshId, SigningKey
@@ -69,7 +68,7 @@ def make_generation(
     key = files.make_key(host, directory / "root.key", algorithm)
     if existing := files.load_generation(host, number):
         return existing
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     serial, now = host.random.bytes(etcdpki.SERIAL_BYTES), host.clock.now()
     root = etcdpki.new_root(node.mesh, Generation(number=number), key=key, serial=serial, now=now)
     host.files.write(directory / "root.pem", certs.pem(root))
@@ -96,7 +95,7 @@ def require_signer(host: Host, *, restored: bool = False) -> Authority:
 
 
 def refuse_unready(host: Host, *, restored: bool = False) -> None:
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     if files.load_restored(host) is not None and not restored:
         raise Refused(
             "holder-restored",

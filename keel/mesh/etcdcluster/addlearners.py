@@ -18,7 +18,6 @@ from keel.mesh.etcdcluster import (
     memberlist,
 )
 from keel.mesh.etcdcluster.learnerplan import AddLearner, Change, Promote, ScaleView, TakeOut
-from keel.mesh.etcdcluster.memberlist import MemberList, Members, NoQuorum, endpoints
 from keel.mesh.etcdcluster.quorumpolicy import (
     ClusterMember,
     QuorumImpact,
@@ -32,11 +31,8 @@ from keel.mesh.etcdstate import Wanted, files
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import clockcheck, removed, selfrecord, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.ports.etcderrors import NAMELESS
@@ -55,7 +51,7 @@ NEXT_TEND = "the signer's next pass sees to it"
 
 
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):
-    etcd: MemberList
+    etcd: memberlist.MemberList
     answers: Answers
     view: ScaleView
 
@@ -64,8 +60,8 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
     """Probe the members, read etcd's list, and update the learner log by it."""
     host, node = state.host, state.node
     answers = probe_capable(state)
-    etcd = memberlist.read_list(host, endpoints(answers))
-    if isinstance(etcd, NoQuorum):
+    etcd = memberlist.read_list(host, memberlist.endpoints(answers))
+    if isinstance(etcd, memberlist.NoQuorum):
         return Waiting(what=SCALING, waiting_for="the cluster's leader", why=etcd.why)
     members = memberlist.identify(node, etcd.members, memberlist.health_of(host, node, answers))
     listed = memberlist.addresses(etcd.members)
@@ -189,7 +185,7 @@ def refuse_replacing(host: Host, *, serves: bool) -> None:
 def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> ReplaceAnswer:
     """Remove the asker's old ID, add it as a learner, and sign its record. Safe to repeat."""
     signing.require_authority(host)
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     refuse_replacing(host, serves=False)
     snapshot = _require_snapshot(host, node)
     old = _check_replacement(host, snapshot, asker)
@@ -207,13 +203,13 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
         return replace(answer, waiting_for=members.waiting_for, why=members.why)
     with store.locked(host):
         raw = clusterrecord.sign(host, node, members, learner=asker.key)
-    kick_tend(host)  # which promotes it
+    units.kick_tend(host)  # which promotes it
     return replace(answer, record=raw)
 
 
 def _readd(
     host: Host, snapshot: ClusterSnapshot, asker: Member, old: ClusterMember | None
-) -> Members | Waiting:
+) -> memberlist.Members | Waiting:
     """Make the asker a learner that has not started, and return the new list."""
     is_fresh = old is not None and old.learner and not old.started
     if old is not None and not is_fresh:
@@ -230,7 +226,7 @@ def _readd(
 
 def replace_learner(host: Host, node: Node, name: str, *, dry_run: bool = False) -> str | Plan:
     """`keel mesh etcd form --replace-learner`: take out a silent learner that blocks the queue."""
-    refuse_removed(host, node)
+    removed.refuse_removed(host, node)
     signing.require_authority(host)
     snapshot = _require_snapshot(host, node)
     learner = snapshot.view.learner
@@ -265,11 +261,11 @@ def replace_learner(host: Host, node: Node, name: str, *, dry_run: bool = False)
 
 def _add(
     host: Host, address: IPv6Address, name: str, snapshot: ClusterSnapshot
-) -> Members | Waiting:
+) -> memberlist.Members | Waiting:
     down, what = unhealthy_voters(snapshot.view.members, but=address), f"{name} as a learner"
     if down:
         return Waiting(what=what, waiting_for=down, why=learnerplan.VOTER_DOWN)
-    return memberlist.add(host, address, endpoints(snapshot.answers), what)
+    return memberlist.add(host, address, memberlist.endpoints(snapshot.answers), what)
 
 
 def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
@@ -282,7 +278,7 @@ def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
     progress = learnerpromotion.check(learner, snapshot.view.members)
     if isinstance(progress, Waiting):
         return progress
-    others, what = endpoints(snapshot.answers), f"the promotion of {learner.name}"
+    others, what = memberlist.endpoints(snapshot.answers), f"the promotion of {learner.name}"
     result = memberlist.promote(host, learner.id, others, what)
     if isinstance(result, Waiting):
         return result
@@ -293,7 +289,7 @@ def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> s
     """The ID is logged as retired first; the node comes back under a new one."""
     if member.key is not None:
         _retire(host, member.key, member.id)
-    others, what = endpoints(snapshot.answers), f"the removal of {member.name}"
+    others, what = memberlist.endpoints(snapshot.answers), f"the removal of {member.name}"
     result = memberlist.remove(host, member.id, others, what)
     return result if isinstance(result, Waiting) else f"{member.name} was taken out"
 

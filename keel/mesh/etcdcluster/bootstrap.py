@@ -32,10 +32,8 @@ from keel.mesh.invite.invitestate import Claim
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership.members import Member, chain
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.clockcheck import clock_is_off
+from keel.mesh.node import clockcheck, selfrecord, store, units
 from keel.mesh.node.store import Node, others
-from keel.mesh.node.units import kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host, Meanwhile
 from keel.types import EtcdMemberId, FormationId, SigningKey
@@ -72,7 +70,7 @@ def confirm_join(host: Host, key: SigningKey) -> None:
     if State(host).authority is not None:
         with store.locked(host):
             files.save_bootstrap_log(host, bootstraps.confirm(files.load_bootstrap_log(host), key))
-    kick_tend(host)
+    units.kick_tend(host)
 
 
 def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
@@ -97,7 +95,7 @@ def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
     host, node = state.host, state.node
     if state.bootstrap_log.formed is not None:
         return _result(())
-    if clock_is_off(host):
+    if clockcheck.clock_is_off(host):
         return waits(NAME, until_clock(bootstrapplan.BOOTSTRAP), is_open=True)
     if store.change_is_pending(host):
         return waits(NAME, until_change_confirmed(bootstrapplan.BOOTSTRAP), is_open=True)

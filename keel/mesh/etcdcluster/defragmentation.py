@@ -15,7 +15,6 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcdca.healthprobe import capable_others
 from keel.mesh.etcdcluster import memberlist, restart
 from keel.mesh.etcdcluster.learnerpromotion import MAX_LAG
-from keel.mesh.etcdcluster.memberlist import NoQuorum
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
@@ -123,7 +122,7 @@ def require_healthy(host: Host, node: Node) -> tuple[Database, ...]:
 
 def _databases(host: Host, node: Node) -> tuple[Database, ...]:
     listed = memberlist.read_list(host, [peer.address for peer in capable_others(node)])
-    if isinstance(listed, NoQuorum):
+    if isinstance(listed, memberlist.NoQuorum):
         raise Refused("space-no-leader", f"etcd has no leader: {listed.why}", BRING_BACK)
     databases = []
     for member in listed.members:

@@ -3,7 +3,6 @@
 from keel.errors import DeadlinePassed, Refused
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdcluster import memberlist
-from keel.mesh.etcdcluster.memberlist import NoQuorum
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
@@ -16,7 +15,7 @@ def move(host: Host, node: Node, name: str) -> bool:
     answers = probe_capable(State(host, node))
     serving = [member.address for member in memberlist.with_leader(host, node, answers)]
     listed = memberlist.read_list(host, serving)
-    if isinstance(listed, NoQuorum):
+    if isinstance(listed, memberlist.NoQuorum):
         raise Refused("leader-none", f"etcd has no leader: {listed.why}", "`keel mesh etcd status`")
     target = memberlist.by_address(listed.members, address)
     if target is None or target.learner or address not in serving:

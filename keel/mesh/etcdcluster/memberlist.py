@@ -13,12 +13,9 @@ from msgspec import Struct
 
 from keel.errors import EtcdError
 from keel.mesh.etcdca.healthprobe import Answers
-from keel.mesh.etcdcluster import quorumpolicy
-from keel.mesh.etcdcluster.learnerplan import ONE_AT_A_TIME
+from keel.mesh.etcdcluster import learnerplan, quorumpolicy
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
-from keel.mesh.etcdconf import datahash, localstatus
-from keel.mesh.etcdconf.localetcdplan import BARRED
-from keel.mesh.etcdconf.localstatus import LIST_SECONDS
+from keel.mesh.etcdconf import datahash, localetcdplan, localstatus
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
@@ -37,7 +34,7 @@ MOST_ASKED = 2
 REFUSALS = {
     Cause.UNHEALTHY: "etcd waits until every voter has been connected for five seconds",
     Cause.NOT_IN_SYNC: "etcd itself says that it has not caught up",
-    Cause.TOO_MANY_LEARNERS: ONE_AT_A_TIME,
+    Cause.TOO_MANY_LEARNERS: learnerplan.ONE_AT_A_TIME,
 }
 
 Etcds = Iterable[IPv6Address]
@@ -89,7 +86,7 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
         return listed
     if own is not None:
         with contextlib.suppress(EtcdError):  # a learner refuses, as does an etcd that is stopping
-            copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=LIST_SECONDS)
+            copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=localstatus.LIST_SECONDS)
             return MemberList(members=copy, source=Source.STALE)
     record = savereceived.current_record(State(host))
     if record is None:
@@ -108,9 +105,9 @@ def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:
     why = "no etcd was asked"
     for at in etcds:
         try:
-            status = host.etcd_at(at).look(timeout_seconds=LIST_SECONDS)
+            status = host.etcd_at(at).look(timeout_seconds=localstatus.LIST_SECONDS)
         except EtcdError as error:
-            why = BARRED.why if cause_of(error) is Cause.BARRED else error.summary()
+            why = localetcdplan.BARRED.why if cause_of(error) is Cause.BARRED else error.summary()
             continue
         if status.members is not None:
             return _from_status(status, status.members, at)

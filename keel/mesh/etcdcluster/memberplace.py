@@ -20,9 +20,7 @@ from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, 
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import clockcheck, removed, selfrecord, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
@@ -88,7 +86,7 @@ def _enqueue(host: Host, what: Wanted, key: SigningKey, why: str) -> None:
 def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
     """Ask the signer for a new place and store its record; the tend then starts etcd."""
     with store.between_passes(host):  # a tend would repeat the request meanwhile
-        refuse_removed(host, node)
+        removed.refuse_removed(host, node)
         if not selfrecord.is_capable(host, spec):
             raise Refused(
                 "replace-not-capable",
@@ -96,7 +94,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
                 "install keel-overlay-etcd and set installation.mode: cloud_advanced in the spec",
             )
         addlearners.refuse_replacing(host, serves=localstatus.serves(host))
-        refuse_wrong_clock(host)
+        clockcheck.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
             answer = _ask_signer(host, node, dry_run=True)  # a refusal must leave no request behind
             host.begin(Plan(steps=(*answer.steps, *OWN_STEPS)))

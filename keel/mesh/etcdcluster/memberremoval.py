@@ -20,8 +20,7 @@ from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import NoQuorum, Source, endpoints
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, Override, QuorumImpact
-from keel.mesh.etcdconf import localstatus, startguard
-from keel.mesh.etcdconf.localetcdplan import DATA_LOST
+from keel.mesh.etcdconf import localetcdplan, localstatus, startguard
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import RecordState, Stage
@@ -29,14 +28,12 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, name_of
 from keel.mesh.membership.recordbuilder import Right, right_to_remove
 from keel.mesh.membership.records import Admission, Genesis, Removal, SelfRecord, Vote
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.pendingchange import Means
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.outcome import StepResult, Waiting, done, nothing, waits
-from keel.ports import Deadline, Host, attempts
+from keel.ports import Deadline, Host, attempts, etcdids
 from keel.ports.etcd import DataState, EtcdMember
-from keel.ports.etcdids import peer_url
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unitnames import ETCD_UNIT
 
@@ -151,7 +148,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
             waiting.append(result)
         else:
             holds.append(result)
-    kick_tend(host)
+    units.kick_tend(host)
     return Enforced(holds=tuple(holds), waiting=tuple(waiting))
 
 
@@ -206,7 +203,7 @@ def refuse_unlisted(host: Host, node: Node) -> None:
             and startguard.served_before(host.etcd_at, record, node.address)
         ):
             why = "this member served before, and its data is gone"
-            raise Refused("etcd-data-missing", why, DATA_LOST)
+            raise Refused("etcd-data-missing", why, localetcdplan.DATA_LOST)
     elif cluster.stage is Stage.FORMED:
         listed = memberlist.read_list(host, endpoints(probe_capable(State(host, node))))
         if isinstance(listed, NoQuorum) or memberlist.by_address(listed.members, node.address):
@@ -324,7 +321,7 @@ def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMem
     if not any(answer.stage is Stage.FORMED for answer in answers.values()):
         return ()
     possible = [
-        EtcdMember(id=0, peer_urls=(peer_url(member.address),))
+        EtcdMember(id=0, peer_urls=(etcdids.peer_url(member.address),))
         for member in node.view.members
         if member.capable
         and member.key != node.key

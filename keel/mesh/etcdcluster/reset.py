@@ -24,9 +24,7 @@ from keel.mesh.etcdstate.signer import lost_refusal, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find, list_names
 from keel.mesh.membership.records import RESET
-from keel.mesh.node import store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import clockcheck, removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Plan, StepResult, done
@@ -71,7 +69,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     """Ask every member how far its data goes; changes nothing."""
-    refuse_removed(host, node)
+    removed.refuse_removed(host, node)
     if _in_progress(host, node) is not None:
         return Survey(plan=SWITCH)
     commitconfirm.refuse_pending(host)  # this node accepts no cluster record meanwhile
@@ -245,7 +243,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
 
 def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
     """Prepare the new cluster's data beside the old, and get the signer's record for it."""
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     if (refusal := survey(host, node, dead).refusal) is not None:
         raise refusal
     was_active = _stop(host)

@@ -12,19 +12,16 @@ from keel.mesh.channel.rpc import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import bootstrap, bootstrapplan, memberlist
-from keel.mesh.etcdmsg import savereceived, seal_by_root
+from keel.mesh.etcdmsg import savereceived, seal_by_root, verifygrants
 from keel.mesh.etcdmsg.clustermessages import ResetAnswer
-from keel.mesh.etcdmsg.verifygrants import read_reset
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import RecordState, bootstraps, files
-from keel.mesh.etcdstate.bootstraps import BootstrapLog, BootstrapMember
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import RESET, ResetRecord
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_sync
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import FormationId
@@ -54,7 +51,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
         log = files.load_bootstrap_log(host)
         if log.formed != formation:
             _refuse_older(host, node, log, survivor, answers)
-            alone = (BootstrapMember(address=survivor.address, key=survivor.key),)
+            alone = (bootstraps.BootstrapMember(address=survivor.address, key=survivor.key),)
             nonce, now = host.nonce(), host.clock.now()
             attempt = bootstrapplan.new_attempt(node.mesh, formation, nonce, alone, now=now)
             files.save_bootstrap_log(host, bootstraps.note_leader(log, attempt))
@@ -65,7 +62,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             body = ResetRecord(mesh=node.mesh, ed25519=node.key, formation=formation, epoch=epoch)
             root, pair = signing.require_signer(host), node.identity.signing
             store.merge_into(host, node, (seal_by_root(RESET, body, root, member=pair),))
-    kick_sync(host)
+    units.kick_sync(host)
     return record
 
 
@@ -104,7 +101,7 @@ def refuse_living(with_leader: Iterable[Member]) -> None:
 
 
 def _refuse_older(
-    host: Host, node: Node, log: BootstrapLog, survivor: Member, answers: Answers
+    host: Host, node: Node, log: bootstraps.BootstrapLog, survivor: Member, answers: Answers
 ) -> None:
     """Refuse a survivor of an older cluster while a member of the newest answers, or its founder
     that has yet to start it: logs of different clusters cannot be compared."""
@@ -136,6 +133,6 @@ def newest(state: State, formation: FormationId | None = None) -> ResetRecord | 
     for entry in state.node.roster.entries.values():
         if entry.kind == RESET:
             with contextlib.suppress(Refused):  # any member can spread one; only a root's counts
-                resets.append(read_reset(entry.raw, roots))
+                resets.append(verifygrants.read_reset(entry.raw, roots))
     matching = (reset for reset in resets if formation in (None, reset.formation))
     return max(matching, key=lambda reset: reset.epoch, default=None)

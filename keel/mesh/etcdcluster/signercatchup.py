@@ -11,15 +11,11 @@ from msgspec.structs import replace
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.etcdca import credentials, credentialsigning, revocation, signing, stalesigner
+from keel.mesh.etcdca import credentials, credentialsigning, renew, revocation, signing, stalesigner
 from keel.mesh.etcdca.healthprobe import ask, capable_others, probe_capable
-from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
-from keel.mesh.etcdca.stalesigner import TELL
 from keel.mesh.etcdcluster import bootstrap
-from keel.mesh.etcdmsg import Tell, TellAnswer
-from keel.mesh.etcdmsg.verifygrants import read_record
-from keel.mesh.etcdpki import certs, crls
-from keel.mesh.etcdpki.chain import check_grant, issuer_of
+from keel.mesh.etcdmsg import Tell, TellAnswer, verifygrants
+from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files
 from keel.mesh.etcdstate.state import State
@@ -54,7 +50,7 @@ def catch_up(state: State) -> StepResult:
         _report_unproven(host, node)
         return nothing(NAME, "nobody knows more than this signer")
     others = capable_others(node)
-    evidence = rpc.poll(host, node, others, Tell(), TELL, TellAnswer)
+    evidence = rpc.poll(host, node, others, Tell(), stalesigner.TELL, TellAnswer)
     # a signer with an imported copy of the CA has itself received things that the copy lacks
     evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
     kept = credentials.fetch_programs(host, node, {m.key for m in evidence})
@@ -81,7 +77,7 @@ def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
     name = signing.require_authority(host).certificate.subject.public_bytes()
     for member in members:
         try:
-            accepted = host.etcd_at(member.address).accepts(timeout_seconds=HANDSHAKE_SECONDS)
+            accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
         except EtcdError:  # it loads the root when it starts
             continue
         if name not in accepted:
@@ -130,7 +126,7 @@ def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer
         _merge_grant(host, node, member, answer.intermediate)
         number = _merge_crl(host, answer.crl)
         try:
-            record = read_record(answer.record or b"", files.load_roots(host))
+            record = verifygrants.read_record(answer.record or b"", files.load_roots(host))
         except Refused:
             record = None
         if record is not None and answer.formed:
@@ -149,9 +145,9 @@ def _merge_grant(host: Host, node: Node, member: Member, raw: bytes | None) -> N
     """Add a grant that the ledger lost. Checked as of its issue, so a wrong clock hides none."""
     try:
         certificate = certs.parse_certificate(raw or b"")
-        check_grant(
+        chain.check_grant(
             certificate,
-            issuer_of(certificate, files.load_roots(host)),
+            chain.issuer_of(certificate, files.load_roots(host)),
             mesh=node.mesh,
             address=member.address,
             key=certs.public_key_hash(certificate),

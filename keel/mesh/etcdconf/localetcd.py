@@ -12,12 +12,9 @@ from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.crls import Reason
-from keel.mesh.etcdstate import files
-from keel.mesh.etcdstate.files import Leaves
-from keel.mesh.etcdstate.numbered import newest_leaves
+from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import selfrecord, specfile, store
-from keel.mesh.node.clockcheck import clock_is_off, clock_is_unconfirmed, refuse_wrong_clock
+from keel.mesh.node import clockcheck, selfrecord, specfile, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host, UnitState
@@ -126,7 +123,7 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
 
 def issue_leaves(host: Host, node: Node) -> None:
     """Issue a member and a client certificate under the newest intermediate."""
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     granted = files.load_intermediate(host)
     if granted is None:
         raise Refused(
@@ -143,8 +140,8 @@ def issue_leaves(host: Host, node: Node) -> None:
         return Credential(leaf=leaf, chain=(issuer.certificate,), key=key)
 
     member, client = issue(etcdpki.member_leaf), issue(etcdpki.client_leaf)
-    number = newest_leaves(host) + 1  # reuses the number of a half-written pair
-    files.save_leaves(host, Leaves(number=number, member=member, client=client))
+    number = numbered.newest_leaves(host) + 1  # reuses the number of a half-written pair
+    files.save_leaves(host, files.Leaves(number=number, member=member, client=client))
 
 
 def is_superseded(state: State, intermediate: x509.Certificate) -> bool:
@@ -158,9 +155,9 @@ def is_superseded(state: State, intermediate: x509.Certificate) -> bool:
 def until_clock_trusted(host: Host, node: Node, what: str) -> Waiting | None:
     """Why `what` cannot trust the clock yet, if so. After a boot a member or NTP has to confirm it:
     a node alone cannot tell a clock that is ahead from a long time without power."""
-    if clock_is_off(host):
+    if clockcheck.clock_is_off(host):
         return localetcdplan.until_clock(what)
-    if clock_is_unconfirmed(host, node):
+    if clockcheck.clock_is_unconfirmed(host, node):
         why = "no member was heard since the boot, nor does NTP keep it: `keel mesh doctor`"
         return Waiting(what=what, waiting_for=localetcdplan.CLOCK, why=why)
     return None

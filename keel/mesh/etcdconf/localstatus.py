@@ -6,14 +6,12 @@ from msgspec import Struct
 
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcdconf import datahash
-from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
-from keel.mesh.etcdstate.numbered import newest_leaves
 from keel.mesh.node import store
-from keel.ports import Host
+from keel.ports import Host, etcdids
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
-from keel.ports.etcdids import client_url
 from keel.types import LOCALHOST, EtcdMemberId
 
 STATUS_SECONDS = 5.0
@@ -30,7 +28,7 @@ class LocalStatus(Struct, frozen=True, kw_only=True):
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
     """With `listing`, the status includes the member list, read linearizably."""
-    if not newest_leaves(host):
+    if not numbered.newest_leaves(host):
         return LocalStatus()
     etcd = host.etcd_at(LOCALHOST)
     try:
@@ -105,7 +103,7 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
     credential = str(host.paths.client_credential(leaves.number))  # certificate and key in one file
     return {
         "ETCDCTL_API": "3",
-        "ETCDCTL_ENDPOINTS": client_url(LOCALHOST),
+        "ETCDCTL_ENDPOINTS": etcdids.client_url(LOCALHOST),
         "ETCDCTL_CACERT": str(host.paths.etcd_trust),
         "ETCDCTL_CERT": credential,
         "ETCDCTL_KEY": credential,

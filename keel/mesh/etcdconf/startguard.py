@@ -10,13 +10,10 @@ from msgspec.structs import replace
 from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
-from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
-from keel.mesh.etcdconf.localstatus import LIST_SECONDS
+from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env, localstatus
 from keel.mesh.etcdconf.startpolicy import Allowed, StartView, judge_start
-from keel.mesh.etcdmsg import ClusterRecord, savereceived
-from keel.mesh.etcdmsg.verifygrants import read_record
-from keel.mesh.etcdpki import Credential, bundle, encode_credential
-from keel.mesh.etcdpki.chain import check_credential
+from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
+from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import Cluster, Lived, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
@@ -121,7 +118,7 @@ def _read_members(
     """The member list from the first of `members` that serves the record's cluster, else ()."""
     for member in members:
         try:
-            status = at(member).look(timeout_seconds=LIST_SECONDS)
+            status = at(member).look(timeout_seconds=localstatus.LIST_SECONDS)
         except EtcdError:
             continue
         if status.members is not None and status.cluster_id == record.cluster_id:
@@ -232,7 +229,7 @@ def _load_record(state: State) -> ClusterRecord | None:
     if raw is None:
         return None
     try:
-        record = read_record(raw, state.roots)
+        record = verifygrants.read_record(raw, state.roots)
     except Refused as error:
         if savereceived.is_of_old_root(raw, state.roots):
             return None
@@ -270,7 +267,7 @@ def _valid_server(state: State, address: IPv6Address) -> Credential | None:
         return None
     credential, now = state.server[1], state.host.clock.now()
     try:
-        check_credential(credential, state.roots, kind=Kind.SERVER, now=now, address=address)
+        chain.check_credential(credential, state.roots, kind=Kind.SERVER, now=now, address=address)
     except PkiRejected:
         return None
     return credential

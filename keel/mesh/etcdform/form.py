@@ -18,20 +18,15 @@ from keel.mesh.etcdcluster import memberlist
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import formplan, measure, preflight
 from keel.mesh.etcdform.formplan import Action, FormView, Peer
-from keel.mesh.etcdform.preflight import Check
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant, formmessages
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
-from keel.mesh.etcdstate import Stage, files, reservationfile
+from keel.mesh.etcdstate import Stage, files, reservationfile, signer
 from keel.mesh.etcdstate.bootstraps import current_attempt
-from keel.mesh.etcdstate.signer import is_published, lost_refusal, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find
-from keel.mesh.node import selfrecord, specfile, store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import clockcheck, removed, selfrecord, specfile, store, units
 from keel.mesh.node.store import Node, others
-from keel.mesh.node.units import kick_sync
 from keel.mesh.reconcile import tend
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.outcome import Done, Incomplete, Plan, Result
@@ -47,7 +42,7 @@ class Preview(Struct, frozen=True, kw_only=True):
 
     plan: Plan | None
     refusal: Refused | None
-    checks: tuple[Check, ...]
+    checks: tuple[preflight.Check, ...]
 
 
 def preview(host: Host, *, without: Sequence[str] = ()) -> Preview:
@@ -99,7 +94,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
     if due[Action.MAKE_ROOT]:
         with store.locked(host):
             signing.publish_first_root(host)
-        kick_sync(host)
+        units.kick_sync(host)
         note("etcd/root g1 created")
     if due[Action.GRANT_SELF]:
         enrol.grant_self(host, store.require(host))
@@ -210,8 +205,8 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
 def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str, Member]]:
     """Probe the other members. Returns the planner's view, and the members by name."""
     node = store.require(host)
-    refuse_removed(host, node)
-    refuse_wrong_clock(host)
+    removed.refuse_removed(host, node)
+    clockcheck.refuse_wrong_clock(host)
     left_out = frozenset(find(node.view, name).key for name in without)
     members = sorted(others(node), key=lambda member: member.display)
     if members:
@@ -253,7 +248,7 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
 
 def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey]) -> FormView:
     host, node, authority = state.host, state.node, state.authority
-    complete = files.load_crl(host) is not None and is_published(host, node)
+    complete = files.load_crl(host) is not None and signer.is_published(host, node)
     root = certs.fingerprint(authority.certificate) if authority and complete else None
     reservation, unexpired = reservationfile.load(host), reservationfile.in_force(host)
     provisional = reservation is not None and reservation.by == node.key
@@ -280,9 +275,9 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         peers=peers,
         listed=frozenset(memberlist.addresses(listed.members)),
         without=without,
-        other_signer=_name_of_other(node, signer_of(state)),
+        other_signer=_name_of_other(node, signer.signer_of(state)),
         reserved_for=_name_of_other(node, unexpired.by) if unexpired else None,
-        lost=lost_refusal(state),
+        lost=signer.lost_refusal(state),
     )
 
 

@@ -8,7 +8,6 @@ from keel import VERSION, codec
 from keel.errors import PeerError
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.messages import Answered
-from keel.mesh.channel.rpc import Request
 from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, DiskCheck, WorkerRequest
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdform import preflight
@@ -93,7 +92,7 @@ def check_disk(host: Host) -> DiskCheck:
     )
 
 
-def answer(request: Request) -> Measured:
+def answer(request: rpc.Request) -> Measured:
     """Handle `report`. Only a trust root may make this node send packets to other members."""
     trusted = may_ask(request.node.trust, request.member.key)
     allowed = {member.address for member in others(request.node)} if trusted else set()

@@ -11,8 +11,7 @@ from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_gr
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Cluster, Marker, Stage, Wanted, files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import dsse
-from keel.mesh.membership.addressing import address_of
+from keel.mesh.membership import addressing, dsse
 from keel.mesh.membership.keypairs import SigningPair
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -22,7 +21,7 @@ from keel.types import EtcdMemberId, FormationId, MeshId, Secret, SigningKey
 
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:
     """This node's signed request for an intermediate for `key`."""
-    address = address_of(mesh, pair.public)
+    address = addressing.address_of(mesh, pair.public)
     body = etcdmsg.Enrolment(
         mesh=mesh,
         address=address,

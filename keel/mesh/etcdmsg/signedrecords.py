@@ -8,9 +8,8 @@ from keel.mesh.etcdpki.certs import Authority, fingerprint, sign_with_root
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
-from keel.mesh.membership import dsse
+from keel.mesh.membership import dsse, records
 from keel.mesh.membership.keypairs import SigningPair
-from keel.mesh.membership.records import in_range
 from keel.ports.etcdids import cluster_token
 from keel.publicrecord import PublicRecord
 from keel.types import (
@@ -77,7 +76,7 @@ class ClusterRecord(PublicRecord, frozen=True, kw_only=True):
             raise ValueError("a bootstrap replaces nobody")
         if self.members != tuple(sorted(set(self.members))):
             raise ValueError("members are listed once and in order of address")
-        in_range(self.epoch, "epoch")
+        records.in_range(self.epoch, "epoch")
 
 
 class Revocation(PublicRecord, frozen=True, kw_only=True):

@@ -12,9 +12,8 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, MAX_RECORD_BYTES, ClusterRecord, Grant
-from keel.mesh.etcdpki import bundle, chain
+from keel.mesh.etcdpki import bundle, chain, crls
 from keel.mesh.etcdpki.certs import PublicKeyHash, parse_certificate, verify_root_signature
-from keel.mesh.etcdpki.crls import read_crl
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, ResetRecord, SignerRecord
@@ -72,7 +71,7 @@ def check_grant(
         root = chain.issuer_of(intermediate, roots)
         chain.check_grant(intermediate, root, mesh=mesh, address=address, key=key, now=now)
     with _rejected_as("grant-crl"):
-        crl = read_crl(grant.crl, roots)
+        crl = crls.read_crl(grant.crl, roots)
     if crl.revokes(intermediate):
         raise Refused(
             "grant-revoked",

@@ -11,7 +11,6 @@ from cryptography import x509
 
 from keel.errors import PkiRejected
 from keel.mesh.etcdpki import Credential, certs
-from keel.mesh.etcdpki.certs import PublicKeyHash, find_extension
 from keel.mesh.etcdpki.profile import Kind, profile_check
 from keel.types import MeshId
 
@@ -22,7 +21,7 @@ def check_grant(
     *,
     mesh: MeshId,
     address: IPv6Address,
-    key: PublicKeyHash,
+    key: certs.PublicKeyHash,
     now: datetime,
 ) -> None:
     """Check a member's intermediate. The caller decides whether to trust the root."""
@@ -64,7 +63,7 @@ def check_program_name(
 ) -> None:
     """Check that the root signed the leaf for this program. It may have expired."""
     profile_check(Kind.PROGRAM, leaf, root, address=address)
-    names = find_extension(leaf, x509.SubjectAlternativeName)
+    names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     uri = x509.UniformResourceIdentifier(certs.program_uri(certs.mesh_of(root), address, name))
     if uri not in (names or ()):
         raise PkiRejected("chain-address", got="another program's", expected=name)

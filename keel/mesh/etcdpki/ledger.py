@@ -17,7 +17,6 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadValue, StateCorrupt
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.certs import PublicKeyHash, Serial
 from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.publicrecord import StateRecord
 from keel.types import SigningKey
@@ -37,9 +36,9 @@ class GrantLine(StateRecord, frozen=True, kw_only=True):
     address: IPv6Address
     ed25519: SigningKey
     time: datetime
-    serial: Serial | None = None
+    serial: certs.Serial | None = None
     generation: int | None = None
-    csr_key: PublicKeyHash | None = None
+    csr_key: certs.PublicKeyHash | None = None
     not_after: datetime | None = None
     intermediate: bytes | None = None
     credential: bytes | None = None
@@ -82,9 +81,9 @@ class Ledger(Struct, frozen=True, kw_only=True, dict=True):
     lines: tuple[GrantLine, ...] = ()
 
     @cached_property
-    def revoked(self) -> Mapping[Serial, Revoked]:
+    def revoked(self) -> Mapping[certs.Serial, Revoked]:
         """The entries for the CRL. The first revocation of a serial wins."""
-        revoked: dict[Serial, Revoked] = {}
+        revoked: dict[certs.Serial, Revoked] = {}
         for index, line in enumerate(self.lines):
             if line.event is not Event.REVOKED:
                 continue
@@ -95,7 +94,7 @@ class Ledger(Struct, frozen=True, kw_only=True, dict=True):
         return revoked
 
     @cached_property
-    def withdrawn(self) -> frozenset[Serial]:
+    def withdrawn(self) -> frozenset[certs.Serial]:
         """The serials that were revoked and not merely superseded."""
         entries = self.revoked.values()
         return frozenset(entry.serial for entry in entries if entry.reason is not Reason.SUPERSEDED)
@@ -162,12 +161,12 @@ def valid_credentials(
     return tuple(line for line in unexpired if line.name and line.serial not in ledger.revoked)
 
 
-def owner_of(ledger: Ledger, csr_key: PublicKeyHash) -> IPv6Address | None:
+def owner_of(ledger: Ledger, csr_key: certs.PublicKeyHash) -> IPv6Address | None:
     """A key belongs for good to the first address that it was certified for."""
     return next((line.address for line in ledger.lines if line.csr_key == csr_key), None)
 
 
-def expired_serials(ledger: Ledger, by: datetime) -> frozenset[Serial]:
+def expired_serials(ledger: Ledger, by: datetime) -> frozenset[certs.Serial]:
     return frozenset(
         line.serial
         for line in ledger.lines

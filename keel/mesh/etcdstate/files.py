@@ -20,10 +20,9 @@ from keel.mesh.channel.workerapi import WorkerRequest
 from keel.mesh.etcdpki import Credential, bundle, certs, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority
 from keel.mesh.etcdpki.ledger import GrantLine, Ledger, read_ledger
-from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Restored, Stage
+from keel.mesh.etcdstate import Cluster, Failures, Lived, Marker, Queue, Restored, Stage, numbered
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.etcdstate.learnerlog import LearnerLog
-from keel.mesh.etcdstate.numbered import newest, newest_complete, newest_leaves
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
@@ -143,7 +142,7 @@ def save_signing_record(host: Host, raw: bytes) -> None:
 def request_key(host: Host) -> tuple[int, Secret]:
     """The number and key of the newest intermediate, granted or not. Makes the first key."""
     prepare(host)
-    number = newest(host, "intermediate") or 1
+    number = numbered.newest(host, "intermediate") or 1
     return number, make_key(host, host.paths.intermediate(number) / "key.pem")
 
 
@@ -151,7 +150,7 @@ def next_key(host: Host, kind: str, algorithm: Algorithm) -> tuple[int, Secret]:
     """The number and key for the next `intermediate` or `server` certificate. They stay the same
     until it is granted, so an interrupted renewal resumes."""
     prepare(host)
-    number = newest_complete(host, kind) + 1
+    number = numbered.newest_complete(host, kind) + 1
     return number, make_key(host, host.paths.etcd / kind / str(number) / "key.pem", algorithm)
 
 
@@ -189,14 +188,14 @@ def load_server(host: Host) -> tuple[int, Credential] | None:
 
 
 def _load_granted(host: Host, kind: str) -> tuple[int, Authority] | None:
-    number = newest_complete(host, kind)
+    number = numbered.newest_complete(host, kind)
     directory = host.paths.etcd / kind / str(number)
     authority = _load_authority(host, directory, "cert.pem", "key.pem") if number else None
     return None if authority is None else (number, authority)
 
 
 def load_leaves(host: Host) -> Leaves | None:
-    number = newest_leaves(host)
+    number = numbered.newest_leaves(host)
     if not number:
         return None
     return Leaves(

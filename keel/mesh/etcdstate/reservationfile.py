@@ -7,8 +7,7 @@ from keel.mesh.etcdstate import Reservation, Stage, files
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.truststore import may_ask
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
+from keel.mesh.node import clockcheck, selfrecord, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -31,7 +30,7 @@ def in_force(host: Host) -> Reservation | None:
 
 def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
     """Make or renew the reservation for `by`. Hold the lock."""
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     capable = selfrecord.is_capable(host, spec)
     if capable and by != node.key and not may_ask(node.trust, by):
         raise Refused(

@@ -4,7 +4,6 @@ from cryptography import x509
 
 from keel.errors import Refused
 from keel.mesh.etcdpki import bundle, certs
-from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
@@ -138,10 +137,10 @@ def signing_issuer(
     return next((root for root in signing if certs.is_issued_by(certificate, root)), None)
 
 
-def algorithm(state: State, *, programs: bool = False) -> Algorithm:
+def algorithm(state: State, *, programs: bool = False) -> certs.Algorithm:
     """The type for new keys: that of the root that will sign them."""
     root = signing_root(state, programs=programs)
-    return Algorithm.P256 if root is None else certs.algorithm_of(root)
+    return certs.Algorithm.P256 if root is None else certs.algorithm_of(root)
 
 
 def roots(record: SigningRecord) -> tuple[x509.Certificate, ...]:

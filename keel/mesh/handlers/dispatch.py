@@ -7,11 +7,9 @@ from ipaddress import IPv6Address
 from msgspec import Struct, field
 
 from keel.errors import KeelError, Refused
-from keel.mesh.channel import catchup, exchange, messages
+from keel.mesh.channel import catchup, exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
-from keel.mesh.channel.messages import Message
-from keel.mesh.channel.refusals import plain, refusal_of
 from keel.mesh.channel.rpc import Handler, Request
 from keel.mesh.etcdca import enrol
 from keel.mesh.etcdcluster import bootstrap
@@ -21,9 +19,8 @@ from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import roster
 from keel.mesh.monitoring import etcdstatus
-from keel.mesh.node import lastpass, selfrecord, store
+from keel.mesh.node import lastpass, selfrecord, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_sync
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -56,13 +53,13 @@ def receive(
         case exchange.ETCD_PATH:
             serves = {kind: handler.body for kind, handler in handlers.etcd.items()}
         case _:
-            return 404, plain("no-such-path", "no such path")
+            return 404, refusals.plain("no-such-path", "no such path")
     node = store.require(host)
     sender = _key_of(host, node, source, path)
     try:
         message = messages.authenticate(body, mesh=node.mesh, sender=sender, me=node.key)
     except Refused as refused:
-        return 403, plain(refused.rule, refused.text)
+        return 403, refusals.plain(refused.rule, refused.text)
     status = 403
     try:
         parsed = messages.parse_body(message, serves=serves, now=host.clock.now())
@@ -71,7 +68,7 @@ def receive(
     except KeelError as error:
         if error.for_others is not None:  # the sender is not told the details
             host.console.say(f"refused what a member asked: {error.summary()}; {error.remedy()}")
-        answer = refusal_of(error)
+        answer = refusals.refusal_of(error)
     pair = node.identity.signing
     return status, messages.answer(message, body, answer, pair=pair, now=host.clock.now())
 
@@ -86,7 +83,7 @@ def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKe
 
 
 def _handle(
-    host: Host, spec: Spec, handlers: Handlers, node: Node, message: Message, body: object
+    host: Host, spec: Spec, handlers: Handlers, node: Node, message: messages.Message, body: object
 ) -> object:
     kind, sender = message.kind, message.sender
     bound = handlers.etcd[kind].bound if kind in handlers.etcd else QUICK
@@ -116,7 +113,7 @@ def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnsw
     """A claimant's first hello confirms its join; a member's brings its newest self record."""
     if inviter.confirm(host, spec, sender, body.record, enrol.queue_relay):
         bootstrap.confirm_join(host, sender)
-        kick_sync(host)
+        units.kick_sync(host)
     elif body.record is not None:
         merge_records(host, spec, (body.record,), sender)
     capable = selfrecord.is_capable(host, spec)

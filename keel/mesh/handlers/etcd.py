@@ -36,9 +36,8 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART, ROTATION, TYPED
 from keel.mesh.membership.truststore import may_ask
 from keel.mesh.monitoring.commandlog import TypedAnswer
-from keel.mesh.node import selfrecord, store
+from keel.mesh.node import selfrecord, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_sync, kick_tend
 from keel.mesh.rotation import member
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
@@ -122,7 +121,7 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
     if checked.again:  # a pass is at work with it already, unless a kill came in between
         host.units.start(FAST_TIMER, block=False)
     else:
-        kick_tend(host)
+        units.kick_tend(host)
     return etcdmsg.TakeRecordAnswer(stage=cluster.stage, epoch=cluster.epoch)
 
 
@@ -133,15 +132,15 @@ def _enroll(request: Request) -> etcdmsg.EnrollAnswer:
         node, merged = store.merge_into(host, request.node, body.admissions)
         granted = signing.grant(host, node, body.enrolment)
     if merged.added:  # a relayed joiner may be new here: the sync adds its peer
-        kick_sync(host)
-    kick_tend(host)
+        units.kick_sync(host)
+    units.kick_tend(host)
     return etcdmsg.EnrollAnswer(grant=granted)
 
 
 def _store_grant(request: Request) -> etcdmsg.TakeGrantAnswer:
     """Store the grant that the inviter fetched from the signer."""
     reply = enrol.accept_grant(request.host, request.node, request.body.grant, request.member.key)
-    kick_tend(request.host)
+    units.kick_tend(request.host)
     return reply
 
 
@@ -156,7 +155,7 @@ def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
     signing.require_authority(request.host)
     position = addlearners.queue_position(request.host, request.member.key)
     if position.cluster and position.place is None:
-        kick_tend(request.host)
+        units.kick_tend(request.host)
     return position
 
 
@@ -205,7 +204,7 @@ def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:
     with store.locked_node(host) as node:
         _authorize_form(host, node, request.member.key)
         checked = savereceived.store_grant(host, node, request.body.grant, trusted=True)
-    kick_tend(host)
+    units.kick_tend(host)
     return formmessages.EnrolledAnswer(root=certs.fingerprint(checked.roots[0]))
 
 

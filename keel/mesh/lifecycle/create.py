@@ -4,11 +4,8 @@ from keel.errors import Refused
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Genesis
 from keel.mesh.membership.truststore import TrustStore
-from keel.mesh.node import lastpass, selfrecord, store
-from keel.mesh.node.clockcheck import refuse_wrong_clock
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import clockcheck, lastpass, removed, selfrecord, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import start_units
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done, Row
 from keel.ports import Host
@@ -31,7 +28,7 @@ def create(host: Host, spec: Spec) -> Done[Node]:
         if before is None:
             own_name(host, spec)  # these three may refuse, before anything is made
             host.wireguard.show(spec.network.wireguard.interface)
-            refuse_wrong_clock(host)  # etcd's root would expire by it
+            clockcheck.refuse_wrong_clock(host)  # etcd's root would expire by it
             host.begin(
                 install_units_step(host),
                 (True, "make-keys", "this node", "a signing and a WireGuard key"),
@@ -40,13 +37,13 @@ def create(host: Host, spec: Spec) -> Done[Node]:
                 (etcd, "make-root", "etcd", "a capable founder holds etcd's root"),
             )
         else:
-            refuse_removed(host, before)
+            removed.refuse_removed(host, before)
             host.begin()
         host.installation.complete(etcd=etcd)
         node = before or _found_mesh(host, spec)
         node = selfrecord.refresh(host, spec, node)
         tunnel.bring_up(host, spec, node)
-    start_units(host)
+    units.start_units(host)
     changed = () if before else (f"mesh/{node.mesh} created",)
     return Done(value=node, changed=changed)
 

@@ -18,20 +18,14 @@ from msgspec.structs import replace
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
-from keel.mesh.invite import checks, invitestate, messages
-from keel.mesh.invite.checks import JoinView
-from keel.mesh.invite.files import load_invite, load_invites, save_invite
+from keel.mesh.invite import checks, files, invitestate, messages
 from keel.mesh.invite.invitestate import Claim, InviteState, Phase
-from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import members, recordbuilder, roster
 from keel.mesh.membership.members import list_names
 from keel.mesh.membership.records import ADMISSION, Admission
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.clockcheck import clock_is_off, refuse_wrong_clock
-from keel.mesh.node.removed import refuse_removed
+from keel.mesh.node import clockcheck, removed, selfrecord, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_sync, kick_tend
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host
@@ -44,7 +38,7 @@ NTP_SECONDS = 3600.0
 ANSWER_RECORDS_BYTES = 320 << 10
 """Records in the answer to a join: base64 twice, the genesis and certificates stay below 1 MiB."""
 
-GiveEtcdPart = Callable[[Host, Node, Claim], EtcdPart]
+GiveEtcdPart = Callable[[Host, Node, Claim], messages.EtcdPart]
 RelayEnrolment = Callable[[Host, Claim], None]
 
 
@@ -64,7 +58,7 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
 def make_invite(
     host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta
 ) -> Done[MadeInvite]:
-    refuse_wrong_clock(host)
+    clockcheck.refuse_wrong_clock(host)
     endpoints = selfrecord.own_endpoints(host, spec)
     if not endpoints:
         raise Refused(
@@ -73,9 +67,9 @@ def make_invite(
             f"set network.wireguard.endpoints in {host.paths.spec}",
         )
     with commitconfirm.changing(host) as node:
-        refuse_removed(host, node)
+        removed.refuse_removed(host, node)
         state = invitestate.new_invite(
-            load_invites(host),
+            files.load_invites(host),
             invite=InviteId(host.random.bytes(16).hex()),
             secret=Secret(host.random.bytes(32)),
             mesh=node.mesh,
@@ -89,7 +83,7 @@ def make_invite(
             (True, "make-invite", "one node", f"good until {ends}"),
             (True, "add-peer", "who has the token", why),
         )
-        save_invite(host, state)
+        files.save_invite(host, state)
         tunnel.bring_up(host, spec, node)
     token = Token(
         mesh=node.mesh,
@@ -110,7 +104,7 @@ def make_invite(
 
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:
     while True:
-        state = load_invite(host, wanted)
+        state = files.load_invite(host, wanted)
         if state is not None and state.phase is Phase.SPENT:
             return state
         if state is None or not invitestate.open_at(state, host.clock.now()):
@@ -137,7 +131,7 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
     """Cancel the invite whose ID starts with `wanted`. A joiner that claimed it has a signed
     admission, so it is removed, unless it was a member before."""
     with commitconfirm.changing(host) as node:
-        state = invitestate.find_invite(load_invites(host), wanted)
+        state = invitestate.find_invite(files.load_invites(host), wanted)
         cancelled = invitestate.cancel_invite(state, host.clock.now())
         claim, others = state.claim, list_names(store.others(node))
         removes = claim is not None and node.view.by_key(claim.ed25519) is None
@@ -150,10 +144,10 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
         if claim is not None and removes:
             node, _ = store.merge_into(host, node, (claim.admission,))
             node, _ = store.sign(host, node, recordbuilder.new_removal, claim.ed25519)
-        save_invite(host, cancelled)
+        files.save_invite(host, cancelled)
         tunnel.bring_up(host, spec, node)
-    kick_sync(host)
-    kick_tend(host)
+    units.kick_sync(host)
+    units.kick_tend(host)
     return Done(value=cancelled, changed=(f"invite/{cancelled.invite} cancelled",))
 
 
@@ -162,7 +156,7 @@ def redeem_request(
 ) -> bytes:
     """Answer a request to /v1/join (A1)."""
     with store.locked_node(host) as node:
-        invites, view, now = load_invites(host), _join_view(node), host.clock.now()
+        invites, view, now = files.load_invites(host), _join_view(node), host.clock.now()
         proven = checks.authenticate(raw, source=source, invites=invites, view=view)
         if proven is None:
             return refusals.UNPROVEN_ANSWER
@@ -177,10 +171,10 @@ def redeem_request(
         claim = state.claim
         if claim is None:
             claim = _new_claim(node, request, now)
-            save_invite(host, replace(state, phase=Phase.CLAIMED, claim=claim))
+            files.save_invite(host, replace(state, phase=Phase.CLAIMED, claim=claim))
             host.units.start(PASSES_UNIT, block=False)  # the confirmation will need a pass
         tunnel.update_peers(host, spec, node)
-    admitted = Admitted(
+    admitted = messages.Admitted(
         admission=claim.admission,
         genesis=node.roster.founding.raw,
         roster=_records(node),
@@ -195,7 +189,7 @@ def confirm(
     """Take a hello as a joiner's confirmation (A2). False if the key has no open claim."""
     with store.locked(host):
         node, now = store.require(host), host.clock.now()
-        for state in load_invites(host):
+        for state in files.load_invites(host):
             claim = state.claim
             if claim is None or claim.ed25519 != key or not invitestate.open_at(state, now):
                 continue
@@ -205,7 +199,7 @@ def confirm(
                 relay(host, claim)
             except KeelError as error:  # A3
                 host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
-            save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
+            files.save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
             tunnel.update_peers(host, spec, node)
             return True
     return False
@@ -213,7 +207,7 @@ def confirm(
 
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     """Delete the invites that are due, and return the rest. Hold the lock."""
-    invites = load_invites(host)
+    invites = files.load_invites(host)
     due = due_to_forget(host, node, invites)
     for state in due:
         host.files.remove(host.paths.invite(state.invite))
@@ -223,15 +217,15 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
 def due_to_forget(host: Host, node: Node, invites: Iterable[InviteState]) -> list[InviteState]:
     """The invites that ended a day ago; none while the clock is wrong or in doubt."""
     due = [state for state in invites if invitestate.may_forget(state, host.clock.now())]
-    if not due or host.files.exists(host.paths.catching_up) or clock_is_off(host):
+    if not due or host.files.exists(host.paths.catching_up) or clockcheck.clock_is_off(host):
         return []
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
     return [] if needs_ntp and not host.machine.clock_synchronized() else due
 
 
-def _join_view(node: Node) -> JoinView:
+def _join_view(node: Node) -> checks.JoinView:
     members = node.view.members
-    return JoinView(
+    return checks.JoinView(
         mesh=node.mesh,
         prefix=node.prefix,
         names={name: member.key for member in members for name in member.names},
@@ -256,7 +250,7 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
         raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())
     if host.files.exists(host.paths.catching_up) and invite.made < booted:
-        kick_sync(host)
+        units.kick_sync(host)
         raise Refused(
             "join-behind",
             "the inviter was away and asks the others first whether the invite was used since",
@@ -271,7 +265,7 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
         )
 
 
-def _new_claim(node: Node, request: JoinRequest, now: datetime) -> Claim:
+def _new_claim(node: Node, request: messages.JoinRequest, now: datetime) -> Claim:
     admission = Admission(
         mesh=node.mesh,
         name=request.name,
@@ -298,23 +292,23 @@ def _new_claim(node: Node, request: JoinRequest, now: datetime) -> Claim:
 
 def _etcd_part(
     host: Host, node: Node, invite: InviteId, claim: Claim, give: GiveEtcdPart
-) -> EtcdPart:
+) -> messages.EtcdPart:
     """Made once, and kept in the claim. If that fails, the part has only the reason (A3)."""
-    if claim.etcd != EtcdPart():
+    if claim.etcd != messages.EtcdPart():
         return claim.etcd
     try:
         part = give(host, node, claim)
     except KeelError as error:
-        return EtcdPart(note=refusals.refusal_of(error).text)
+        return messages.EtcdPart(note=refusals.refusal_of(error).text)
     with store.locked(host):
-        state = load_invite(host, invite)
+        state = files.load_invite(host, invite)
         if state is None or state.phase not in (Phase.CLAIMED, Phase.SPENT):
             raise Refused(
                 "invite-closed",
                 "the invite was closed while it was redeemed",
                 "run the same command again: the inviter then says why",
             )
-        save_invite(host, replace(state, claim=replace(claim, etcd=part)))
+        files.save_invite(host, replace(state, claim=replace(claim, etcd=part)))
     return part
 
 

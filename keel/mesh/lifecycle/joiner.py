@@ -24,15 +24,12 @@ from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, joinplan
-from keel.mesh.membership import members, roster
-from keel.mesh.membership.addressing import prefix_of
+from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.truststore import Origin, TrustRoot, TrustStore
-from keel.mesh.node import clockcheck, lastpass, removed, selfrecord, store
+from keel.mesh.node import clockcheck, lastpass, removed, selfrecord, store, units
 from keel.mesh.node.store import Identity, Node
-from keel.mesh.node.units import start_units
-from keel.mesh.wireguard import tunnel
-from keel.mesh.wireguard.wgconf import FULL_PACKET, find_peer
+from keel.mesh.wireguard import tunnel, wgconf
 from keel.outcome import Done
 from keel.ports import Deadline, Host, WgDevice, WgPeer
 from keel.spec.model import Spec
@@ -148,7 +145,7 @@ def _first_contact(
     host: Host, spec: Spec, token: Token, before: Node | None, ask_etcd: AskEtcd
 ) -> Admitted:
     """Redeem the token over its temporary tunnel; the machine is as before after a refusal."""
-    wanted, prefix = spec.network.wireguard, prefix_of(token.mesh)
+    wanted, prefix = spec.network.wireguard, addressing.prefix_of(token.mesh)
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
     with store.locked(host):
         identity = _identity(host, token.mesh, before)
@@ -175,8 +172,7 @@ def _first_contact(
     except KeelError as error:
         _undo_first_contact(host, spec)
         if before is not None and error.rule == KEY_REMOVED:
-            with store.locked(host):
-                host.files.write(host.paths.told_removed, b"")
+            removed.note(host)
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
     with store.locked(host):
@@ -276,7 +272,7 @@ def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     with store.locked(host):
         host.installation.complete(etcd=selfrecord.is_capable(host, spec))
         tunnel.bring_up(host, spec, node)
-    start_units(host)
+    units.start_units(host)
 
 
 def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> None:
@@ -303,7 +299,7 @@ def _try_seconds(host: Host, deadline: Deadline) -> float:
 
 def _no_answer(token: Token, device: WgDevice | None, *, since: datetime, shut: bool) -> PeerError:
     """Tell the likely cause. A handshake before `since` is that of an earlier, interrupted join."""
-    peer = find_peer(device, token.wireguard)
+    peer = wgconf.find_peer(device, token.wireguard)
     handshake = peer.latest_handshake if peer else None
     if handshake is None or handshake < since.replace(microsecond=0):  # `wg` has whole seconds
         remedy = (
@@ -322,7 +318,7 @@ def _no_answer(token: Token, device: WgDevice | None, *, since: datetime, shut: 
         remedy = (
             "WireGuard there answered, so port and token are right: its channel does not listen"
             " (`keel mesh status` there), or the network between carries no full packets"
-            f" ({FULL_PACKET} bytes); then run this again"
+            f" ({wgconf.FULL_PACKET} bytes); then run this again"
         )
     endpoints = " or ".join(map(str, token.endpoints))
     text = f"no answer from {endpoints} in {FIRST_CONTACT_SECONDS:.0f} s"

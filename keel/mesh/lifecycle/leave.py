@@ -15,9 +15,8 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removalpolicy
 from keel.mesh.membership import recordbuilder
 from keel.mesh.membership.members import Member
-from keel.mesh.node import specfile, store
+from keel.mesh.node import specfile, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import stop_units
 from keel.mesh.wireguard import commitconfirm, firewall
 from keel.outcome import Done
 from keel.ports import Host
@@ -69,7 +68,7 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
             host.overlay.set_data_aside(host.clock.now().strftime("left-%Y%m%dT%H%M%SZ"))
             host.overlay.lay({})
         host.files.remove(host.paths.installed_credentials)
-        stop_units(host)
+        units.stop_units(host)
         host.wireguard.drop_interface(spec.network.wireguard.interface)
         host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
         host.machine.unbound_tcp()

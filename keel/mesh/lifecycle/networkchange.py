@@ -4,7 +4,6 @@ from keel.mesh.channel import catchup
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import remove
 from keel.mesh.node import lastpass, netsettings, pendingchange, selfrecord, store
-from keel.mesh.node.pendingchange import PeerRemoval, SettingsChange
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Host
@@ -16,11 +15,11 @@ def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
     pending = commitconfirm.require_pending(host)
     confirms = (True, "confirm", pendingchange.describe(pending), "no timer undoes it any more")
     match pending.change:
-        case PeerRemoval() as change:
+        case pendingchange.PeerRemoval() as change:
             host.begin(confirms, remove.plan_confirmed(host, change))
             done = remove.carry_out(host, spec, pending, change)
             return Done(value=done.value, changed=done.changed)
-        case SettingsChange() as change:
+        case pendingchange.SettingsChange() as change:
             names = pendingchange.differences(change.before, change.after)
             keeps = (True, "keep-settings", ", ".join(names), "they hold from here on")
             host.begin(confirms, keeps)

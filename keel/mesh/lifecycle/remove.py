@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from keel.errors import Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcdcluster import memberremoval
-from keel.mesh.etcdcluster.memberremoval import Enforced
 from keel.mesh.etcdcluster.quorumpolicy import Override
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import signer
@@ -22,12 +21,10 @@ from keel.mesh.lifecycle import removalpolicy
 from keel.mesh.lifecycle.removalpolicy import Mode, RemovalView
 from keel.mesh.membership import members, recordbuilder
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.recordbuilder import Right
 from keel.mesh.membership.records import Admission, Genesis
 from keel.mesh.membership.truststore import with_block
-from keel.mesh.node import store
+from keel.mesh.node import removed, store
 from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange
-from keel.mesh.node.removed import refuse_removed
 from keel.mesh.node.store import Node, others
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Done, Incomplete, Plan
@@ -45,7 +42,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
     etcd: str = ""  # a note, if it stays in the etcd cluster
-    enforced: Enforced = field(default_factory=Enforced)
+    enforced: memberremoval.Enforced = field(default_factory=memberremoval.Enforced)
     admitter: str = ""  # who could remove it for all
 
 
@@ -60,7 +57,7 @@ def remove(
 ) -> Done[Removed] | Incomplete[PendingChange]:
     """Incomplete if the operator has to confirm. --lost and a `consent` need the name `typed`."""
     node = store.require(host)
-    refuse_removed(host, node)
+    removed.refuse_removed(host, node)
     gone = _already_removed(node, text)
     if gone is not None:
         return Done(value=gone)
@@ -129,7 +126,7 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
         why = "it is removed, and they hear it again"
         return Plan.of((True, removalpolicy.TELL, removing.name, why))
     view = _observe(host, node, member, Mode.PLAIN)
-    lost = removing.means is Means.REMOVAL and view.right is Right.NONE
+    lost = removing.means is Means.REMOVAL and view.right is recordbuilder.Right.NONE
     means = Means.BLOCK if lost else removing.means
     return removalpolicy.plan_confirmed(view, means)
 
@@ -156,7 +153,7 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     subject, means = removing.subject, removing.means
     live = node.me is not None
     right = recordbuilder.right_to_remove(node.roster, node.key, subject)
-    by_right = means is Means.REMOVAL and live and right is not Right.NONE
+    by_right = means is Means.REMOVAL and live and right is not recordbuilder.Right.NONE
     if by_right or subject in node.view.removed:
         return store.sign(host, node, recordbuilder.new_removal, subject)
     why = f"{'voted out' if means is Means.VOTE else 'removed'} by `keel mesh remove`"

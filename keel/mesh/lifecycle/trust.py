@@ -6,9 +6,7 @@ from keel.errors import Refused
 from keel.mesh.membership import members, truststore as trust
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.truststore import Origin, TrustRoot
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.removed import refuse_removed
-from keel.mesh.node.units import kick_sync
+from keel.mesh.node import removed, selfrecord, store, units
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Done
 from keel.ports import Host
@@ -30,11 +28,10 @@ def listing(host: Host) -> tuple[tuple[str, str, str], ...]:
 def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
     """Add or drop a trust root; it stays a member either way. Adding also lifts a block."""
     with commitconfirm.changing(host) as node:
-        refuse_removed(host, node)
+        removed.refuse_removed(host, node)
         member, before = members.find(node.view, name), node.trust
         if member.key == node.key:
-            why = "this node needs no trust in itself"
-            raise Refused("trust-self", why, "name another member")
+            raise Refused("trust-self", "this node needs no trust in itself", "name another member")
         rest = trust.without(before, member.key)
         adds = add and member.key not in trust.operator_roots(before)
         lifts = add and trust.is_blocked(before, member.key)
@@ -55,6 +52,6 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
         store.save_trust(host, wanted)
         selfrecord.refresh(host, spec, store.require(host))
     if lifts:
-        kick_sync(host)  # which lets it in again
+        units.kick_sync(host)  # which lets it in again
     what = "trusted" if add else "no longer trusted"
     return Done(value=member, changed=(f"member/{member.display} {what}",))

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from keel import codec
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import keypairs
-from keel.mesh.membership.keypairs import SigningPair
 from keel.types import Fingerprint, RecordHash, SigningKey
 
 T = TypeVar("T")
@@ -52,7 +51,7 @@ def message(envelope: Envelope) -> bytes:
     return b"DSSEv1 %d %s %d %s" % (len(name), name, len(payload), payload)
 
 
-def seal(kind: str, body: object, *pairs: SigningPair) -> Envelope:
+def seal(kind: str, body: object, *pairs: keypairs.SigningPair) -> Envelope:
     envelope = Envelope(payloadType=payload_type(kind), payload=codec.dumps(body), signatures=())
     for pair in pairs:
         envelope = with_signature(envelope, pair.public, keypairs.sign(pair, message(envelope)))

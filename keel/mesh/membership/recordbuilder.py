@@ -4,7 +4,6 @@ from datetime import datetime
 from enum import StrEnum
 
 from keel.mesh.membership import dsse
-from keel.mesh.membership.dsse import Envelope
 from keel.mesh.membership.keypairs import SigningPair
 from keel.mesh.membership.records import ADMISSION, REMOVAL, VOTE, Removal, SelfRecord, Vote
 from keel.mesh.membership.resolver import resolve
@@ -34,7 +33,7 @@ def right_to_remove(roster: Roster, author: SigningKey, subject: SigningKey) -> 
 
 def new_removal(
     roster: Roster, pair: SigningPair, subject: SigningKey, *, now: datetime, nonce: Nonce
-) -> Envelope:
+) -> dsse.Envelope:
     body = Removal(
         mesh=roster.mesh,
         subject=subject,
@@ -49,7 +48,7 @@ def new_removal(
 
 def new_vote(
     roster: Roster, pair: SigningPair, subject: SigningKey, *, now: datetime, nonce: Nonce
-) -> Envelope:
+) -> dsse.Envelope:
     body = Vote(
         mesh=roster.mesh,
         subject=subject,

@@ -13,8 +13,7 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, Refused
-from keel.mesh.membership import dsse, records
-from keel.mesh.membership.addressing import address_of, mesh_id_of
+from keel.mesh.membership import addressing, dsse, records
 from keel.mesh.membership.dsse import Envelope
 from keel.types import MeshId, RecordHash, SigningKey
 
@@ -32,7 +31,7 @@ class Founding(Struct, frozen=True, kw_only=True):
     raw: bytes
 
     def address_of(self, key: SigningKey) -> IPv6Address:
-        return address_of(self.mesh, key)
+        return addressing.address_of(self.mesh, key)
 
 
 class VerifiedRecord(Struct, frozen=True, kw_only=True):
@@ -53,7 +52,7 @@ class VerifiedRecord(Struct, frozen=True, kw_only=True):
 def read_genesis(raw: bytes) -> Founding:
     envelope, genesis = _read_self_signed(records.Genesis, records.GENESIS, raw)
     record = dsse.record_hash(envelope)
-    return Founding(mesh=mesh_id_of(envelope), genesis=genesis, record=record, raw=raw)
+    return Founding(mesh=addressing.mesh_id_of(envelope), genesis=genesis, record=record, raw=raw)
 
 
 def read(raw: bytes, mesh: MeshId) -> VerifiedRecord:
@@ -75,7 +74,7 @@ def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
         _, record = record_names(raw)
         return VerifiedRecord(record=record, kind=name, signer=author, body=None, raw=raw)
     body: records.Record = codec.loads(kind.body, envelope.payload, max_bytes=len(envelope.payload))
-    origin = mesh_id_of(envelope) if isinstance(body, records.Genesis) else body.mesh
+    origin = addressing.mesh_id_of(envelope) if isinstance(body, records.Genesis) else body.mesh
     if origin != mesh:
         raise Refused(
             "foreign-mesh",
@@ -131,7 +130,7 @@ def _check_author(body: records.Record, envelope: Envelope) -> None:
 def _check_admission(body: records.Admission) -> None:
     if body.admitted_by == body.ed25519:
         raise Refused("self-admission", "a key admits itself", _REMEDY)
-    if body.address != address_of(body.mesh, body.ed25519):
+    if body.address != addressing.address_of(body.mesh, body.ed25519):
         text = f"an admission of {body.name} claims {body.address}, which its key does not give"
         raise Refused("address-not-of-key", text, _REMEDY)
 

@@ -8,12 +8,9 @@ from collections.abc import Collection, Iterable
 from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
-from keel.mesh.monitoring import alertstate
-from keel.mesh.monitoring.alertstate import JOURNAL, Alerts
-from keel.mesh.monitoring.warningcatalog import ALARMS, KINDS
-from keel.mesh.node import lastpass, store
+from keel.mesh.monitoring import alertstate, warningcatalog
+from keel.mesh.node import lastpass, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.ports import Host
 from keel.ports.etcderrors import alarm_in
 from keel.types import LOCALHOST
@@ -23,8 +20,8 @@ Gauge = tuple[str, str, str]
 """Name, help text, and the sample's line in the textfile."""
 
 
-def load_alerts(host: Host) -> Alerts:
-    return store.load_anyway(host, Alerts, host.paths.alerts) or Alerts()
+def load_alerts(host: Host) -> alertstate.Alerts:
+    return store.load_anyway(host, alertstate.Alerts, host.paths.alerts) or alertstate.Alerts()
 
 
 def wake_tend_if_due(host: Host, node: Node) -> None:
@@ -35,19 +32,19 @@ def wake_tend_if_due(host: Host, node: Node) -> None:
         return  # the next tend reports the damage
     if due:
         host.files.remove(host.paths.alerts_checked)
-        kick_tend(host)
+        units.kick_tend(host)
 
 
 def _is_alert_due(host: Host, node: Node) -> bool:
     """Whether an open alert has lasted long enough, or an urgent one shows without a ping."""
     alerts = load_alerts(host)
-    if alertstate.due(alerts, JOURNAL, host.clock.now()):
+    if alertstate.due(alerts, alertstate.JOURNAL, host.clock.now()):
         return True
     try:
         errors = host.etcd_at(LOCALHOST).status(timeout_seconds=5.0).errors
     except EtcdError:  # also where keel runs no etcd
         errors = ()
-    codes = {ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
+    codes = {warningcatalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
     codes |= {clash.code for clash in node.view.warnings}
     return bool((codes & alertstate.AT_ONCE) - {alert.code for alert in alerts.open})
 
@@ -72,7 +69,7 @@ def write_textfile(
         return
     gauges = [gauge(TENDED, "When a pass of the tend last ended.", tended.timestamp())]
     text = "Whether a warning holds; docs/trouble.md has each."
-    for code, kind in KINDS.items():
+    for code, kind in warningcatalog.KINDS.items():
         is_set = code in warning_codes
         gauges.append(gauge("keel_warning", text, is_set, code=code, severity=kind.severity))
     families: dict[str, list[str]] = {}

@@ -25,9 +25,8 @@ from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node, others
 from keel.mesh.rotation import laststatus
 from keel.outcome import Waiting
-from keel.ports import Host, UnitState
+from keel.ports import Host, UnitState, etcdids
 from keel.ports.etcd import EtcdStatus
-from keel.ports.etcdids import id_text
 from keel.types import EtcdClusterId, FormationId, SigningKey
 
 OPERATOR = "the operator"
@@ -224,7 +223,7 @@ def _match_members(node: Node, known: MemberList, roles: Roles) -> Iterator[List
     removed = quorumpolicy.removed_addresses(node.roster, node.view)
     for entry in known.members:
         member = node.view.by_address(entry.address) if entry.address else None
-        name = entry.name or str(entry.address or id_text(entry.id))
+        name = entry.name or str(entry.address or etcdids.id_text(entry.id))
         if entry.address in removed:
             name = name_of(node.roster, removed[entry.address])
         yield ListedMember(

@@ -17,11 +17,8 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import etcdstatus, liveness, livenessfile
 from keel.mesh.monitoring.etcdstatus import EtcdReport
-from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.warningcatalog import Warning, warn
-from keel.mesh.node import lastpass, pendingchange, selfrecord, setaside, store, units
-from keel.mesh.node.clockskew import ahead_by
-from keel.mesh.node.pendingchange import PendingChange
+from keel.mesh.node import clockskew, lastpass, pendingchange, selfrecord, setaside, store, units
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.wgconf import find_peer
@@ -32,7 +29,7 @@ from keel.types import SigningKey
 
 class MemberReport(Struct, frozen=True, kw_only=True):
     member: Member
-    state: Liveness
+    state: liveness.Liveness
     peer: WgPeerState | None
     silent_seconds: float | None
     silent_at_most: float | None
@@ -50,7 +47,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     members: tuple[MemberReport, ...]
     """The other members, sorted by name."""
     tcp_bound: str
-    pending_change: PendingChange | None
+    pending_change: pendingchange.PendingChange | None
     etcd_roles: Mapping[SigningKey, str]
     units: units.OwnUnits
     local_warnings: tuple[Warning, ...]
@@ -62,7 +59,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     @property
     def cut_off(self) -> bool:
         """Several members are down and none is up: more likely the fault is here."""
-        down = sum(other.state is Liveness.DOWN for other in self.members)
+        down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
         return down == len(self.members) > 1
 
 
@@ -99,14 +96,14 @@ def collect(
             peer=peer,
             silent_seconds=silence,
             silent_at_most=silence if its_time else liveness.silent_at_most(sample, now=now),
-            clock_offset=ahead_by(its_time, started, ended) if its_time else None,
+            clock_offset=clockskew.ahead_by(its_time, started, ended) if its_time else None,
             heard=peer is not None and peer.received_bytes > (old.received_bytes if old else 0),
             shut=isinstance(answer, PeerError) and answer.shut,
         )
 
     reports = [report_on(m) for m in sorted(store.others(node), key=lambda m: m.display)]
     # a second time-out is only worth it for a member whose packets arrive
-    suspects = [r.member for r in reports if r.heard and r.state is Liveness.SUSPECT]
+    suspects = [r.member for r in reports if r.heard and r.state is liveness.Liveness.SUSPECT]
     small = broadcast.small_only(host, node, suspects)
     hellos = {member.key: hello for member, hello in rpc.bodies({**answers, **small}).items()}
     untended = {key: hello.tend_silent_seconds for key, hello in hellos.items()}
@@ -132,7 +129,7 @@ def collect(
 
 
 def _local_warnings(
-    host: Host, spec: Spec, node: Node, change: PendingChange | None
+    host: Host, spec: Spec, node: Node, change: pendingchange.PendingChange | None
 ) -> Iterator[Warning]:
     """The warnings that follow from this node's files alone."""
     yield from exposed_directories(host)

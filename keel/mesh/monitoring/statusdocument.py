@@ -16,8 +16,7 @@ from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warningcatalog import Warning, warn
 from keel.mesh.node.pendingchange import PendingChange
-from keel.ports import CHANNEL_PORT
-from keel.ports.etcdids import id_text
+from keel.ports import CHANNEL_PORT, etcdids
 from keel.spec.model import Spec
 from keel.types import Capability, SigningKey
 
@@ -107,10 +106,10 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
     listed = etcd.members
     return {
         "phase": etcd.phase,
-        "cluster_id": None if etcd.cluster_id is None else id_text(etcd.cluster_id),
+        "cluster_id": None if etcd.cluster_id is None else etcdids.id_text(etcd.cluster_id),
         "formation": etcd.formation,
         "source": etcd.known.source,
-        "leader": id_text(etcd.known.leader) if etcd.known.leader else None,
+        "leader": etcdids.id_text(etcd.known.leader) if etcd.known.leader else None,
         "voters": etcd.voters if listed else None,
         "learners": len(listed) - etcd.voters if listed else None,
         "quorum": etcd.quorum if listed else None,
@@ -120,7 +119,7 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
         "members": [
             {
                 "name": m.name,
-                "id": id_text(m.id) if m.id else None,
+                "id": etcdids.id_text(m.id) if m.id else None,
                 "role": "learner" if m.learner else "voter",
                 "healthy": m.role in (Role.VOTER, Role.LEARNER) and m.id not in etcd.corrupt_ids,
                 "answers": m.role is not None,

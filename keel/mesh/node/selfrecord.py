@@ -3,9 +3,8 @@
 from msgspec.structs import replace
 
 from keel.errors import BadSignature, BadValue
-from keel.mesh.membership import dsse
+from keel.mesh.membership import dsse, truststore
 from keel.mesh.membership.records import KINDS, MAX_ENDPOINTS, SELF, VERSIONS, SelfRecord
-from keel.mesh.membership.truststore import operator_roots
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -41,7 +40,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         wireguard_since=last.wireguard_since if last and last.wireguard == wireguard else now,
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
-        roots=operator_roots(node.trust),
+        roots=truststore.operator_roots(node.trust),
         versions=VERSIONS,
         lived=max(lived, me.lived),
         counter=last.counter + 1 if last else 1,

@@ -18,10 +18,7 @@ from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
-from keel.mesh.membership import dsse, keypairs, members, roster, validation
-from keel.mesh.membership.addressing import address_of, prefix_of
-from keel.mesh.membership.dsse import Envelope
-from keel.mesh.membership.keypairs import SigningPair, WgPair
+from keel.mesh.membership import addressing, dsse, keypairs, members, roster, validation
 from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.roster import Merged, Roster
 from keel.mesh.membership.truststore import TrustStore
@@ -40,8 +37,8 @@ _RELATIVE = Paths(Path())
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    signing: SigningPair
-    wireguard: WgPair
+    signing: keypairs.SigningPair
+    wireguard: keypairs.WgPair
 
 
 class Node(Struct, frozen=True, kw_only=True):
@@ -64,11 +61,11 @@ class Node(Struct, frozen=True, kw_only=True):
 
     @property
     def prefix(self) -> IPv6Network:
-        return prefix_of(self.mesh)
+        return addressing.prefix_of(self.mesh)
 
     @property
     def address(self) -> IPv6Address:
-        return address_of(self.mesh, self.key)
+        return addressing.address_of(self.mesh, self.key)
 
     @property
     def me(self) -> Member | None:
@@ -242,7 +239,7 @@ def merge_locked(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, M
 
 
 def sign(
-    host: Host, node: Node, make: Callable[..., Envelope], subject: SigningKey
+    host: Host, node: Node, make: Callable[..., dsse.Envelope], subject: SigningKey
 ) -> tuple[Node, tuple[bytes, ...]]:
     """Sign and store a removal or a vote. Return the node and the records to send, which are the
     existing ones if the subject is removed already. Hold the lock."""

@@ -10,10 +10,9 @@ from keel.mesh.etcdconf import localetcd, localetcdplan, startguard
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import etcdstatus
-from keel.mesh.node import netsettings, selfrecord, specfile, store
+from keel.mesh.node import netsettings, selfrecord, specfile, store, units
 from keel.mesh.node.pendingchange import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
-from keel.mesh.node.units import install_channel_address, start_units
 from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commitconfirm, tunnel
@@ -140,7 +139,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         due = {step.action for step in steps}
         if Action.WRITE_CHANNEL in due:
-            install_channel_address(host, node.address)
+            units.install_channel_address(host, node.address)
         if Action.RAISE in due:
             tunnel.bring_up(host, spec, node)
         if Action.BOUND_TCP in due:
@@ -150,7 +149,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
         if Action.KEEP_CHANNELS in due:
             specfile.update_cache(host)
     if Action.ENABLE in due:  # outside the lock, which the started units take
-        start_units(host)
+        units.start_units(host)
     return tuple(step.text for step in steps)
 
 

@@ -16,8 +16,7 @@ from keel.errors import Refused, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.channel import catchup
 from keel.mesh.etcdca import signerrecord, stalesigner
-from keel.mesh.etcdmsg import savereceived
-from keel.mesh.etcdmsg.verifygrants import check_signer
+from keel.mesh.etcdmsg import savereceived, verifygrants
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
@@ -82,7 +81,7 @@ def _statement(host: Host, _damage: StateCorrupt) -> bytes | None:
     signed = []
     for raw in node.roster.raws.values():
         with contextlib.suppress(Refused):
-            signed.append((check_signer(raw, roots).epoch, raw))
+            signed.append((verifygrants.check_signer(raw, roots).epoch, raw))
     return max(signed, default=(0, None))[1]
 
 

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from keel.errors import KeelError, PeerError
 from keel.mesh.channel import broadcast, catchup, exchange, rpc
-from keel.mesh.channel.exchange import RosterAnswer
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invitestate import InviteState
@@ -20,8 +19,7 @@ from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.members import list_names
 from keel.mesh.monitoring import alertwatch, livenessfile
 from keel.mesh.monitoring.liveness import PeerSample
-from keel.mesh.node import lastpass, netsettings, selfrecord, specfile, store
-from keel.mesh.node.clockcheck import advance_highest_time, save_offsets
+from keel.mesh.node import clockcheck, lastpass, netsettings, selfrecord, specfile, store
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.wireguard import commitconfirm, tunnel
@@ -84,7 +82,7 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
         _announce_self(host, spec, reached)
         if reached:
             kick_tend(host)  # its steps have waited for this node to catch up
-    advance_highest_time(host)
+    clockcheck.advance_highest_time(host)
     alertwatch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     return synced, tuple(errors[name].summary() for name in sorted(errors))
@@ -212,12 +210,12 @@ def _exchange_rosters(
         if not requests or deadline.passed(host.clock):
             break
         asked = host.clock.now()
-        answers = rpc.call_all(host, node, requests, exchange.ROSTER, RosterAnswer)
+        answers = rpc.call_all(host, node, requests, exchange.ROSTER, exchange.RosterAnswer)
         if number == 0:
             device = host.wireguard.show(spec.network.wireguard.interface)
             livenessfile.update(host, device, answers)
             times = [answer.time for answer in answers.values() if isinstance(answer, Answered)]
-            save_offsets(host, times, asked=asked)
+            clockcheck.save_offsets(host, times, asked=asked)
         requests = {}
         for member, answer in answers.items():
             if isinstance(answer, KeelError):

@@ -25,7 +25,6 @@ from keel.mesh.etcdcluster import (
     signercatchup,
 )
 from keel.mesh.etcdconf import localetcd, localstatus
-from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
@@ -64,7 +63,7 @@ class Pass:
         self._read_again()
 
     @cached_property
-    def local_status(self) -> LocalStatus:
+    def local_status(self) -> localstatus.LocalStatus:
         return localstatus.ask_local(self.host)
 
     def run(self, name: str) -> StepResult:

@@ -10,21 +10,17 @@ from cryptography import x509
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.channel.rpc import Request
-from keel.mesh.etcdca import credentials
-from keel.mesh.etcdca.renew import HANDSHAKE_SECONDS
+from keel.mesh.etcdca import credentials, renew
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import localstatus
-from keel.mesh.etcdmsg import Ask, RotationAnswer
-from keel.mesh.etcdmsg.verifygrants import read_record
+from keel.mesh.etcdmsg import Ask, RotationAnswer, verifygrants
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import numbered_root, roots, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.mesh.rotation import laststatus
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
@@ -58,7 +54,7 @@ def follow(state: State) -> StepResult:
 def _root_mismatch(host: Host, address: IPv6Address, record: SigningRecord) -> str | None:
     """Why the etcd at that address does not match the record, or None."""
     try:
-        accepted = host.etcd_at(address).accepts(timeout_seconds=HANDSHAKE_SECONDS)
+        accepted = host.etcd_at(address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
     except EtcdError as error:
         return error.summary()
     return None if _roots_match(record, accepted) else OTHER_ROOTS
@@ -70,10 +66,10 @@ def progress(host: Host) -> RotationAnswer:
     return report or RotationAnswer(epoch=0, why="it has not looked yet")
 
 
-def answer(request: Request) -> RotationAnswer:
+def answer(request: rpc.Request) -> RotationAnswer:
     """Handle `rotation`."""
     if laststatus.load(request.host) is not None:  # on the signer, during a rotation
-        kick_tend(request.host)
+        units.kick_tend(request.host)
     return verify_progress(request.host, request.node)
 
 
@@ -96,7 +92,7 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     root = numbered_root(record, record.signs)
     old = _stale_on_disk(State(host), root)
     try:
-        if not _roots_match(record, etcd.accepts(timeout_seconds=HANDSHAKE_SECONDS)):
+        if not _roots_match(record, etcd.accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)):
             waiting = None
             if record.direction is not Direction.NOW:
                 waiting = _await_turn(host, node, record) or restart.restart(host, node)
@@ -104,7 +100,7 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
                 waiting = restart.restart_now(host)
             if waiting is not None:
                 return waiting
-        served = etcd.served(timeout_seconds=HANDSHAKE_SECONDS)
+        served = etcd.served(timeout_seconds=renew.HANDSHAKE_SECONDS)
     except EtcdError as error:
         return Waiting(what=WHAT, waiting_for="etcd", why=error.summary())
     old = old or _stale_in_use(host, root, served)
@@ -161,7 +157,7 @@ def _stale_in_use(host: Host, root: x509.Certificate, served: tuple[bytes, bytes
         return "what etcd shows"
     try:
         crls.read_crl(files.load_crl(host) or b"", (root,))
-        read_record(files.load_record(host) or b"", (root,))
+        verifygrants.read_record(files.load_record(host) or b"", (root,))
     except (PkiRejected, Refused):
         return "the CRL or the cluster record"
     return None

@@ -15,7 +15,6 @@ from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import credentialgate, healthprobe, revocation, signerrecord, signing
 from keel.mesh.etcdca.signerrecord import decide
 from keel.mesh.etcdcluster import memberlist
-from keel.mesh.etcdcluster.memberlist import NoQuorum
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
 from keel.mesh.etcdpki import certs
@@ -25,9 +24,8 @@ from keel.mesh.etcdstate.signer import roots, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
-from keel.mesh.node import store
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import kick_tend
 from keel.mesh.rotation import laststatus, member, phases
 from keel.mesh.rotation.phases import Action, Phase, RotationStatus
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
@@ -241,7 +239,7 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
             f"`keel mesh etcd replace-ca-now --confirm {node.name}` when that is fine now",
         )
     if resumes:
-        kick_tend(host)
+        units.kick_tend(host)
     else:
         with _deciding(host, record) as node:
             root = _make_root(host, node, None)
@@ -286,7 +284,7 @@ def _deciding(host: Host, record: SigningRecord | None) -> Iterator[Node]:
             )
         yield store.require(host)
     signerrecord.follow(host)
-    kick_tend(host)
+    units.kick_tend(host)
 
 
 def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
@@ -314,7 +312,7 @@ def _etcd_members(host: Host, node: Node) -> list[Member]:
     """The list must come from a leader: a stale one could lack a member to wait for."""
     capable = [peer.address for peer in healthprobe.capable_others(node)]
     result = memberlist.read_list(host, capable)
-    if isinstance(result, NoQuorum):
+    if isinstance(result, memberlist.NoQuorum):
         raise Refused(
             "rotation-unhealthy",
             "etcd does not say now who its members are",

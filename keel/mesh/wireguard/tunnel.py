@@ -10,10 +10,8 @@ from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import InviteState, claimed_members
 from keel.mesh.membership.members import Member
-from keel.mesh.node import netsettings, selfrecord, store
-from keel.mesh.node.pendingchange import settings_of
+from keel.mesh.node import netsettings, pendingchange, selfrecord, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.node.units import drop_in, install_channel_address, kick_sync, wake_tend
 from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
 from keel.ports import Host, WgDevice, WgPeer
@@ -29,7 +27,7 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
     spec = netsettings.in_force(host, spec)
     invites = load_invites(host) if invites is None else invites
     if netsettings.load(host) is None:
-        netsettings.save(host, settings_of(spec))
+        netsettings.save(host, pendingchange.settings_of(spec))
     wanted = spec.network.wireguard
     device = host.wireguard.raise_interface(
         wanted.interface, port=wanted.port, mtu=wanted.mtu, private=node.identity.wireguard.private
@@ -40,7 +38,7 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
     _change_peers(host, device, wanted_peers(spec, node, invites, host.clock.now()))
     if _wants_tcp_bound(host, spec):
         host.machine.bound_tcp()
-    install_channel_address(host, node.address)
+    units.install_channel_address(host, node.address)
     return device
 
 
@@ -54,7 +52,7 @@ def plan(host: Host, spec: Spec, node: Node, invites: Invites) -> Plan:
     changes = wgconf.plan_peers(peers, device.peers if device else ())
     names = peer_names(node, invites, now)
     unbounded = _wants_tcp_bound(host, spec) and host.machine.tcp_bound_now() == "off"
-    outdated = host.files.read(host.paths.channel_drop_in) != drop_in(node.address)
+    outdated = host.files.read(host.paths.channel_drop_in) != units.drop_in(node.address)
     return Plan.of(
         (bool(differences), "raise", wanted.interface, differences),
         (True, "load-firewall", "inet keel", "in one piece, as every time"),
@@ -166,8 +164,8 @@ def merge_records(
         node, merged = store.merge_locked(host, store.require(host), records)
         if merged.added and sender in node.view.removed:
             # The sender is leaving, and needs its peer for this answer. The sync removes it.
-            kick_sync(host)
+            units.kick_sync(host)
         elif merged.added:
             update_peers(host, spec, node)
-    wake_tend(host, node, merged)
+    units.wake_tend(host, node, merged)
     return node, merged.added
