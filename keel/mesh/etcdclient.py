@@ -24,10 +24,11 @@ from msgspec.structs import replace
 
 from keel.errors import EtcdError, Internal
 from keel.parallel import in_parallel
-from keel.ports import Clock, Deadline, etcdhandshake, etcdids
+from keel.ports import Clock, Deadline, etcdhandshake
 from keel.ports.etcd import DataHash, EtcdAt, EtcdMember, EtcdStatus, KeyCount, KeyValue
 from keel.ports.etcdanswers import MAX_ERROR_WORDS, Answer, StatusAnswer, parse_answer, parse_error
 from keel.ports.etcderrors import Alarm, Cause, GrpcCode, cause_of
+from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
 from keel.ports.httpanswer import TooLarge, read_answer
 from keel.publicrecord import PublicRecord
 
@@ -51,8 +52,8 @@ class ClientFiles(PublicRecord, frozen=True, kw_only=True):
 class Ports(PublicRecord, frozen=True, kw_only=True):
     """Where etcd listens; other ones in tests only."""
 
-    client: int = etcdids.CLIENT_PORT
-    peer: int = etcdids.PEER_PORT
+    client: int = CLIENT_PORT
+    peer: int = PEER_PORT
 
 
 class GatewayClient:

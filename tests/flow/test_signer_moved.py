@@ -11,7 +11,7 @@ from keel import codec
 from keel.errors import BadValue, PeerError, Refused
 from keel.mesh import etcd
 from keel.mesh.channel import rpc
-from keel.mesh.channel.rpc import Handler
+from keel.mesh.channel.handlertypes import Handler
 from keel.mesh.etcdca import (
     credentialcommands,
     enrol,

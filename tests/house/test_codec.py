@@ -4,13 +4,14 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from enum import StrEnum
 from ipaddress import IPv6Address
+from pathlib import Path
 from typing import NewType
 
 import pytest
 from msgspec import Struct, field
 
 from keel import codec
-from keel.errors import BadValue
+from keel.errors import BadValue, StateCorrupt
 from keel.types import Endpoint
 from tests.cases import cases
 
@@ -111,3 +112,8 @@ def test_the_path_of_a_strangers_key_holds_nothing_that_steers_a_terminal():
     with pytest.raises(BadValue) as caught:
         codec.loads(Inner, b'{"\\u001b[2J": 1}', max_bytes=100)
     assert caught.value.path.isprintable()
+
+
+def test_a_state_file_that_does_not_parse_is_named():
+    with pytest.raises(StateCorrupt, match="state"):
+        codec.read_state(StateFile, Path("state"), b'{"number":1')

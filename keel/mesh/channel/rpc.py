@@ -1,21 +1,17 @@
-"""Signed calls between members: the client side, and the types of the handlers that serve them."""
+"""The client side of the channel: sends signed messages to members and verifies their replies."""
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
-
-from msgspec import Struct
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
 
 from keel import codec
 from keel.errors import KeelError, PeerError
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, ROSTER, ROSTER_PATH
-from keel.mesh.channel.limits import QUICK, Bound
 from keel.mesh.channel.messages import Answered, Message
 from keel.mesh.membership import dsse
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
-from keel.spec.model import Spec
 
 T = TypeVar("T")
 
@@ -111,21 +107,3 @@ def _seal(host: Host, node: Node, member: Member, kind: str, body: object) -> by
         body=codec.to_json(body),
     )
     return dsse.encode(dsse.seal(messages.MESSAGE_KIND, message, node.identity.signing))
-
-
-class Request(Struct, frozen=True, kw_only=True):
-    """A live member's message that passed all checks, with this node's state when it came."""
-
-    host: Host
-    spec: Spec
-    node: Node
-    member: Member
-    body: Any
-
-
-class Handler(Struct, frozen=True):
-    """Serves one kind of message: `handle` gets a `body` of this type and returns the answer's."""
-
-    body: type
-    handle: Callable[[Request], object]
-    bound: Bound = QUICK

@@ -14,6 +14,7 @@ from cryptography import x509
 from keel.errors import DiskTrouble, PeerError, PkiRejected, Refused
 from keel.mesh import etcdconf
 from keel.mesh.channel import rpc
+from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdconf import localetcd, localetcdplan
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
@@ -154,7 +155,7 @@ def _known_crls(state: State) -> list[Crl]:
     return valid
 
 
-def handle_revoke(request: rpc.Request) -> RevokeAnswer:
+def handle_revoke(request: Request) -> RevokeAnswer:
     """Handle `revoke`. The envelope's signature is only for a signer of the last release: here the
     authority is the removal in the roster."""
     host, body = request.host, request.body

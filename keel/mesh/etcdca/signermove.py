@@ -9,6 +9,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadSignature, BadValue, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
+from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import signerrecord, signerstate, signing
 from keel.mesh.etcdmsg import RotationAnswer
 from keel.mesh.etcdstate import files, signer
@@ -83,7 +84,7 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
     return None
 
 
-def handle_hand_over(request: rpc.Request) -> HandOverAnswer:
+def handle_hand_over(request: Request) -> HandOverAnswer:
     """Handle `hand-over`: store a piece. After the last, stage the files and draft the record."""
     host, node, body = request.host, request.node, request.body
     current = State(host, node)
@@ -113,7 +114,7 @@ def handle_hand_over(request: rpc.Request) -> HandOverAnswer:
     return HandOverAnswer(record=raw)
 
 
-def handle_sign_on(request: rpc.Request) -> RotationAnswer:
+def handle_sign_on(request: Request) -> RotationAnswer:
     """Handle `sign-on`: install the staged files and start signing."""
     host = request.host
     with store.locked(host):

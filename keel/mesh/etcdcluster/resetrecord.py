@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from keel.errors import Refused
 from keel.mesh import etcdstate
-from keel.mesh.channel.rpc import Request
+from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import bootstrap, bootstrapplan, memberlist

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
+from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import healthprobe
 from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
@@ -100,7 +101,7 @@ def preview(host: Host, node: Node) -> Plan:
     return Plan.of((True, "restart", ETCD_UNIT, "no other voter objects"))
 
 
-def answer(request: rpc.Request) -> RestartAnswer:
+def answer(request: Request) -> RestartAnswer:
     """Whether the sender may restart its etcd now."""
     host = request.host
     asking = store.load_hint(host, RestartRequest, host.paths.restart)

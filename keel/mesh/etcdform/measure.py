@@ -7,6 +7,7 @@ from ipaddress import IPv6Address
 from keel import VERSION, codec
 from keel.errors import PeerError
 from keel.mesh.channel import broadcast, rpc
+from keel.mesh.channel.handlertypes import Request
 from keel.mesh.channel.messages import Answered
 from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, DiskCheck, WorkerRequest
 from keel.mesh.etcdconf import localetcd
@@ -92,7 +93,7 @@ def check_disk(host: Host) -> DiskCheck:
     )
 
 
-def answer(request: rpc.Request) -> Measured:
+def answer(request: Request) -> Measured:
     """Handle `report`. Only a trust root may make this node send packets to other members."""
     trusted = may_ask(request.node.trust, request.member.key)
     allowed = {member.address for member in others(request.node)} if trusted else set()

@@ -9,8 +9,8 @@ from msgspec import Struct, field
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import catchup, exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
+from keel.mesh.channel.handlertypes import Handler, Request
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
-from keel.mesh.channel.rpc import Handler, Request
 from keel.mesh.etcdca import enrol
 from keel.mesh.etcdcluster import bootstrap
 from keel.mesh.invite.files import load_invites

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from keel import codec
 from keel.errors import Refused
 from keel.mesh import etcdmsg
+from keel.mesh.channel.handlertypes import Handler, Request
 from keel.mesh.channel.limits import SLOW, STARTS_PASS
-from keel.mesh.channel.rpc import Handler, Request
 from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, WorkerRequest
 from keel.mesh.etcdca import (
     credentials,

@@ -10,6 +10,7 @@ from cryptography import x509
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
+from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import credentials, renew
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import localstatus
@@ -66,7 +67,7 @@ def progress(host: Host) -> RotationAnswer:
     return report or RotationAnswer(epoch=0, why="it has not looked yet")
 
 
-def answer(request: rpc.Request) -> RotationAnswer:
+def answer(request: Request) -> RotationAnswer:
     """Handle `rotation`."""
     if laststatus.load(request.host) is not None:  # on the signer, during a rotation
         units.kick_tend(request.host)
