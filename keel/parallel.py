@@ -30,7 +30,9 @@ def in_parallel(
         except BaseException as error:  # noqa: BLE001  # raised again below
             errors.append(error)
 
-    threads = [threading.Thread(target=work) for _ in range(min(MAX_THREADS, len(items)))]
+    # daemons, or Ctrl-C would wait for a silent member
+    count = min(MAX_THREADS, len(items))
+    threads = [threading.Thread(target=work, daemon=True) for _ in range(count)]
     for thread in threads:
         thread.start()
     try:

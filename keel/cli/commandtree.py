@@ -72,11 +72,9 @@ ETCD = Group(
         _entry(
             "compare",
             "etcdbackup.compare",
-            "the keys that another member's data has otherwise than this one's",
+            "the keys whose values differ on another member",
         ),
-        _entry(
-            "reset", "etcdform.reset", "begin the cluster anew when most voters are gone for good"
-        ),
+        _entry("reset", "etcdform.reset", "start a new cluster when most voters are gone for good"),
         _entry("form", "etcdform.form", "form the cluster by hand, or bring ready members into it"),
         _entry("rotate-ca", "etcdrotation.rotate_ca", "replace the root of etcd's certificates"),
         _entry(

@@ -85,7 +85,7 @@ def unknown_arguments(path: str, unknown: Sequence[str], options: Sequence[str])
 def option(path: str, words: Sequence[str], options: Sequence[str]) -> str:
     """The command with the option that was misspelt, misplaced or typed without its dashes."""
     for name in (word.partition("=")[0] for word in words):
-        if f"--{name}" in options:
+        if f"--{name}" in options and f"--{name}" not in CONSENTS:
             return f"{path} --{name}"
         if name.startswith("--"):
             close = get_close_matches(name, options, n=1, cutoff=VERY_SIMILAR)

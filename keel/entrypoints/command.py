@@ -31,8 +31,8 @@ MakeHost = Callable[[parser.Invocation, TextIO], Host]
 def main(
     argv: Sequence[str], *, stdout: TextIO, stderr: TextIO, tree: Group = TREE, make_host: MakeHost
 ) -> int:
-    if argv[:1] == ["--complete"]:  # a shell asks
-        print(*completion.complete(tree, argv[1:]), sep="\n", file=stdout)
+    if argv[:1] == ["--complete"] and len(argv) > 2:  # a shell asks
+        stdout.writelines(f"{word}\n" for word in completion.complete(tree, argv[1:]))
         return Exit.DONE
     call = None
     try:
@@ -105,7 +105,8 @@ def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
         user = os.getlogin()  # the login's user, even behind sudo and su
     except OSError:
         user = "root"
-    commandlog.log_command(host, f"{call.path} {options.get('member', '')}".strip(), user, status)
+    words = filter(None, (call.path, *map(options.get, ("act", "step", "member"))))
+    commandlog.log_command(host, " ".join(words), user, status)
 
 
 def _print_report(report: Report, stdout: TextIO, stderr: TextIO, *, json: bool) -> None:

@@ -87,6 +87,8 @@ def explain_yaml(text: str, error: YAMLError) -> str:
     mark = error.problem_mark if isinstance(error, MarkedYAMLError) else None
     if not isinstance(error, MarkedYAMLError) or mark is None:
         return "cannot be read"
+    if twice := re.match(r'found duplicate key ("[^"]*")', error.problem or ""):
+        return f"line {mark.line + 1}: {twice[1]} is there twice: merge the two"  # no secret values
     bare = _BARE_ENDPOINT.search(_strip_quoted(text).split("\n")[mark.line])
     if bare:
         return f'line {mark.line + 1}: an IPv6 endpoint belongs in quotes: "{bare[0]}"'

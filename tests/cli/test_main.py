@@ -353,3 +353,9 @@ def test_common_options_count_before_between_and_after_the_words():
 def test_help_shows_the_example(run, capsys):
     assert run(AssertionError("ran"), "group", "act", "--help").status == 0
     assert "example:\n  keel group act" in capsys.readouterr().out
+
+
+def test_a_consent_is_not_guessed_from_a_bare_word():
+    with pytest.raises(UsageError) as wrong:
+        parse(TREE, ("mesh", "remove", "b", "lost"))
+    assert "--lost" not in wrong.value.remedy()

@@ -194,6 +194,8 @@ def test_a_second_root_is_taken_from_a_trust_root_beside_the_pinned_one():
 
 
 GRANTS: dict[str, tuple[dict[str, object], dict[str, object], str]] = {
+    "another mesh": ({"mesh": "0" * 32}, {}, "grant-other-mesh"),
+    "another address": ({"address": make.grant("b").address}, {}, "grant-not-for-me"),
     "no root": ({"roots": ()}, {}, "grant-roots"),
     "no certificate": ({"roots": (b"x",)}, {}, "grant-roots"),
     "another root pinned": (
@@ -232,6 +234,7 @@ def test_a_grant_is_refused(case):
         (seal_by_root(HOLDER, ENROLMENT, make.root()), "holder-malformed"),
         (make.holder_statement(make.root(generation=2)), "holder-signature"),
         (by_member(HOLDER, ENROLMENT, pair("a")), "holder-signature"),
+        (make.holder_statement(mesh="0" * 32), "holder-other-mesh"),
         (make.holder_statement(epoch=4), "holder-old"),
     ],
     ids=["form", "kind", "body", "another root", "a member", "epoch"],

@@ -148,8 +148,8 @@ def revoked(world: World) -> None:
 
 
 STORIES = {
-    "removal of a voter, the signer": Story(three_voters, remove, remove_again, expelled, "a", 115),
-    "removal of a voter, the other": Story(three_voters, remove, remove_again, expelled, "b", 60),
+    "removal of a voter, the signer": Story(three_voters, remove, remove_again, expelled, "a", 105),
+    "removal of a voter, the other": Story(three_voters, remove, remove_again, expelled, "b", 52),
     "leave of a voter, itself": Story(three_voters, leave, leave_again, c_left, "c", 50),
     "leave of a voter, the signer": Story(three_voters, leave, leave_again, c_left, "a", 40),
     "revocation": Story(removed_by_b, revoke, revoke_again, revoked, "a", 55),

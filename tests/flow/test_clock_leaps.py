@@ -200,3 +200,11 @@ def test_packets_without_an_answer_are_no_word_of_a_peer():
     sample = PeerSample(received_bytes=1, sampled_at=990.0, heard_after=930.0, heard_before=990.0)
     state = replace(SHAKEN, latest_handshake=None)
     assert sync.is_silent(state, sample, now=NOW, monotonic=1000.0)
+
+
+def test_an_invite_that_expired_stays_so_when_all_clocks_go_back(pair):
+    token = pair.invite("a", life=timedelta(minutes=10))
+    pair.timers("a", "b", seconds=3600)
+    pair.sync("a")
+    leap(pair, timedelta(minutes=-58), *"abc")
+    assert refused(pair, token) == "join-expired"

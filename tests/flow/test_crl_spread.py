@@ -11,6 +11,7 @@ from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import Algorithm, Serial
 from keel.mesh.etcdpki.ledger import Event, GrantLine
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
@@ -210,3 +211,11 @@ def test_a_node_without_a_root_has_no_crl_to_tend(tmp_path):
     made.net.nodes["a"].overlay_etcd_installed = True
     made.net.nodes["a"].paths.spec.write_text("installation: {mode: cloud_advanced}\n")
     assert made.tend_step("a", "crl").result is Result.NOTHING
+
+
+def test_a_crl_that_the_last_release_had_not_published_yet_reaches_all(world):
+    host = world.host("a")
+    der = crls.new_crl(State(host).authority, (), number=9, now=host.clock.now())
+    host.paths.etcd_crl.write_bytes(der)
+    world.timers(*"abc", rounds=2)
+    assert [State(world.host(name)).crl.number for name in "abc"] == [10, 10, 10]

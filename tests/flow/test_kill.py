@@ -469,7 +469,7 @@ STORIES = {
         one_lost_its_data, replace, replace_again, whole_under_a_new_id, "a", 100
     ),
     "renewal, a member": Story(a_year_passed, renew, renew_again, every_chain_is_new, "b", 160),
-    "renewal, the signer": Story(a_year_passed, renew, renew_again, every_chain_is_new, "a", 285),
+    "renewal, the signer": Story(a_year_passed, renew, renew_again, every_chain_is_new, "a", 255),
     "CRL, the signer": Story(a_crl_is_due, renew, renew_again, one_crl_everywhere, "a", 170),
     "CRL, a member": Story(a_crl_is_due, renew, renew_again, one_crl_everywhere, "b", 150),
     "form, the signer": Story(three_that_can_now, form, form_again, one_cluster, "a", 300),

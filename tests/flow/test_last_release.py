@@ -18,7 +18,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.invitestate import Phase
 from keel.mesh.invite.token import Token
-from keel.mesh.node import netsettings, store
+from keel.mesh.node import lastpass, netsettings, store
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
 from keel.types import Secret
@@ -221,3 +221,11 @@ def test_it_goes_on_after_months_in_which_its_leaves_ended(world):
     for name in MEMBERS:
         found = status.collect_document(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
+
+
+def test_the_last_release_s_note_of_its_last_tend_counts(fresh):
+    host = fresh.node("a").host
+    host.clock.sleep(86400)
+    host.files.make_dir(host.paths.run)
+    host.paths.tended.write_text(f'{{"monotonic":{host.clock.monotonic()},"time":"2026"}}')
+    assert lastpass.silent_seconds(host) is None

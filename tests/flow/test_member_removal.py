@@ -22,7 +22,7 @@ from keel.unitnames import TEND_UNIT
 from tests.cases import cases
 from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import arranged, given
-from tests.flow.growing import grow, three_voters, voters
+from tests.flow.growing import grow, off, three_voters, voters
 from tests.flow.held import warned
 from tests.flow.kill import tolerate
 from tests.flow.removing import before, finish, remove, sign
@@ -527,3 +527,16 @@ def test_before_there_is_a_cluster_everybody_may_go(fresh):
     fresh.create("a")
     fresh.admit("b")
     assert before(fresh, "a", "b") == ()
+
+
+@pytest.mark.lives
+def test_a_lost_quorum_does_not_reopen_a_removal_that_is_finished(tmp_path):
+    world = three_voters(tmp_path)
+    world.join("d", world.invite("a"))
+    grow(world, *"abcd")
+    world.remove("a", "d")
+    world.timers(*"abc", rounds=3)
+    off(world, "b")
+    off(world, "c")
+    world.net.clock.sleep(30)
+    assert world.tend_step("a", "expulsion").waiting == ()

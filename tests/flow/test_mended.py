@@ -188,3 +188,26 @@ def test_an_empty_ledger_is_none_that_granted_nothing(world):
     world.timers("a")
     with raises(Refused, "holder-restored"):
         signing.require_signer(host)
+
+
+def test_a_file_that_another_process_has_just_repaired_stays(world):
+    world.cluster("abc")
+    host = world.host("b")
+    late = [StateCorrupt(host.paths.etcd_trust, "as it was a moment ago")]
+
+    def load():
+        if late:
+            raise late.pop()
+        return files.load_roots(host)
+
+    assert damage.run_with_repair(host, load)
+
+
+def test_etcd_gets_its_crl_back_before_a_start_even_without_the_cluster_record(world):
+    world.cluster("abc")
+    node = world.net.nodes["b"]
+    node.units.stop("etcd.service")
+    node.paths.etcd_record.unlink()
+    (node.paths.etcd_config / "crl.der").unlink()
+    node.units.start("etcd.service")
+    assert (node.paths.etcd_config / "crl.der").read_bytes() == node.paths.etcd_crl.read_bytes()

@@ -435,3 +435,17 @@ def test_what_the_machine_does_not_take_is_undone_at_once(world):
     assert not store.change_is_pending(node.host)
     assert not node.host.units.scheduled(commitconfirm.UNDO_UNIT)
     assert seen(world, "a") == before
+
+
+def test_a_confirmed_removal_is_announced_even_if_the_interface_cannot_be_set(world):
+    a = world.net.nodes["a"]
+    a.machine.sessions = (world.loaded("b").address,)
+    world.remove("a", "b")
+
+    def fail(_interface, **_settings):
+        raise ProcFailed(["wg"], 1, "no memory")
+
+    a.wireguard.raise_interface = fail
+    world.confirm("a")
+    assert world.member("c", "b") is None
+    assert any("no memory" in line for line in a.console.said)

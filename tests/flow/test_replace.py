@@ -472,3 +472,19 @@ def test_a_replaced_learner_has_a_new_hour_to_start(world):
     world.net.clock.sleep(10)
     world.tend("a")  # before d's etcd has started
     assert own_id(world, "d") == second != first
+
+
+def test_a_pass_of_the_signer_just_before_the_old_id_goes_loses_no_replacement(world):
+    lose(world, "b")
+    effects = world.net.nodes["a"].effects
+
+    def tend_first(effect):
+        if effect.startswith("etcd remove"):
+            effects.crash_on = None
+            world.tend("a")
+
+    effects.crash_on = tend_first
+    recover(world, "b")
+    assert effects.crash_on is None
+    world.timers(*"abc", seconds=7.0, rounds=8)
+    assert voters(world) == "abc"

@@ -14,7 +14,6 @@ from keel.mesh.channel import rpc
 from keel.mesh.channel.handlertypes import Handler
 from keel.mesh.etcdca import (
     credentialcommands,
-    enrol,
     signerexport,
     signermove,
     signerrecord,
@@ -33,7 +32,6 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.keypairs import seal
 from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring import signerview
-from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.types import NodeName, Secret
 from tests.etcdpki import make as pki
@@ -565,26 +563,21 @@ def sign_something(world):
     files.append_grant(host, ledger.lines[-1])
 
 
-def test_what_is_signed_meanwhile_the_next_signer_hears_of(world):
-    """The files are on their way when c gets another intermediate."""
-    doors = etcd.doors()
-    take = doors.etcd[HAND_OVER].handle
+def test_what_is_signed_meanwhile_is_sent_as_well_or_nothing_moves(world):
+    handlers, busy = etcd.doors(), [True] * 4
+    hand_over = handlers.etcd[HAND_OVER].handle
 
-    def act(asked):
-        said = take(asked)
-        host = world.host("c")
-        with store.locked(host):
-            files.next_key(host, "intermediate", certs.Algorithm.P256)
-        assert enrol.enrol(host, world.loaded("c"), "") is None
-        return said
+    def handle(request):
+        if busy and busy.pop():
+            sign_something(world)
+        return hand_over(request)
 
-    kinds = {**doors.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
-    world._doors["b"] = structs.replace(doors, etcd=kinds)
+    kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=handle)}
+    world._doors["b"] = structs.replace(handlers, etcd=kinds)
+    with raises(Refused, "signer-busy"):
+        move(world, "a", "b")
     assert move(world, "a", "b") is None
-    rounds(world)
-    _, held = files.load_intermediate(world.host("c"))
-    ledger = files.load_ledger(world.host("b"))
-    assert certs.serial_of(held.certificate) in {line.serial for line in ledger.lines}
+    assert files.load_ledger(world.host("b")) == files.load_ledger(world.host("a"))
 
 
 def test_a_ledger_of_any_size_is_handed_over_in_pieces(world):

@@ -88,7 +88,7 @@ GOOD = _seal()
         "changed": (GOOD[:-1] + b" ", "answer-mac"),
         "under the request's key": (_framed(b"{}", key=KEYS.request), "answer-mac"),
         "an answer to another request": (_seal(sent=OTHER_REQUEST), "answer-mac"),
-        "another signer": (_seal(pair=OTHER), "answer-form"),
+        "another signer": (_seal(pair=OTHER), "answer-signature"),
         "another kind": (_framed(open_request(REQUEST, KEYS).envelope), "answer-form"),
         "no envelope": (_framed(b"{}"), "answer-form"),
         "another body": (_forged(REFUSAL), "answer-form"),

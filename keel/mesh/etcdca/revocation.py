@@ -261,7 +261,7 @@ def refresh_crl(state: State) -> StepResult:
             files.save_crl(host, crl.der)
         result = done(CRL_NAME, f"took CRL {crl.number}")
     root = state.authority
-    if root is None or not _is_due(host, crl, root.certificate):
+    if root is None or not _is_due(state, crl, root.certificate):
         return result
     if waiting := localetcd.until_clock_trusted(host, state.node, "the next CRL"):
         return waits(CRL_NAME, waiting)
@@ -281,8 +281,11 @@ def _require_newest(state: State) -> Crl:
     return newest
 
 
-def _is_due(host: Host, crl: Crl, root: x509.Certificate) -> bool:
-    now = host.clock.now()
+def _is_due(state: State, crl: Crl, root: x509.Certificate) -> bool:
+    records = [entry.body for entry in state.node.roster.entries.values()]
+    if crl.number > max((r.number for r in records if isinstance(r, CrlRecord)), default=1):
+        return True  # it is only on this disk, as the last release leaves it until its next pass
+    now = state.host.clock.now()
     # A fast clock dated it, unless the root is not valid yet either: then ours is slow.
     postdated = crl.this_update > max(now, root.not_valid_before_utc)
     return postdated or crl.next_update - now <= REFRESH or crl.signer != certs.fingerprint(root)

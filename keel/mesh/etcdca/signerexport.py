@@ -40,8 +40,9 @@ class Exported(Struct, frozen=True, kw_only=True):
 def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> None:
     """Write the signer's files, encrypted, to a new file. `ask` prompts for the passphrase."""
     authority = signing.require_authority(host)
+    taken = Refused("file-taken", f"{file} is there already", "name a new file")
     if host.files.exists(file):
-        raise Refused("file-taken", f"{file} is there already", "name a new file")
+        raise taken
     host.begin((True, "write", str(file), "the root's key and the ledger, encrypted"))
     passphrase = ask()
     if len(passphrase.reveal()) < MIN_PASSPHRASE:
@@ -54,6 +55,8 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     with store.locked(host):
         state = signerstate.collect(host, node)
     sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
+    if host.files.exists(file):  # made during the prompt; not `create`, for FAT has no hard links
+        raise taken
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
     exported = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
     host.save(host.paths.signer_exported, exported)
@@ -81,6 +84,8 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     instead = f"with the same root, instead of {gone}; nothing restarts"
     host.begin((True, "sign", "this node", instead))
     state = decrypt(host, source, ask()) if ask else signerstate.collect(host, node, source)
+    if ask:
+        _require_signer_gone(host, store.require(host))  # the prompt may have stood for hours
     with State(host).locked() as current:
         raw = signerrecord.draft_takeover(host, current.node, state)
         now, previous = host.clock.now(), signer.verified_signer(current) or state.signer

@@ -150,23 +150,29 @@ def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:
 
 def _hand_over(host: Host, node: Node, to: Member) -> bytes:
     """Send the files, and put the new signer's record in force."""
-    with store.locked(host):
-        state = signerstate.collect(host, node)
-    raw = _send(host, node, to, state)
-    with store.locked_node(host) as node:
-        merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
-        if signerrecord.find_newer(State(host, merged)) != raw:
-            raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
-        files.save_signing_record(host, raw)
-        store.merge_locked(host, node, (raw,))
-    return raw
+    for _ in range(3):
+        with store.locked(host):
+            state = signerstate.collect(host, node)
+        raw = _send(host, node, to, state)
+        with store.locked_node(host) as node:
+            merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
+            if signerrecord.find_newer(State(host, merged)) != raw:
+                raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
+            files.save_signing_record(host, raw)
+            store.merge_locked(host, node, (raw,))
+        return raw
+    raise Refused(
+        "signer-busy",
+        "this node signed something each time that its files were on their way",
+        "try again once `keel mesh etcd status` names nothing that waits",
+    )
 
 
 def _send(host: Host, node: Node, to: Member, state: signerstate.SignerState) -> bytes:
     sealed = seal(to.claimed, codec.dumps(state))
     pieces = [sealed[at : at + PIECE_BYTES] for at in range(0, len(sealed), PIECE_BYTES)]
     for number, piece in enumerate(pieces):
-        host.console.waiting(f"{to.display} takes part {number + 1} of {len(pieces)}")
+        host.console.waiting(f"sending part {number + 1} of {len(pieces)} to {to.display}")
         body = HandOver(number=number, of=len(pieces), piece=piece)
         answer = rpc.call(host, node, to, HAND_OVER, body, HandOverAnswer).body
     return answer.record or b""

@@ -202,6 +202,12 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     if isinstance(members, Waiting):
         return replace(answer, waiting_for=members.waiting_for, why=members.why)
     with store.locked(host):
+        log = files.load_learner_log(host)
+        if learnerplan.former_id(log, asker.key) is None:
+            # It was removed by hand, or a pass that still saw it vote forgot its old ID. Any ID
+            # tells it to give up its data.
+            any_id = EtcdMemberId(int.from_bytes(host.random.bytes(8)))
+            host.save(host.paths.learner_log, learnerplan.retire(log, asker.key, any_id))
         raw = clusterrecord.sign(host, node, members, learner=asker.key)
     units.kick_tend(host)  # which promotes it
     return replace(answer, record=raw)
@@ -218,9 +224,6 @@ def _readd(
             return result
         if old.learner:  # or the new one would inherit its time, and go as one that never started
             _update_log(host, [member for member in snapshot.view.members if member is not old])
-    elif learnerplan.former_id(files.load_learner_log(host), asker.key) is None:
-        # removed by hand, so its old ID is unknown; any ID tells it to give up its data
-        _retire(host, asker.key, EtcdMemberId(int.from_bytes(host.random.bytes(8))))
     return snapshot.etcd.members if is_fresh else _add(host, asker.address, asker.display, snapshot)
 
 
@@ -288,16 +291,12 @@ def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
 def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> str | Waiting:
     """The ID is logged as retired first; the node comes back under a new one."""
     if member.key is not None:
-        _retire(host, member.key, member.id)
+        with store.locked(host):
+            log = learnerplan.retire(files.load_learner_log(host), member.key, member.id)
+            host.save(host.paths.learner_log, log)
     others, what = memberlist.endpoints(snapshot.answers), f"the removal of {member.name}"
     result = memberlist.remove(host, member.id, others, what)
     return result if isinstance(result, Waiting) else f"{member.name} was taken out"
-
-
-def _retire(host: Host, key: SigningKey, member_id: EtcdMemberId) -> None:
-    with store.locked(host):
-        log = learnerplan.retire(files.load_learner_log(host), key, member_id)
-        host.save(host.paths.learner_log, log)
 
 
 def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:

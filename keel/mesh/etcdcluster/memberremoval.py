@@ -182,7 +182,10 @@ def _may_list_removed(host: Host, node: Node) -> bool:
     if not gone:
         return False
     listed = memberlist.read_list(host)
-    return isinstance(listed, NoQuorum) or any(member.address in gone for member in listed.members)
+    if isinstance(listed, NoQuorum):
+        record = savereceived.current_record(State(host))
+        return record is None or any(address in gone for address in record.members)
+    return any(member.address in gone for member in listed.members)
 
 
 def refuse_unlisted(host: Host, node: Node) -> None:

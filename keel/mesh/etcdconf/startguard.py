@@ -70,8 +70,9 @@ def guard(
         host.save(host.paths.etcd_marker, allowed.marker)
     is_empty = view.data is not DataState.PRESENT  # else etcd reads no initial state
     wanted = files_to_install(State(host), view.address, allowed.state if is_empty else None)
-    if wanted:  # the record may be lost; systemd reads etcd.env after this guard has ended
-        host.overlay.lay(wanted)
+    if not wanted and env:  # the record is lost, but etcd must not run without its CRL
+        wanted = _tls_files(State(host), view.address) | {ENV_FILE: env}
+    host.overlay.lay(wanted)  # systemd reads etcd.env after this guard has ended
     if not invocation or (unit is not None and unit.main_pid):
         return allowed  # run ahead of the start or by hand: no etcd loads these settings now
     host.files.make_dir(host.paths.run)
@@ -245,19 +246,24 @@ def files_to_install(
     cluster = state.cluster
     if record is None or leaves is None or cluster.stage is Stage.IDLE:
         return {}
-    crl = state.crl.der if state.crl else files.load_crl(state.host)  # raises if it is damaged
     settings = EtcdSettings(
         address=address,
         members=record.members,
         state=initial or (RecordState.EXISTING if cluster.stage is Stage.FORMED else record.state),
         token=record.token,
     )
+    return _tls_files(state, address) | {ENV_FILE: Secret(etcdconf.render_env(settings))}
+
+
+def _tls_files(state: State, address: IPv6Address) -> dict[str, Secret]:
+    leaves = state.leaves
+    assert leaves is not None  # noqa: S101  # the callers have seen them
+    crl = state.crl.der if state.crl else files.load_crl(state.host)  # raises if it is damaged
     return {
         etcdconf.MEMBER_FILE: encode_credential(leaves.member),
         etcdconf.SERVER_FILE: encode_credential(_valid_server(state, address) or leaves.member),
         etcdconf.TRUST_FILE: Secret(bundle.encode_bundle(state.roots) if state.roots else b""),
         etcdconf.CRL_FILE: Secret(crl or b""),
-        etcdconf.ENV_FILE: Secret(etcdconf.render_env(settings)),
     }
 
 

@@ -13,14 +13,14 @@ from keel import codec
 from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, MAX_RECORD_BYTES, ClusterRecord, Grant
 from keel.mesh.etcdpki import bundle, chain, crls
-from keel.mesh.etcdpki.certs import PublicKeyHash, parse_certificate, verify_root_signature
+from keel.mesh.etcdpki.certs import PublicKeyHash, mesh_of, parse_certificate, verify_root_signature
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, ResetRecord, SignerRecord
 from keel.ports.etcdids import bootstrap_cluster_id
 from keel.types import Fingerprint, MeshId
 
-T = TypeVar("T")
+T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
 
 
 PREFIXES = {KIND_ENROLMENT: "enrolment", HOLDER: "holder", RESET: "reset", KIND_CLUSTER: "record"}
@@ -56,6 +56,10 @@ def check_grant(
 ) -> CheckedGrant:
     """`pinned` are the roots that this node or its token knows. Only a `trusted` sender (the
     inviter or a trust root) may add to them."""
+    if grant.mesh != mesh:
+        raise Refused("grant-other-mesh", "the grant is for another mesh", ASK_SIGNER)
+    if grant.address != address:
+        raise Refused("grant-not-for-me", "the grant is another member's", ASK_SIGNER)
     with _rejected_as("grant-roots"):
         roots = bundle.from_der(grant.roots)
     offered = bundle.fingerprints(roots)
@@ -219,9 +223,12 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
             "compare the root's fingerprint in `keel mesh etcd status` here and at the signer",
         )
     try:
-        return codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
+        body = codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
     except BadValue as error:
         raise _malformed(kind, error.summary()) from error
+    if body.mesh != mesh_of(roots[0]):
+        raise Refused(f"{PREFIXES[kind]}-other-mesh", "it is signed for another mesh", SEE_STATUS)
+    return body
 
 
 def _malformed(kind: str, why: str) -> Refused:

@@ -2,8 +2,8 @@
 
 (I1) It goes from unused to claimed to spent, or from either open phase to cancelled. Nothing goes
      back, and a claim never changes hands.
-(I2) Expiry follows from the inviter's clock and is not stored, so that a clock that ran ahead ends
-     nothing for good.
+(I2) Expiry follows from the inviter's clock at once, but is stored only while that clock is not in
+     doubt: one that ran ahead ends nothing for good, and one that goes back opens nothing again.
 (I3) The invite is kept for a day after its end, with its secret, so that a late joiner is told why
      it is refused.
 """
@@ -32,7 +32,7 @@ class Phase(StrEnum):
     UNUSED = "unused"
     CLAIMED = "claimed"
     SPENT = "spent"
-    EXPIRED = "expired"  # only the last release writes it (I2)
+    EXPIRED = "expired"
     CANCELLED = "cancelled"
 
 

@@ -163,7 +163,9 @@ def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: b
     try:
         envelope = dsse.decode(body, max_bytes=MAX_ANSWER_BYTES)
         answer = dsse.open_as(JoinAnswer, envelope, ANSWER_KIND, inviter)
-    except (BadSignature, BadValue) as error:
+    except BadSignature as error:
+        raise _bad("answer-signature", "the answer is not signed by the inviter") from error
+    except BadValue as error:
         raise _bad("answer-form", f"the answer makes no sense: {error.summary()}") from error
     if answer.refusal is not None:
         raise answer.refusal.as_error()

@@ -206,8 +206,16 @@ def confirm(
 
 
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
-    """Delete the invites that are due, and return the rest. Hold the lock."""
-    invites = files.load_invites(host)
+    """Close the invites that expired, delete those that are due, and return the rest. Hold the
+    lock."""
+    invites, now = files.load_invites(host), host.clock.now()
+    expired = [
+        state for state in invites if state.phase in invitestate.OPEN and now >= state.expires
+    ]
+    if expired and _clock_is_sure(host, node):
+        for state in expired:
+            closed = replace(state, phase=Phase.EXPIRED, closed=state.expires)
+            host.save(host.paths.invite(state.invite), closed)
     due = due_to_forget(host, node, invites)
     for state in due:
         host.files.remove(host.paths.invite(state.invite))
@@ -217,10 +225,14 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
 def due_to_forget(host: Host, node: Node, invites: Iterable[InviteState]) -> list[InviteState]:
     """The invites that ended a day ago; none while the clock is wrong or in doubt."""
     due = [state for state in invites if invitestate.may_forget(state, host.clock.now())]
-    if not due or host.files.exists(host.paths.catching_up) or clockcheck.clock_is_off(host):
-        return []
+    return due if due and _clock_is_sure(host, node) else []
+
+
+def _clock_is_sure(host: Host, node: Node) -> bool:
+    if host.files.exists(host.paths.catching_up) or clockcheck.clock_is_off(host):
+        return False
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
-    return [] if needs_ntp and not host.machine.clock_synchronized() else due
+    return not needs_ntp or host.machine.clock_synchronized()
 
 
 def _join_view(node: Node) -> checks.JoinView:

@@ -264,7 +264,9 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
         # The connection is from the temporary address. And a handshake with this node's own key
         # and the old preshared key would fail, and cost WireGuard five seconds.
         host.channel.close()
-        host.wireguard.drop_interface(spec.network.wireguard.interface)
+        if device := host.wireguard.show(spec.network.wireguard.interface):
+            for peer in (peer for peer in device.peers if peer.has_preshared):
+                host.wireguard.remove_peer(device.name, peer.key)
     return node
 
 

@@ -3,13 +3,18 @@
 from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
 from keel.ports import Host
+from keel.publicrecord import StateRecord
 
 SILENT_SECONDS = 900.0  # three periods of the tend's timer
 
 
+class Stamp(StateRecord, frozen=True, kw_only=True):
+    monotonic: float
+
+
 def note_tend(host: Host) -> None:
     """Record a tend, or a moment from which the next is awaited."""
-    store.save_hint(host, host.paths.tended, host.clock.monotonic())
+    store.save_hint(host, host.paths.tended, Stamp(monotonic=host.clock.monotonic()))
 
 
 def note_boot(host: Host) -> None:
@@ -29,8 +34,8 @@ def seconds_since_tend(host: Host) -> float:
 
 
 def _stamp(host: Host) -> float | None:
-    stamp = store.load_hint(host, float, host.paths.tended)
-    return None if stamp is None or stamp > host.clock.monotonic() else stamp
+    stamp = store.load_hint(host, Stamp, host.paths.tended)
+    return None if stamp is None or stamp.monotonic > host.clock.monotonic() else stamp.monotonic
 
 
 def note_failed_sync(host: Host, error: KeelError) -> None:

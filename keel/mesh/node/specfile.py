@@ -72,6 +72,7 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
 
 def update_cache(host: Host) -> None:
     """Update the cache. A broken spec leaves the last good one in it."""
+    host.files.remove(host.paths.mesh / "channels.json")  # the last release's, with webhooks' URLs
     with contextlib.suppress(SpecError):
         raw = _read(host, host.paths.spec)
         if raw is not None and _load_cached(host, raw) is not None:

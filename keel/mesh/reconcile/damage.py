@@ -5,13 +5,16 @@ from pathlib import Path
 from typing import TypeVar
 
 from keel.errors import StateCorrupt
+from keel.mesh.node import setaside, store
 from keel.ports import Host
 
 T = TypeVar("T")
 
 
 def run_with_repair(host: Host, run: Callable[[], T]) -> T:
-    """Return `run()`. Raises StateCorrupt for a file that cannot be replaced."""
+    """Return `run()`. Raises StateCorrupt for a file that cannot be replaced. Another process may
+    have met the same damage and repaired it, so only bytes that fail a second run are replaced."""
+    suspect: dict[Path, bytes | None] = {}
     tried: set[Path] = set()
     while True:
         try:
@@ -19,7 +22,12 @@ def run_with_repair(host: Host, run: Callable[[], T]) -> T:
         except StateCorrupt as error:
             if host.dry_run or error.path in tried:
                 raise
+            if error.path not in suspect:
+                suspect[error.path] = setaside.readable(host, error.path)
+                continue
             from keel.mesh.reconcile import replacements  # seldom needed, and loads most of keel
 
             tried.add(error.path)
-            replacements.mend(host, error)
+            with store.locked(host):
+                if setaside.readable(host, error.path) == suspect[error.path]:
+                    replacements.replace_file(host, error, set())

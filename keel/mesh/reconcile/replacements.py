@@ -28,12 +28,8 @@ Rebuild = Callable[[Host, StateCorrupt], bytes | None]
 """Returns the file's new content, None for no file. Raises the error if it cannot."""
 
 
-def mend(host: Host, damage: StateCorrupt) -> None:
-    with store.locked(host):
-        _replace(host, damage, set())
-
-
-def _replace(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
+def replace_file(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
+    """Hold the lock. `tried`: the files that wait for this one to be rebuilt."""
     rules = [rule for pattern, rule in REPLACEMENTS.items() if damage.path.match(pattern)]
     if damage.path in tried or not rules:
         raise damage
@@ -44,7 +40,7 @@ def _replace(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
             content = rebuild(host, damage) if rebuild else None
             break
         except StateCorrupt as other:  # the file that it is rebuilt from is damaged too
-            _replace(host, other, tried)
+            replace_file(host, other, tried)
     became = f"{damage.problem}; {text}"
     setaside.set_aside(host, damage.path, became=became, instead=content)
     host.console.say(f"{damage.path} was set aside: {became}")

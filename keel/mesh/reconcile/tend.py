@@ -71,8 +71,9 @@ class Pass:
         try:
             result = run_with_repair(self.host, lambda: self._call(name))
         except KeelError as error:
-            # the signer refuses so while it catches up, and that step reports what it waits for
-            if error.rule != "holder-restored":
+            # no failure: the signer catches up (that step says so), or moved away during this pass
+            moved = error.rule == "not-the-holder" and self.state.authority is not None
+            if error.rule != "holder-restored" and not moved:
                 self._record(name, error)
                 return StepResult(name=name, result=Result.FAILED, text=error.summary())
             result = nothing(name, error.summary())

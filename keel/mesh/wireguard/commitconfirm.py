@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Callable, Iterator, Sequence
 
 from keel import codec
-from keel.errors import KeelError, Refused, StateCorrupt
+from keel.errors import KeelError, ProcFailed, Refused, StateCorrupt
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.truststore import is_blocked
@@ -135,7 +135,12 @@ def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]
     with store.locked(host):
         require_pending(host, pending)
         yield store.require(host)
-        _end(host, spec)
+        host.files.remove(host.paths.pending_change)
+        host.units.unschedule(UNDO_UNIT)
+        try:
+            apply_state(host, spec)
+        except ProcFailed as error:  # the change stands, and the caller has yet to announce it
+            host.console.say(f"{error.summary()}; the next sync sets the interface")
 
 
 def require_pending(host: Host, expected: PendingChange | None = None) -> PendingChange:
