@@ -52,7 +52,7 @@ class Paths:
         self.opened_snapshot = self.snapshots / "opened"
         """The data directory of a private etcd over a snapshot (keel.system.snapshotetcd)."""
         self.restoring = self.snapshots / "restoring"
-        """The name of the snapshot that an unfinished restore needs."""
+        """The name of the snapshot that an unfinished restore needs, or that undoes the last."""
         self.salvaged_data = self.snapshots / "salvaged"
         """A copy of a member's data, out of which a snapshot is made (keel.mesh.etcdbackup)."""
         self.copies = self.mesh / "copies"

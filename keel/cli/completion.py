@@ -1,5 +1,6 @@
 """Completion for bash, zsh and fish: each shell's script runs keel with --complete."""
 
+import argparse
 from collections.abc import Mapping, Sequence
 
 from keel.cli import parser
@@ -43,6 +44,10 @@ complete -c keel -f -a '(__keel_offered)'
 }
 
 
+def _takes_path(action: argparse.Action) -> bool:
+    return str(action.metavar).endswith((FILE, "DIR", "PATH", "PACKAGE"))
+
+
 def complete(tree: Group, typed: Sequence[str]) -> list[str]:
     """The completions of the last word; [FILE] where the shell should offer file names."""
     nodes, path = tree.paths(), tree.name
@@ -53,13 +58,17 @@ def complete(tree: Group, typed: Sequence[str]) -> list[str]:
     options = parser.build(path, node)
     action = options._option_string_actions.get(previous)
     if action is not None and action.nargs != 0:
-        if action.metavar == FILE:
+        if _takes_path(action):
             return [FILE]
         candidates = list(action.choices or ())
     else:
-        metavars = [action.metavar for action in options._actions if not action.option_strings]
-        if FILE in metavars and not current.startswith("-"):
+        operands = [action for action in options._actions if not action.option_strings]
+        candidates = [word for action in operands for word in action.choices or ()]
+        if isinstance(node, Group):
+            candidates = [child.name for child in node.children]
+        elif set(candidates) & set(typed[:-1]):
+            candidates = []
+        if not candidates and any(map(_takes_path, operands)) and not current.startswith("-"):
             return [FILE]
-        candidates = [child.name for child in node.children] if isinstance(node, Group) else []
         candidates += options.long_options()
     return [word for word in candidates if word.startswith(current)]

@@ -93,6 +93,8 @@ def test_completion_and_chapters_have_every_command_and_the_same_options():
         (["keel", "mesh", "trust", "add", "--root", "t"], []),
         (["keel", "mesh", "invite", "--life", ""], []),
         (["keel", "mesh", "join", "--token-file", "t"], ["FILE"]),
+        (["keel", "mesh", "etcd", "rotate-ca", "s"], ["start"]),
+        (["keel", "mesh", "etcd", "signer", "export", ""], ["FILE"]),
         (["keel", "spec", "check", ""], ["FILE"]),
         (["keel", "spec", "check", "t"], ["FILE"]),
         (["keel", "spec", "check", "--j"], ["--json"]),

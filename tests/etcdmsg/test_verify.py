@@ -237,7 +237,7 @@ def test_a_grant_is_refused(case):
         (make.holder_statement(mesh="0" * 32), "holder-other-mesh"),
         (make.holder_statement(epoch=4), "holder-old"),
     ],
-    ids=["form", "kind", "body", "another root", "a member", "epoch"],
+    ids=["form", "kind", "body", "another root", "a member", "another mesh", "epoch"],
 )
 def test_a_signer_statement_is_refused(raw, rule):
     roots = [make.root().certificate]

@@ -589,3 +589,30 @@ def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     assert found.result is Result.WAITING
     assert laid(world, "b") == before
     assert isinstance(before.leaf, x509.Certificate)
+
+
+@pytest.mark.lives
+def test_a_signer_whose_ledger_lost_a_program_learns_of_it_at_its_next_boot(world):
+    a = world.net.nodes["a"]
+    older = a.paths.ledger.read_bytes()
+    serial = provide(world, "c").serial
+    a.power_off()
+    a.paths.ledger.write_bytes(older)
+    world.boot("a")
+    world.timers("a")
+    assert serial in {line.serial for line in files.load_ledger(a.host).lines}
+
+
+def test_a_damaged_note_is_set_aside_and_asks_for_the_command_again(world):
+    provide(world, "b", run="echo \udce9")  # not UTF-8
+    world.host("b").paths.credential_note("patroni").write_bytes(b"")
+    assert "patroni is lost" in world.tend_step("b", "programs").text
+    provide(world, "b", run=None)
+    assert world.tend_step("b", "programs").text == "patroni: each has its files"
+    laid(world, "b")
+
+
+def test_status_does_without_the_trusted_roots_and_the_note_of_an_export(world):
+    world.host("a").paths.signer_exported.write_bytes(b"{")
+    world.host("a").paths.etcd_trust.unlink()
+    assert status_of(world, "a").status.leader

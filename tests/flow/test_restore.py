@@ -199,3 +199,14 @@ def test_it_can_be_taken_back(world):
     _, aside = restore.restore(world.host("a"), file)
     restore.restore(world.host("a"), aside)
     assert cluster(world).data == before
+
+
+def test_the_snapshot_that_undoes_a_restore_outlasts_later_ones(world):
+    fill(world)
+    host, file = world.host("a"), snapshot(world)
+    live_on(world)
+    _, undo = restore.restore(host, file)
+    restore.restore(host, file)  # changes nothing
+    (host.paths.snapshots / "20261232T010000Z.db").touch()  # no date
+    snapshots.take(host, Backup(keep=1))
+    assert (undo.exists(), file.exists()) == (True, False)

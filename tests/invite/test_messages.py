@@ -89,7 +89,7 @@ GOOD = _seal()
         "under the request's key": (_framed(b"{}", key=KEYS.request), "answer-mac"),
         "an answer to another request": (_seal(sent=OTHER_REQUEST), "answer-mac"),
         "another signer": (_seal(pair=OTHER), "answer-signature"),
-        "another kind": (_framed(open_request(REQUEST, KEYS).envelope), "answer-form"),
+        "another kind": (_framed(open_request(REQUEST, KEYS).envelope), "answer-signature"),
         "no envelope": (_framed(b"{}"), "answer-form"),
         "another body": (_forged(REFUSAL), "answer-form"),
         "neither yes nor no": (_forged(_answer(admitted=None)), "answer-form"),

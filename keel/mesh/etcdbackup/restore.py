@@ -5,6 +5,7 @@ member stops, watchers get ordinary events, no revision repeats, and a new clust
 Each side is read at one revision. A second run picks up concurrent writes, or an interrupted one.
 """
 
+import os
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -32,13 +33,14 @@ def restore(host: Host, file: Path) -> tuple[Counter[str], Path]:
     counts, leases = Counter[str](), set[int]()
     with _serve(host, file) as old:
         host.files.make_dir(host.paths.snapshots)
-        host.files.write(host.paths.restoring, file.name.encode())  # retention must not delete it
+        undo = host.files.read(host.paths.restoring) or b""
+        host.files.write(host.paths.restoring, os.fsencode(file.name))  # kept from deletion
         before = snapshots.path(host, snapshots.take(host))
         for batch in _batches(differences(old, host.etcd_at(LOCALHOST))):
             _write(host, old, batch, leases)
             counts.update(change.restored for change in batch)
             host.console.waiting(f"restoring: {counts.total()} keys written")
-        host.files.remove(host.paths.restoring)
+        host.files.write(host.paths.restoring, before.name.encode() if counts else undo)
     return counts, before
 
 

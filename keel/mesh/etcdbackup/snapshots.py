@@ -4,6 +4,7 @@ A file gets its final name only once it is complete, checked and durable. Snapsh
 their own, so that nothing else waits for one.
 """
 
+import contextlib
 import json
 import re
 from collections.abc import Sequence
@@ -44,7 +45,11 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 def stored(host: Host) -> tuple[Snapshot, ...]:
     """The snapshots on this disk, newest first."""
     matches = map(NAME.fullmatch, sorted(host.files.names(host.paths.snapshots), reverse=True))
-    times = [datetime.fromisoformat(match[1]) for match in matches if match and match[2] == DATA]
+    times = []
+    for match in matches:
+        if match and match[2] == DATA:
+            with contextlib.suppress(ValueError):  # no date, so not keel's file
+                times.append(datetime.fromisoformat(match[1]))
     return tuple(Snapshot(taken=t, size_bytes=host.snapshots.size(path(host, t))) for t in times)
 
 
@@ -157,7 +162,7 @@ def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
 
 
 def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
-    """None during a corruption alarm, when a new one may be bad; never the one being restored."""
+    """None during a corruption alarm, when a new one may be bad; never one that a restore needs."""
     if any(f"alarm:{Alarm.CORRUPT}" in error for error in status.errors):
         return ()
     restoring = (host.files.read(host.paths.restoring) or b"").decode(errors="replace")

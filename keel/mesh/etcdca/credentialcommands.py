@@ -1,5 +1,6 @@
 """`keel mesh etcd credentials`: lists, provides, exports and revokes programs' certificates."""
 
+import os
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -91,7 +92,9 @@ def provide(
         )
         if run != old_run:
             credentials.make_directory(host, name)
-            host.files.write(directory / credentials.COMMAND, run.encode(), mode=credentials.MODE)
+            host.files.write(
+                directory / credentials.COMMAND, os.fsencode(run), mode=credentials.MODE
+            )
         if note.owner != owner:
             files.save_credential(host, name, replace(note, owner=owner))
         return credentials.reconcile(host, node, name) or _local_row(host, node, name)

@@ -6,6 +6,7 @@ command runs as root, so it is stored in /etc/keel, where the channel cannot wri
 """
 
 import hashlib
+import os
 from collections.abc import Container, Iterable, Mapping
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -92,6 +93,12 @@ def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
     note = files.load_credential(host, name)
     if note is not None and note.revoked:
         return _revoke(host, node, name, note)
+    if note is None and host.files.exists(host.paths.installed_credential(name) / CERTIFICATE):
+        raise Refused(
+            "credential-forgotten",
+            f"keel's note of {name} is lost, so its certificate is not renewed",
+            f"`keel mesh etcd credentials {name} --owner USER` again",
+        )
     if note is None or note.owner is None:
         return None
     state, owner, waiting = State(host), note.owner, None
@@ -265,7 +272,7 @@ def pending_commands(host: Host) -> dict[str, files.CredentialNote]:
 
 
 def load_command(host: Host, name: str) -> str:
-    return (host.files.read(host.paths.installed_credential(name) / COMMAND) or b"").decode()
+    return os.fsdecode(host.files.read(host.paths.installed_credential(name) / COMMAND) or b"")
 
 
 def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:

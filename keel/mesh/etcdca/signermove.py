@@ -155,6 +155,8 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
             state = signerstate.collect(host, node)
         raw = _send(host, node, to, state)
         with store.locked_node(host) as node:
+            if signerstate.collect(host, node).files != state.files:
+                continue  # a certificate missing from the new ledger could never be revoked
             merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
             if signerrecord.find_newer(State(host, merged)) != raw:
                 raise PeerError(to.display, "bad-answer", "its record is not what was asked for")

@@ -101,6 +101,10 @@ def _is_behind(state: State) -> bool:
     answers = probe_capable(State(host, state.node))  # which notes if this signer is behind
     if files.load_restored(host) is not None:
         return True
+    if state.cluster.stage is Stage.FORMED:  # a probe says nothing of programs' certificates
+        keys = {state.node.key, *(member.key for member in answers)}
+        programs = credentials.fetch_programs(host, state.node, keys)
+        credentialsigning.recover_ledger(host, state.node, programs)
     if len(answers) * 2 > len(capable_others(state.node)):
         store.save_hint(host, host.paths.signer_compared, b"")
     return False

@@ -14,7 +14,6 @@ from keel.mesh.etcdcluster import diskage, memberlist, memberplace, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
-from keel.mesh.etcdpki import crls
 from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import signer_member, signer_of
@@ -173,8 +172,8 @@ def _collect(
     state: State, roles: Roles, local: LocalStatus, unit: UnitState, failures: Failures
 ) -> EtcdReport:
     host, node, stage, crl = state.host, state.node, state.cluster.stage, state.crl
-    if crl is None and (raw := files.load_crl(host)):
-        crl = crls.read_crl(raw, state.roots)  # raises what is wrong with it
+    if crl is None:
+        files.load_crl(host)  # raises if it is damaged; one without a trusted root counts as none
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
     in_cluster = stage is not Stage.IDLE
     known = memberlist.best_known(host, local.status, voters) if in_cluster else MemberList()

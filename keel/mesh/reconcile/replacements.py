@@ -176,6 +176,8 @@ REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
         None,
         "what waited is asked for again; type again what you were told that it waits",
     ),
+    "keel/etcd/credentials/*/*.pem": (None, NEW_KEY),
+    "keel/etcd/credentials/*/note.json": (None, "make that program's credentials again"),
     "keel/etcd/pinned": (None, ASKED_AGAIN),
     "keel/etcd/crl.der": (None, ASKED_AGAIN),
     "keel/etcd/forming.json": (None, "it is begun anew"),
