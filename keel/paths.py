@@ -90,7 +90,6 @@ class Paths:
         self.signing = self.etcd / "signing"
         """The record that says who signs and which roots are trusted, once there was a second."""
         self.bootstrap_log = self.etcd / "formation.json"
-        """The signer's open formation, and the request that reserved it."""
         self.learner_log = self.etcd / "growth.json"
         """The signer's open admission of a learner, and the IDs that are gone for good."""
         self.signer_state = self.etcd / "signer-state.json"

@@ -67,14 +67,9 @@ def _hint(state: State) -> EtcdHint:
         return EtcdHint.NONE if signer_of(state) is None else EtcdHint.WAITING
     if state.bootstrap_log.formed is not None:
         return EtcdHint.RUNNING
+    others = [m for m in state.node.view.members if m.capable and m.key != state.node.key]
     ledger = state.ledger
-    ready = [
-        member
-        for member in state.node.view.members
-        if member.key != state.node.key
-        and member.capable
-        and live_grant(ledger, member.key) is not None
-    ]
+    ready = [member for member in others if live_grant(ledger, member.key)]
     return EtcdHint.FORMS if len(ready) == 1 else EtcdHint.WAITING
 
 

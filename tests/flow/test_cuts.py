@@ -76,7 +76,7 @@ def knows(host):
     files.load_queue(host)
     files.load_failures(host)
     files.load_crl(host)
-    files.load_signer_statement(host)
+    files.load_statement_envelope(host)
     files.load_bootstrap_log(host)
     leaves = files.load_leaves(host)
     granted = files.load_intermediate(host)

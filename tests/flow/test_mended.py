@@ -132,7 +132,7 @@ def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(worl
     cluster = files.load_cluster(host)
     files.save_cluster(host, replace(cluster, stage=Stage.STARTING))
     host.paths.etcd_marker.write_bytes(b"{")
-    assert damage.run_with_repair(host, lambda: files.read_marker(host)) is None
+    assert damage.run_with_repair(host, lambda: files.load_marker(host)) is None
 
 
 def test_a_member_that_lost_root_and_statement_is_granted_again(world):

@@ -548,7 +548,7 @@ def answers(world, name, record):
 
 def test_a_record_that_was_not_asked_for_is_not_taken(world):
     host, node = world.host("b"), world.loaded("b")
-    mine = files.load_signer_statement(host) or b""
+    mine = files.load_statement_envelope(host) or b""
     roots = files.load_roots(host)
     foreign = signerrecord.draft(host, node, pki.root(), roots=roots)
     for raw in (b"", mine, foreign):

@@ -169,7 +169,7 @@ def test_a_damaged_record_is_had_again_from_the_roster(world):
     decide(world, "a", 1, 2, 1)
     told(world)
     before = world.host("b").paths.signing.read_bytes()
-    for damage in (b"{", files.load_signer_statement(world.host("b")) or b""):
+    for damage in (b"{", files.load_statement_envelope(world.host("b")) or b""):
         world.host("b").paths.signing.write_bytes(damage)
         world.timers("b")
         assert world.host("b").paths.signing.read_bytes() == before

@@ -257,7 +257,7 @@ def test_a_marker_that_is_far_too_large_is_told_as_a_damaged_file(fresh, size):
     host = fresh.host("a")
     host.paths.etcd_marker.parent.mkdir(parents=True)
     host.paths.etcd_marker.write_bytes(b"x" * size)
-    for load in (files.load_marker, files.read_marker):
+    for load in (files.ask_marker, files.load_marker):
         with pytest.raises(StateCorrupt) as caught:
             load(host)
         assert "marker.json" in caught.value.summary()

@@ -146,8 +146,7 @@ def _known_crls(state: State) -> list[Crl]:
     with suppress(DiskTrouble):  # the channel has no access to etcd's files
         if installed := state.host.overlay.laid(etcdconf.CRL_FILE):
             copies.append(installed.reveal())
-    bodies = (entry.body for entry in state.node.roster.entries.values())
-    copies += [body.der for body in bodies if isinstance(body, CrlRecord)]
+    copies += [body.der for body in state.node.roster.bodies(CrlRecord)]
     valid = []
     for raw in filter(None, copies):
         with suppress(PkiRejected):

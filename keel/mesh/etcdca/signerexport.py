@@ -91,7 +91,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
         now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
         files.save_restored(host, Restored(since=now, heard=(previous,)))  # not to be waited for
         signerstate.stage(host, structs.replace(state, time=now))
-        files.save_signing_record(host, raw)
+        files.save_signing_envelope(host, raw)
     _announce(host)
     return gone
 

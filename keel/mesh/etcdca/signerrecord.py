@@ -37,7 +37,7 @@ def decide(
     if authority is None or authority.certificate not in roots:
         raise Internal(f"root g{signs} is not to sign here")
     raw = draft(host, node, authority, roots=roots, direction=direction, programs=programs)
-    files.save_signing_record(host, raw)
+    files.save_signing_envelope(host, raw)
 
 
 def draft(
@@ -124,7 +124,7 @@ def follow(host: Host) -> StepResult:
     with store.locked_node(host) as node:
         newer = find_newer(State(host, node))
         if newer is not None:
-            files.save_signing_record(host, newer)
+            files.save_signing_envelope(host, newer)
         record = files.load_signing_record(host)
         if record is None or record.ed25519 != node.key:
             signerstate.discard_expired(host)
@@ -205,8 +205,8 @@ def _update_statement(host: Host, node: Node, record: SigningRecord) -> bytes:
     root = State(host).authority
     if root is None:
         raise signing.key_missing(record.signs)
-    statement = files.load_signer_statement(host)
+    statement = files.load_statement_envelope(host)
     if statement is None or dsse.reopen(SignerRecord, statement).epoch < record.epoch:
         statement = signing.sign_statement(node, root, record.epoch, signer.generations(record))
-        files.save_signer_statement(host, statement)
+        files.save_statement_envelope(host, statement)
     return statement

@@ -33,16 +33,16 @@ def make_root(host: Host, node: Node) -> None:
     authority = require_authority(host)
     if files.load_crl(host) is None:
         files.save_crl(host, crls.new_crl(authority, (), number=1, now=host.clock.now()))
-    if files.load_signer_statement(host) is None:
+    if files.load_statement_envelope(host) is None:
         named = records.Generation(number=1, root=certs.fingerprint(authority.certificate))
-        files.save_signer_statement(host, sign_statement(node, authority, 1, (named,)))
+        files.save_statement_envelope(host, sign_statement(node, authority, 1, (named,)))
 
 
 def publish_first_root(host: Host) -> Node:
     """Hold the lock, so that nobody sees the root without its roster record."""
     node = store.require(host)
     make_root(host, node)
-    return store.merge_locked(host, node, (files.load_signer_statement(host) or b"",))[0]
+    return store.merge_locked(host, node, (files.load_statement_envelope(host) or b"",))[0]
 
 
 def check_first_key(state: State) -> None:
@@ -131,7 +131,7 @@ def grant(host: Host, node: Node, raw: bytes) -> Grant:
         intermediate=line.intermediate,
         roots=_trusted_ders(host, authority),
         crl=files.load_crl(host) or b"",
-        holder=files.load_signer_statement(host) or b"",
+        holder=files.load_statement_envelope(host) or b"",
     )
 
 
@@ -220,7 +220,7 @@ def sign_record(
         members=members or tuple(member.address for member in formation.members),
         root=certs.fingerprint(authority.certificate),
         crl_number=crl.number,
-        holder=files.load_signer_statement(host) or b"",
+        holder=files.load_statement_envelope(host) or b"",
         now=host.clock.now().replace(microsecond=0),
         replaces=replaces,
     )

@@ -162,10 +162,8 @@ def candidates(state: State, answers: Answers) -> list[Candidate]:
         and stages.get(member.key) is not Stage.FORMED
     )
     return [
-        Candidate(
-            name=name, member=BootstrapMember(address=address, key=key), answers=key in stages
-        )
-        for _, address, key, name in ready
+        Candidate(name=name, member=BootstrapMember(address=at, key=key), answers=key in stages)
+        for _, at, key, name in ready
     ]
 
 
@@ -175,7 +173,7 @@ def _view(
     host, node, cluster = state.host, state.node, state.cluster
     idle = {member.key for member, answer in answers.items() if answer.stage is Stage.IDLE}
     ready = [c for c in candidates(state, answers) if c.member.key in idle or not c.answers]
-    marker = files.load_marker(host)
+    marker = files.ask_marker(host)
     started = filter(None, (cluster.formation, marker.formation if marker else None))
     return BootstrapView(
         mesh=node.mesh,
@@ -211,14 +209,11 @@ def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
         known = any(attempt.formation == record.formation for attempt in log.formations)
         if known or record.issued <= bootstraps.attempt_of(log, log.formed).reserved:
             return log
+    listed = [member for member in node.view.members if member.address in record.members]
     formed = BootstrapAttempt(
         formation=record.formation,
         nonce=record.nonce,
-        members=tuple(
-            BootstrapMember(address=member.address, key=member.key)
-            for member in node.view.members
-            if member.address in record.members
-        ),
+        members=tuple(BootstrapMember(address=m.address, key=m.key) for m in listed),
         cluster_id=record.cluster_id,
         reserved=record.issued,
         expires=record.expires,

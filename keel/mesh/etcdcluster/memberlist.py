@@ -92,13 +92,9 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
     if record is None:
         return MemberList()
     is_new = record.state is RecordState.NEW
-    return MemberList(
-        members=tuple(
-            EtcdMember(id=member_id(at, record.token) if is_new else 0, peer_urls=(peer_url(at),))
-            for at in record.members
-        ),
-        source=Source.RECORD,
-    )
+    ids = {at: member_id(at, record.token) if is_new else 0 for at in record.members}
+    members = tuple(EtcdMember(id=ids[at], peer_urls=(peer_url(at),)) for at in ids)
+    return MemberList(members=members, source=Source.RECORD)
 
 
 def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:

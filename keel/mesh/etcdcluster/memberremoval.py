@@ -263,11 +263,8 @@ def _take_out_now(host: Host, members: Sequence[ClusterMember], subject: Member)
 
 def _removed_lately(host: Host, node: Node) -> bool:
     """Whether a removal was signed lately. Its time is its author's claim, even a future one."""
-    now = host.clock.now()
-    return any(
-        isinstance(entry.body, Removal | Vote) and abs(now - entry.body.time) < SOON
-        for entry in node.roster.entries.values()
-    )
+    signed: list[Removal | Vote] = [*node.roster.bodies(Removal), *node.roster.bodies(Vote)]
+    return any(abs(host.clock.now() - body.time) < SOON for body in signed)
 
 
 def _was_capable(node: Node, key: SigningKey) -> bool:

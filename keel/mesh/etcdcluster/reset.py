@@ -231,7 +231,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
         if cluster.formation == record.formation:
             return
         new_cluster = savereceived.apply_reset(cluster, signed.record)
-        if not etcdstate.matches(files.read_marker(host), new_cluster):
+        if not etcdstate.matches(files.load_marker(host), new_cluster):
             host.units.stop(ETCD_UNIT)
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
             host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))

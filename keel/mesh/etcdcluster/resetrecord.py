@@ -107,12 +107,8 @@ def _refuse_older(
     that has yet to start it: logs of different clusters cannot be compared."""
     formation_of = {member.key: reply.formation for member, reply in answers.items()}
     formation_of[node.key] = files.load_cluster(host).formation
-    founders = {
-        m.key
-        for attempt in log.formations
-        if attempt.formation == log.formed and len(attempt.members) == 1
-        for m in attempt.members
-    }
+    resets = [a for a in log.formations if a.formation == log.formed and len(a.members) == 1]
+    founders = {attempt.members[0].key for attempt in resets}
     newer = [
         m.display
         for m in node.view.members

@@ -65,11 +65,6 @@ def restart_now(host: Host) -> Waiting | None:
     return _until_served(host, lambda: _restart(host))
 
 
-def reconnect(host: Host, node: Node) -> Waiting | None:
-    """End etcd's connections in turn, so that they are made again with the certificates on disk."""
-    return in_turn(host, node, host.overlay.end_connections)
-
-
 def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
     """Run `act`, which interrupts etcd for some seconds, once no other voter objects."""
     patience, turn = (Deadline.after(host.clock, s) for s in (SERVES_SECONDS, TURN_SECONDS))

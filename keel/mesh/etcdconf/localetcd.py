@@ -62,7 +62,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         spec_enabled=spec.etcd_enabled,
         stray=host.overlay.stray(),
         data=host.overlay.data_state(),
-        marker=files.read_marker(host),
+        marker=files.load_marker(host),
         files_current=all(host.overlay.laid(name) == raw for name, raw in wanted.items()),
         drop_in_current=host.files.read(host.paths.etcd_drop_in) == _drop_in(host, spec, node),
         unit=localetcdplan.Unit(

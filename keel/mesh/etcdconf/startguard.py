@@ -103,7 +103,7 @@ def is_awaited(
 
 def started_before(host: Host, cluster: Cluster) -> bool:
     """By the data marker or, if that was lost with the data, by a start in this boot."""
-    marker = files.read_marker(host)
+    marker = files.load_marker(host)
     return matches(marker, cluster) or host.files.exists(host.paths.etcd_loaded)
 
 
@@ -218,7 +218,7 @@ def _observe(host: Host) -> StartView:
         roots=roots,
         own=leaves.member,
         data=host.overlay.data_state(),
-        marker=files.read_marker(host),
+        marker=files.load_marker(host),
         disk_age=age.counter,
     )
 

@@ -239,9 +239,7 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
         has_self_record=member.self_record is not None,
         answer=reply.body if isinstance(reply, Answered) else None,
         why=reply.text if isinstance(reply, PeerError) else "no answer",
-        granted=frozenset(
-            line.serial for line in granted_to(ledger, member.key) if line.serial is not None
-        ),
+        granted=frozenset(line.serial for line in granted_to(ledger, member.key) if line.serial),
         granted_since=first_granted(ledger, member.key),
     )
 

@@ -51,7 +51,7 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
     crl = State(host).crl  # verified under the roots just written
     if crl is None or crl.number < checked.crl_number:
         files.save_crl(host, grant.crl)
-    files.save_signer_statement(host, grant.holder)
+    files.save_statement_envelope(host, grant.holder)
     host.files.write(
         host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate)
     )  # last: without it, all is redone
@@ -67,12 +67,12 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
         if state.raw_record != raw:  # an older copy was restored
             files.save_record(host, raw)
         return checked
-    marker, replacing = files.load_marker(host), wants_replacement(host, node.key)
+    marker, replacing = files.ask_marker(host), wants_replacement(host, node.key)
     formed = cluster.stage is Stage.FORMED
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
     if checked.statement.epoch > signer.signer_epoch(state):
-        files.save_signer_statement(host, checked.record.holder)
+        files.save_statement_envelope(host, checked.record.holder)
     files.save_record(host, raw)
     # A member ID that has served is given up only at the operator's request.
     replaced = checked.record.replaces if replacing or not formed else None

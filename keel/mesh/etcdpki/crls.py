@@ -133,12 +133,8 @@ def _find_signer(
     crl: x509.CertificateRevocationList, roots: Sequence[x509.Certificate]
 ) -> x509.Certificate:
     for root in roots:
-        public = root.public_key()
-        if (
-            isinstance(public, certs.PublicKey)
-            and root.subject.public_bytes() == crl.issuer.public_bytes()
-            and crl.is_signature_valid(public)
-        ):
+        public, named = root.public_key(), root.subject.public_bytes() == crl.issuer.public_bytes()
+        if named and isinstance(public, certs.PublicKey) and crl.is_signature_valid(public):
             return root
     raise PkiRejected(
         "crl-signer", got=crl.issuer.rfc4514_string(), expected="one of the trusted roots"

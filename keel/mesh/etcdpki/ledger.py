@@ -143,14 +143,9 @@ def unexpired_credentials(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
     """Unexpired certificates of programs and client ports, revoked ones included."""
-    return tuple(
-        line
-        for line in ledger.lines
-        if line.event is Event.CREDENTIAL
-        and line.not_after is not None
-        and line.not_after > now
-        and address in (None, line.address)
-    )
+    issued = (line for line in ledger.lines if line.event is Event.CREDENTIAL)
+    unexpired = (line for line in issued if line.not_after and line.not_after > now)
+    return tuple(line for line in unexpired if address in (None, line.address))
 
 
 def valid_credentials(

@@ -53,16 +53,12 @@ def under_way(log: BootstrapLog, removed: frozenset[SigningKey]) -> BootstrapAtt
 
 def confirm(log: BootstrapLog, *joiners: SigningKey) -> BootstrapLog:
     """Confirm the attempts of these joiners, even expired ones, unless another has begun since."""
-    return _update(
-        log, lambda attempt: attempt.joiner in joiners and not attempt.over, confirmed=True
-    )
+    return _update(log, lambda old: old.joiner in joiners and not old.over, confirmed=True)
 
 
 def cancel(log: BootstrapLog, joiner: SigningKey) -> BootstrapLog:
     """End the reservation of a joiner that never confirmed."""
-    return _update(
-        log, lambda attempt: attempt.joiner == joiner and not attempt.confirmed, over=True
-    )
+    return _update(log, lambda old: old.joiner == joiner and not old.confirmed, over=True)
 
 
 def note_given_up(log: BootstrapLog, formation: FormationId, key: SigningKey) -> BootstrapLog:
@@ -73,9 +69,7 @@ def note_given_up(log: BootstrapLog, formation: FormationId, key: SigningKey) ->
 def _update(
     log: BootstrapLog, where: Callable[[BootstrapAttempt], bool], **changes: object
 ) -> BootstrapLog:
-    attempts = tuple(
-        replace(attempt, **changes) if where(attempt) else attempt for attempt in log.formations
-    )
+    attempts = tuple(replace(old, **changes) if where(old) else old for old in log.formations)
     return replace(log, formations=attempts)
 
 

@@ -113,7 +113,7 @@ def save_crl(host: Host, der: bytes) -> None:
     host.files.write(host.paths.etcd_crl, der)
 
 
-def load_signer_statement(host: Host) -> bytes | None:
+def load_statement_envelope(host: Host) -> bytes | None:
     """The envelope of the statement that names the signer."""
     return _load_envelope(host, host.paths.signer_statement)
 
@@ -122,7 +122,7 @@ def load_statement(host: Host) -> SignerRecord | None:
     return _parse(host, host.paths.signer_statement, partial(dsse.reopen, SignerRecord))
 
 
-def save_signer_statement(host: Host, raw: bytes) -> None:
+def save_statement_envelope(host: Host, raw: bytes) -> None:
     host.files.write(host.paths.signer_statement, raw)
 
 
@@ -135,7 +135,7 @@ def load_signing_record(host: Host) -> SigningRecord | None:
     return _parse(host, host.paths.signing, partial(dsse.reopen, SigningRecord))
 
 
-def save_signing_record(host: Host, raw: bytes) -> None:
+def save_signing_envelope(host: Host, raw: bytes) -> None:
     host.files.write(host.paths.signing, raw)
 
 
@@ -289,11 +289,11 @@ def load_disk_age(host: Host) -> Lived:
     return age or Lived()
 
 
-def read_marker(host: Host) -> Marker | None:
+def load_marker(host: Host) -> Marker | None:
     return host.load(Marker, host.paths.etcd_marker)
 
 
-def load_marker(host: Host) -> Marker | None:
+def ask_marker(host: Host) -> Marker | None:
     """Read the marker through the worker: the channel has no access to etcd's data."""
     raw = host.worker(WorkerRequest.MARKER)
     return codec.read_state(Marker, host.paths.etcd_marker, raw or None)

@@ -81,7 +81,7 @@ def verified_signer(state: State) -> SigningKey | None:
 
 def is_published(host: Host, node: Node) -> bool:
     """Whether the signer's statement is in the roster, which is the last step of making a root."""
-    return files.load_signer_statement(host) in node.roster.raws.values()
+    return files.load_statement_envelope(host) in node.roster.raws.values()
 
 
 def _removed_text(node: Node, key: SigningKey) -> str:
@@ -90,8 +90,7 @@ def _removed_text(node: Node, key: SigningKey) -> str:
 
 def _claimants(node: Node) -> tuple[SigningKey, ...]:
     """The keys that signer statements in the roster name, the highest epoch first."""
-    bodies = (entry.body for entry in node.roster.entries.values())
-    claims = [(body.epoch, body.ed25519) for body in bodies if isinstance(body, SignerRecord)]
+    claims = [(body.epoch, body.ed25519) for body in node.roster.bodies(SignerRecord)]
     return tuple(dict.fromkeys(key for _, key in sorted(claims, reverse=True)))
 
 
@@ -100,11 +99,9 @@ def current_statement(state: State) -> SignerRecord | None:
     statement, record = state.statement, state.signing_record
     if record is None or (statement is not None and statement.epoch > record.epoch):
         return statement
+    named = generations(record)
     return SignerRecord(
-        mesh=record.mesh,
-        ed25519=record.ed25519,
-        epoch=record.epoch,
-        generations=generations(record),
+        mesh=record.mesh, ed25519=record.ed25519, epoch=record.epoch, generations=named
     )
 
 

@@ -31,7 +31,7 @@ def answer(host: Host, name: str) -> bytes:
         case WorkerRequest.DISK_CHECK:
             return codec.dumps(measure.check_disk(host))
         case WorkerRequest.MARKER:
-            marker = files.read_marker(host)
+            marker = files.load_marker(host)
             return b"" if marker is None else codec.dumps(marker)
         case WorkerRequest.LOG:
             return codec.dumps(salvage.inspect_data(host))

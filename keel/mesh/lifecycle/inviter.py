@@ -256,8 +256,7 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
         )
     if invite.claim is not None:
         return
-    own = [entry.body for entry in node.roster.entries.values() if entry.signer == node.key]
-    used = {body.nonce: body.name for body in own if isinstance(body, Admission)}
+    used = {a.nonce: a.name for a in node.roster.bodies(Admission) if a.admitted_by == node.key}
     if Nonce(invite.invite) in used:  # A4
         raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())

@@ -151,11 +151,7 @@ def list_names(members: Iterable[Member]) -> str:
 def name_of(roster: Roster, key: SigningKey) -> str:
     """The name of a key, also after it was removed."""
     founder = roster.founding.genesis
-    names = {
-        entry.body.ed25519: entry.body.name
-        for entry in roster.entries.values()
-        if isinstance(entry.body, Admission)
-    }
+    names = {body.ed25519: body.name for body in roster.bodies(Admission)}
     return names.get(key, founder.name if founder.ed25519 == key else key[:8])
 
 

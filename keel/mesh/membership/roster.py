@@ -13,6 +13,7 @@ import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import accumulate
+from typing import TypeVar
 
 from msgspec import Struct
 
@@ -28,6 +29,7 @@ from keel.mesh.membership.records import (
 from keel.mesh.membership.validation import Founding, VerifiedRecord, read, read_genesis
 from keel.types import MeshId, RecordHash, SigningKey
 
+T = TypeVar("T")
 MAX_BATCH = 8192  # records in one merge: a whole roster from disk fits
 MAX_KIND_BYTES = 4 << 20  # 200 members need a tenth of it, or half if each lists 128 roots
 MAX_AUTHOR_BYTES = MAX_KIND_BYTES // 4  # so that one author cannot push out the others' records
@@ -45,6 +47,9 @@ class Roster(Struct, frozen=True, kw_only=True):
     @property
     def mesh(self) -> MeshId:
         return self.founding.mesh
+
+    def bodies(self, kind: type[T]) -> list[T]:
+        return [entry.body for entry in self.entries.values() if isinstance(entry.body, kind)]
 
     @property
     def raws(self) -> Mapping[RecordHash, bytes]:

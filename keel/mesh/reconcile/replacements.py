@@ -112,7 +112,7 @@ def _drop_certificate(host: Host, damage: StateCorrupt) -> None:
 def _cluster(host: Host, _damage: StateCorrupt) -> bytes:
     """Rebuild from the record and the data marker, as FORMED: in that stage etcd never starts over
     an empty directory. A marker without its record stops the start by itself."""
-    raw, marker = files.load_record(host), files.read_marker(host)
+    raw, marker = files.load_record(host), files.load_marker(host)
     if raw is None or marker is None:
         return codec.dumps(Cluster())
     record = savereceived.parse_record(raw)

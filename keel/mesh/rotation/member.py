@@ -117,7 +117,8 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     if len(record.roots) == 1 or not (switched or record.direction is Direction.BACK):
         return None
     # A client that lacks the signing root should fail now, while there is a way back.
-    return restart.reconnect(host, node)
+    # So end the connections: they are made again with the certificates on disk.
+    return restart.in_turn(host, node, host.overlay.end_connections)
 
 
 def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:

@@ -377,12 +377,8 @@ def _lagging_members(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
 
 def _next_generation(host: Host, node: Node) -> int:
     """Above every root on this disk or in this node's records: a number is never reused."""
-    published = [
-        certs.generation_of(root)
-        for entry in node.roster.entries.values()
-        if isinstance(entry.body, SigningRecord) and entry.signer == node.key
-        for root in roots(entry.body)
-    ]
+    own = [record for record in node.roster.bodies(SigningRecord) if record.ed25519 == node.key]
+    published = [generation_of(root) for record in own for root in roots(record)]
     return 1 + max(1, *published, *_generations_on_disk(host))
 
 
