@@ -132,6 +132,9 @@ def three_hours_pass(lab: Lab) -> None:
         clock.shift_guard(lab, name, LATER)
     for name in (A, B):
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
+    # Had the hours really passed, a would have compared clocks since. Until it has, it distrusts
+    # its own, and c would wait for the five-minute timer.
+    lab.exec(A, ["systemctl", "restart", "keel-mesh-sync.service"])
 
 
 def expires(lab: Lab, name: Name) -> datetime:
