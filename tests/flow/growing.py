@@ -53,7 +53,7 @@ def grow(world: World, *names: str, rounds: int = 20) -> None:
             return
         world.timers(*names, seconds=5.0)
     raise AssertionError(
-        f"voters are {voters(world)}; {world.duty('a', 'membership')}; {world.etcd.log}"
+        f"voters are {voters(world)}; {world.tend_step('a', 'membership')}; {world.etcd.log}"
     )
 
 
@@ -80,3 +80,27 @@ def learners(world: World) -> list[str]:
 
 def waits_for_nothing(world: World, *names: str) -> bool:
     return all(status_of(world, name).waiting == () for name in names)
+
+
+def days(world: World, count: float) -> None:
+    """Time passes, and nobody does anything."""
+    world.net.clock.leap(count * 86400)
+    world.net.clock.sleep(30)
+
+
+@arranged
+def four_voters(scratch: Path) -> World:
+    world = three_voters(scratch)
+    world.join("d", world.invite("a"))
+    grow(world, *"abcd")
+    return world
+
+
+@arranged
+def five_voters(scratch: Path) -> World:
+    made = three_voters(scratch)
+    for last in "de":
+        made.join(last, made.invite("a"))
+        grow(made, *"abcde"[: 1 + "abcde".index(last)])
+    made.timers()
+    return made

@@ -9,6 +9,7 @@ from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files
 from keel.mesh.node import store
 from tests.flow.arranged import arranged
+from tests.flow.growing import voters
 from tests.flow.held import crl
 from tests.flow.kill import Story
 from tests.flow.removing import sign
@@ -90,9 +91,7 @@ def c_left(world: World) -> None:
     assert not host.paths.etcd.exists()
     assert not host.paths.etcd_data.exists()
     assert world.peers("c") == set()
-    (cluster,) = world.etcd.births()
-    wanted = {f"keel-{world.loaded(name).address.packed.hex()}" for name in "ab"}
-    assert {one.name for one in cluster.voters()} == wanted
+    assert voters(world) == "ab"
     assert world.formed("ab")
     assert world.agree("ab")
     granted = [
@@ -127,9 +126,7 @@ def remember_again(world: World) -> None:
 
 def expelled(world: World) -> None:
     gone("c", "a", "b")(world)
-    (cluster,) = world.etcd.births()
-    wanted = {f"keel-{world.loaded(name).address.packed.hex()}" for name in "ab"}
-    assert {one.name for one in cluster.voters()} == wanted
+    assert voters(world) == "ab"
     assert world.formed("ab")
     revoked(world)
 

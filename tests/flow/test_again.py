@@ -7,8 +7,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.etcdcluster.quorumpolicy import Override
-from tests.flow.arranged import arranged
-from tests.flow.growing import grow, learners, off, the_cluster, three_voters
+from tests.flow.growing import four_voters, grow, learners, off, the_cluster, three_voters
 from tests.flow.world import SPEC
 from tests.raises import raises
 
@@ -32,10 +31,6 @@ def anew(world, name):
         unit.enabled = unit.masked = False
     spec(world, name, name)
     node.power_on()
-
-
-def joins(world, name, inviter="a"):
-    world.admit(name, inviter)
 
 
 def removed(world):
@@ -64,7 +59,7 @@ def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
     old = world.loaded("c").address
     gone(world)
     anew(world, "c")
-    joins(world, "c")
+    world.admit("c")
     world.timers("a", "c", rounds=3)
     if not world.net.nodes["b"].alive:
         assert learners(world) == []  # no quorum: it waits, and the old one is still listed
@@ -78,21 +73,13 @@ def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
     assert world.agree("abc")
 
 
-@arranged
-def four_voters(scratch):
-    world = three_voters(scratch)
-    joins(world, "d")
-    grow(world, *"abcd")
-    return world
-
-
 def test_one_that_was_off_for_all_of_it_takes_both_in_turn(tmp_path):
     world = four_voters(tmp_path)
     off(world, "d")
     world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
     world.settle()
     anew(world, "c")
-    joins(world, "c", "b")
+    world.admit("c", "b")
     world.timers(*"abc", rounds=3)
     world.boot("d")
     grow(world, *"abcd")
@@ -106,7 +93,7 @@ def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
     world = three_voters(tmp_path)
     removed(world)
     spec(world, "d", "c")
-    joins(world, "d")
+    world.admit("d")
     grow(world, "a", "b", "d")
     world.timers(rounds=2)
     old, new = world.loaded("c"), world.loaded("d")
@@ -122,11 +109,11 @@ def test_one_that_was_installed_again_and_not_removed_is_told_to_remove_it_first
     world = three_voters(tmp_path)
     anew(world, "c")
     with raises(Refused, "join-name") as refused:
-        joins(world, "c")
+        world.admit("c")
     assert "`keel mesh remove c`" in refused.value.remedy()
     world.remove("a", "c")
     world.settle()
-    joins(world, "c")
+    world.admit("c")
     grow(world, *"abc")
     world.timers()
     assert world.agree("abc")

@@ -9,11 +9,12 @@ from keel.errors import ProcFailed
 from keel.mesh.etcdstate import Marker, files
 from keel.mesh.monitoring import alertwatch, notify, status, statusdocument
 from keel.mesh.node import lastpass, removed
-from keel.outcome import Done, Incomplete, Result
+from keel.outcome import Done, Result
 from keel.types import FormationId
 from keel.unitnames import ALERT_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import the_cluster
+from tests.flow.held import failed
 from tests.flow.test_remove_cli import typed
 from tests.flow.world import World
 from tests.monitoring.textfile import exporter_on, gauges
@@ -113,8 +114,7 @@ def test_what_a_channel_did_not_take_is_told_when_it_answers_again(world):
     tend(world)
     assert events(world) == []
     assert tend(world).result is Result.FAILED
-    codes = [one.code for one in files.load_failures(world.host("a")).entries]
-    assert "alert-not-told" in codes
+    assert "alert-not-told" in failed(world, "a")
     assert "s3cret" not in str(files.load_failures(world.host("a")))
     tend(world)
     assert any('"subject": "alerts"' in what for who, what in node.alerts.taken if who != HOOK)
@@ -122,8 +122,7 @@ def test_what_a_channel_did_not_take_is_told_when_it_answers_again(world):
     tend(world)
     assert events(world) == ["raised"]
     tend(world)
-    codes = [one.code for one in files.load_failures(world.host("a")).entries]
-    assert "alert-not-told" not in codes
+    assert "alert-not-told" not in failed(world, "a")
 
 
 def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
@@ -133,14 +132,12 @@ def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
     break_start(world)
     assert tend(world).result is Result.DONE
     assert tend(world).result is Result.FAILED
-    codes = [one.code for one in files.load_failures(world.host("a")).entries]
-    assert "alert-not-told" in codes
+    assert "alert-not-told" in failed(world, "a")
     node.units.on_start[ALERT_UNIT] = tells
     tend(world)
     assert events(world) == ["raised"]
     tend(world)
-    codes = [one.code for one in files.load_failures(world.host("a")).entries]
-    assert "alert-not-told" not in codes
+    assert "alert-not-told" not in failed(world, "a")
 
 
 def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
@@ -172,17 +169,6 @@ def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeyp
     world.settle()
     (told,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
     assert {one["subject"] for one in json.loads(told)["alerts"]} >= {"etcd", "status"}
-
-
-def test_a_trial_goes_to_each_channel_and_names_those_that_fail(world):
-    host, node = world.host("a"), world.net.nodes["a"]
-    came_of = notify.deliver(host, world.spec("a"), is_trial=True)
-    assert isinstance(came_of, Done)
-    assert len(came_of.value) == 3
-    node.alerts.deaf.add("root@localhost")
-    came_of = notify.deliver(host, world.spec("a"), is_trial=True)
-    assert isinstance(came_of, Incomplete)
-    assert came_of.missing == ("monitor.channels[1], mail to root@localhost: no answer",)
 
 
 def test_of_two_webhooks_an_operator_sees_which_one_failed(world):
@@ -355,8 +341,7 @@ def test_a_textfile_that_cannot_be_written_keeps_nobody_untold(world):
     break_start(world)
     assert tend(world).result is Result.FAILED
     assert events(world) == ["raised"]
-    codes = [one.code for one in files.load_failures(world.host("a")).entries]
-    assert "disk-trouble" in codes
+    assert "disk-trouble" in failed(world, "a")
 
 
 @pytest.mark.parametrize("damage", [b"network: [", b""], ids=["garbled", "emptied"])

@@ -21,18 +21,14 @@ from keel.mesh.node import store
 from keel.outcome import Result
 from keel.ports import Completed
 from keel.types import LOCALHOST
-from tests.flow.world import World
+from tests.flow.arranged import given
+from tests.flow.growing import three_in_a_cluster
 from tests.raises import raises
 
 DAY = 24 * 3600.0
 
 
-@pytest.fixture
-def world(tmp_path):
-    made = World(tmp_path)
-    made.cluster("abc")
-    made.settle()
-    return made
+world = given(three_in_a_cluster)
 
 
 def taken(world, name="a"):

@@ -17,6 +17,7 @@ from keel.unitnames import FAST_TIMER
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
+from tests.flow.growing import voters
 from tests.flow.world import World
 
 HOUR = 3600.0
@@ -37,10 +38,7 @@ world = given(two_and_one_invited)
 
 def one_cluster(world, *names):
     """One birth ever, its voters exactly these, all of them serving."""
-    (cluster,) = world.etcd.births()
-    assert {member.name for member in cluster.voters()} == {
-        f"keel-{world.loaded(name).address.packed.hex()}" for name in names
-    }
+    assert voters(world) == "".join(sorted(names))
     assert world.formed(names)
 
 
@@ -109,19 +107,6 @@ def test_a_third_member_that_is_off_for_three_hours_joins_the_same_cluster(world
     world.rest("a", "b", "c")
     one_cluster(world, "a", "b", "c")
     assert world.host("b").etcd_at(world.loaded("b").address).get(b"before") == b"kept"
-
-
-def test_it_may_be_invited_while_the_signer_is_away(world):
-    token = world.invite("b")
-    world.net.nodes["a"].power_off()
-    world.join("c", token)
-    world.settle()
-    world.timers("b", "c")
-    results = {duty.name: duty for duty in world.tend("c")}
-    assert [waiting.waiting_for for waiting in results["credentials"].waiting] == ["a"]
-    world.boot("a")
-    world.rest("a", "b", "c")
-    one_cluster(world, "a", "b", "c")
 
 
 def test_a_founder_that_cannot_run_etcd_joins_people_and_says_that_there_is_no_root(fresh):

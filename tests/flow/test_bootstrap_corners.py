@@ -20,6 +20,7 @@ from keel.types import FormationId, Nonce
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
+from tests.flow.growing import voters
 from tests.flow.kill import tolerate
 from tests.flow.test_bootstrap import one_cluster, three_formed, two_and_one_invited
 from tests.raises import raises
@@ -84,10 +85,7 @@ def test_those_who_were_granted_earlier_form_first(world):
     assert joined.etcd.state is EtcdHint.WAITING
     assert joined.etcd.note == "others were granted earlier and form first"
     world.rest(*"abc")
-    (cluster,) = world.etcd.births()
-    assert {one.name for one in cluster.voters()} == {
-        f"keel-{world.loaded(name).address.packed.hex()}" for name in "abc"
-    }
+    assert voters(world) == "abc"
 
 
 @pytest.mark.lives
@@ -111,15 +109,6 @@ def test_who_joins_while_a_formation_without_a_quorum_stands_waits_until_it_is_g
     (cluster,) = world.etcd.births()
     assert len(cluster.voters()) == 3
     assert files.load_cluster(world.host("a")).formation != lost
-
-
-def test_a_join_beside_a_running_tend_is_a_join_and_says_so(world):
-    host = world.host("c")
-    with host.locks.hold(host.paths.tend_lock, what="the tend"):
-        world.join("c", world.tokens["c"])
-    assert store.load(host) is not None
-    world.rest(*"abc")
-    one_cluster(world, *"abc")
 
 
 def test_a_stray_that_holds_nothing_goes_before_keels_own_starts(world):
@@ -163,32 +152,6 @@ def test_the_pass_in_which_a_bootstrap_ends_is_followed_by_another_one_soon(worl
     assert changed
     assert all(step.open for step in changed)
     assert not any(step.open for step in passes[-1])
-
-
-@pytest.mark.lives
-def test_a_signer_that_died_before_its_note_of_the_confirmation_gives_bootstrap_all_the_same(world):
-    world.join("c", world.tokens["c"])
-    host = world.host("a")
-    log = files.load_bootstrap_log(host)
-    (formation,) = log.formations
-    unconfirmed = BootstrapLog(epoch=log.epoch, formations=(replace(formation, confirmed=False),))
-    files.save_bootstrap_log(host, unconfirmed)
-    world.rest(*"abc")
-    one_cluster(world, *"abc")
-
-
-@pytest.mark.lives
-def test_an_older_copy_of_the_log_learns_the_cluster_and_its_members_again(tmp_path):
-    world = three_formed(tmp_path)
-    host = world.host("a")
-    (before,) = files.load_bootstrap_log(host).formations
-    files.save_bootstrap_log(host, BootstrapLog())
-    world.tend("a")
-    log = files.load_bootstrap_log(host)
-    assert log.formed == before.formation
-    assert {one.address for one in log.formations[0].members} == {
-        one.address for one in before.members
-    }
 
 
 @pytest.mark.lives

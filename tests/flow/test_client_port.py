@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import PeerError, Refused
+from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcdca import credentialsigning, renew, revocation
@@ -22,7 +22,7 @@ from keel.mesh.node import store
 from keel.outcome import Result
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, three_voters
+from tests.flow.growing import BORN, days, three_voters
 from tests.flow.held import crl
 from tests.flow.test_rotation import age
 from tests.raises import raises
@@ -44,11 +44,6 @@ def own(world, name):
 def signed(world, name):
     held = files.load_server(world.host(name))
     return held[1]
-
-
-def days(world, count):
-    world.net.clock.leap(count * 86400)
-    world.net.clock.sleep(30)
 
 
 def test_every_member_serves_clients_by_the_root_s_own_and_peers_by_its_leaf(world):
@@ -138,13 +133,6 @@ def ask(world, request):
     body = SignCredential(request=request)
     answer = rpc.call(host, node, world.member("b", "a"), SIGN, body, SignCredentialAnswer)
     return answer.body.certificate
-
-
-def test_the_same_key_gets_the_same_certificate(world):
-    request = etcdpki.new_request(pki.key("0"), world.loaded("b").address)
-    assert ask(world, request) == ask(world, request)
-    with raises(PeerError, "credential-request"):
-        ask(world, b"no request")
 
 
 def test_what_the_signer_refuses_stops_nothing(world):

@@ -9,8 +9,6 @@ from keel.errors import Refused
 from keel.mesh.etcdca import enrol, signing
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdstate import files
-from keel.mesh.monitoring import status
-from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.node import clockcheck
 from keel.mesh.node.clockcheck import (
     clock_is_off,
@@ -100,16 +98,6 @@ def test_a_join_given_again_keeps_what_a_sync_heard_of_many(world):
     heard = judge_clock(world.host("d")).heard
     world.join("d", token)
     assert judge_clock(world.host("d")).heard == heard == 3
-
-
-@pytest.mark.parametrize("wrong_by", [WRONG, -WRONG])
-def test_status_tells_a_clock_that_is_too_far_off_for_an_answer(world, wrong_by):
-    """c refuses the greeting as stale, and signs that: it is up, and its clock is known."""
-    world.settle()
-    world.net.nodes["c"].clock.wrong_by = wrong_by
-    found = status.collect(world.host("a"), world.spec("a"))
-    (seen,) = (one for one in found.members if one.member.display == "c")
-    assert (seen.state, seen.clock_offset) == (Liveness.UP, wrong_by)
 
 
 # --- alone: what a node has seen

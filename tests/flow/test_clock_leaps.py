@@ -18,6 +18,7 @@ from keel.ports import WgPeerState
 from keel.types import WgKey
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
+from tests.flow.test_bootstrap import two_and_one_invited
 from tests.flow.world import World
 from tests.records import replace
 
@@ -25,15 +26,7 @@ YEARS = timedelta(days=3650)
 LEAPS = {"1970": datetime(1970, 1, 1, tzinfo=UTC) - datetime(2026, 1, 1, tzinfo=UTC), "+10y": YEARS}
 
 
-@given
-@arranged
-def pair(scratch):
-    """Two members, the first the signer; c holds a token."""
-    world = World(scratch)
-    world.mesh("ab", spare="c")
-    world.timers("a", "b")
-    world.tokens["c"] = world.invite("a")
-    return world
+pair = given(two_and_one_invited)
 
 
 def leap(world, by, *names):

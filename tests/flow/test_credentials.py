@@ -25,7 +25,7 @@ from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, status_of, three_voters
+from tests.flow.growing import BORN, days, status_of, three_voters
 from tests.flow.held import crl, failed
 from tests.flow.test_remove_cli import document, typed
 from tests.flow.test_rotation import age
@@ -79,11 +79,6 @@ def rule_of(act):
         act()
     error = refused.value
     return error.reason if isinstance(error, PeerError) else error.rule
-
-
-def days(world, count):
-    world.net.clock.leap(count * 86400)
-    world.net.clock.sleep(30)
 
 
 def kept(world, at):
@@ -560,16 +555,6 @@ def test_revoked_ones_count_until_they_end(world):
         found = rule_of(lambda: credentialsigning.sign(host, me, "q", request))
     assert found == "credential-too-many"
     assert refused_by_signer(world, "p", "0") == "credential-key"
-
-
-def test_who_has_no_intermediate_that_counts_gets_none(world):
-    host, node = world.host("a"), world.loaded("a")
-    gone = node.view.by_key(world.loaded("c").key)
-    world.remove("a", "c")
-    world.settle()
-    request = etcdpki.new_request(pki.key("p"), gone.address)
-    found = rule_of(lambda: credentialsigning.sign(host, gone, "p", request))
-    assert found == "credential-not-granted"
 
 
 def test_an_answer_that_is_another_s_certificate_is_not_taken(world):

@@ -16,6 +16,7 @@ from keel.outcome import Incomplete
 from keel.spec.model import Overlay
 from keel.types import Capability, Mode
 from tests.flow.arranged import arranged, given
+from tests.flow.test_pending_change import seen
 from tests.flow.world import World
 
 
@@ -133,21 +134,16 @@ def spoil(world, damage):
     damage(world.net.nodes["a"].paths.spec)
 
 
-def seen(world):
-    (device,) = world.net.nodes["a"].wireguard.devices.values()
-    return device.port, device.mtu, world.peers("a")
-
-
 @damages
 def test_it_syncs_answers_and_boots_as_before(world, damage):
-    before = seen(world)
+    before = seen(world, "a")
     spoil(world, damage)
     world.timers()
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.timers()
     assert world.refused == []
-    assert seen(world) == before
+    assert seen(world, "a") == before
     told = world.member("c", "a")
     assert told.capability is Capability.ETCD
     others = store.others(world.loaded("c"))
@@ -157,16 +153,16 @@ def test_it_syncs_answers_and_boots_as_before(world, damage):
 @damages
 @pytest.mark.parametrize("by_hand", [False, True], ids=["by its timer", "by hand"])
 def test_an_open_window_is_undone(world, damage, by_hand):
-    before = seen(world)
+    before = seen(world, "a")
     world.net.nodes["a"].machine.sessions = (world.loaded("b").address,)
     assert isinstance(world.remove("a", "b"), Incomplete)
-    assert seen(world) != before
+    assert seen(world, "a") != before
     spoil(world, damage)
     if by_hand:
         assert world.undo("a").changed
     else:
         world.net.clock.sleep(121)
-    assert seen(world) == before
+    assert seen(world, "a") == before
 
 
 def test_an_open_window_is_confirmed(world):
@@ -187,10 +183,10 @@ def test_status_says_so(world, damage):
 @damages
 def test_what_goes_by_the_spec_alone_waits_until_it_is_mended(world, damage):
     spoil(world, damage)
-    before = seen(world)
+    before = seen(world, "a")
     with pytest.raises(SpecError):
         apply.apply(world.host("a"))
-    assert seen(world) == before
+    assert seen(world, "a") == before
     with pytest.raises(SpecError):
         specfile.set_etcd(world.host("a"), Overlay.ENABLED)
 

@@ -10,17 +10,8 @@ from keel.mesh.etcdcluster import memberplace
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import setaside
 from tests.fakes.etcd import UNIT
-from tests.flow.arranged import arranged, given
-from tests.flow.world import World
-
-
-@arranged
-def three_voters(scratch):
-    made = World(scratch)
-    made.cluster("abc")
-    made.tends("abc", rounds=1)
-    return made
-
+from tests.flow.arranged import given
+from tests.flow.growing import three_voters
 
 world = given(three_voters)
 

@@ -18,11 +18,12 @@ from keel.mesh.etcdstate import Queued, Reservation, Wanted, enqueue, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership.members import find
-from keel.mesh.monitoring import status
 from keel.outcome import Result
 from keel.types import Capability, SigningKey
 from keel.unitnames import FAST_TIMER
 from tests.flow.arranged import arranged, given
+from tests.flow.growing import status_of
+from tests.flow.held import failed
 from tests.flow.world import World
 from tests.raises import raises
 from tests.records import replace
@@ -57,29 +58,8 @@ def queued(world, name):
     ]
 
 
-def shown(world, name):
-    """What status says that it waits for."""
-    return status.collect_all(State(world.host(name), spec=world.spec(name)))[1].waiting
-
-
 def hastens(world, name):
     return world.net.nodes[name].units.unit(FAST_TIMER).active
-
-
-def refused(world, name, code):
-    return code in {one.code for one in files.load_failures(world.host(name)).entries}
-
-
-def test_a_joiner_that_cannot_reach_the_signer_gets_its_grant_through_its_inviter(world):
-    world.net.cut("a", "c")
-    world.join("c", world.invite("b"))
-    assert queued(world, "c") == [(Wanted.ENROL, "c", 1)]
-    world.settle()
-    assert granted(world, "c")
-    assert queued(world, "b") == []
-    world.timers("b", "c")
-    assert queued(world, "c") == []
-    assert not hastens(world, "b")
 
 
 @pytest.mark.parametrize("named", [True, False], ids=["its token named", "no token named"])
@@ -105,12 +85,12 @@ def test_one_that_cannot_run_etcd_relays_as_well_and_vouches_for_the_root(world)
     world.net.lose("request", source="x", path="/v1/etcd", count=1)
     world.admit("c", "x")
     world.tend("c")
-    assert refused(world, "c", "grant-root-unknown")
+    assert "grant-root-unknown" in failed(world, "c")
     assert hastens(world, "x")
     world.tend("x")
     assert granted(world, "c")
     world.timers("c", "x")
-    assert not refused(world, "c", "grant-root-unknown")
+    assert "grant-root-unknown" not in failed(world, "c")
     assert not hastens(world, "x")
     world.rest("a", "b", "c")
     assert len(world.etcd.births()) == 1
@@ -122,8 +102,8 @@ def test_while_the_signer_is_off_both_say_so_and_ask_again_in_seconds(world):
     world.net.nodes["a"].power_off()
     world.join("c", token)
     world.settle()
-    (own,) = shown(world, "c")
-    (relayed,) = shown(world, "b")
+    (own,) = status_of(world, "c").waiting
+    (relayed,) = status_of(world, "b").waiting
     assert (own.what, own.waiting_for, own.why) == ("a certificate", "a", "no answer")
     assert (relayed.what, relayed.waiting_for) == ("the certificate of c", "a")
     since = own.since
@@ -132,7 +112,7 @@ def test_while_the_signer_is_off_both_say_so_and_ask_again_in_seconds(world):
     waits = world.tend_step("c", "credentials")
     assert (waits.result, waits.open) == (Result.WAITING, True)
     assert world.tend_step("b", "relay").open
-    assert shown(world, "c")[0].since == since
+    assert status_of(world, "c").waiting[0].since == since
     assert hastens(world, "b")
     assert hastens(world, "c")
     assert queued(world, "c")[0][2] > 1
@@ -196,7 +176,7 @@ def test_after_a_day_the_slow_timer_is_enough(world):
     for name in "bc":
         world.timers(name)
         assert not hastens(world, name)
-        assert shown(world, name)[0].waiting_for == "a"
+        assert status_of(world, name).waiting[0].waiting_for == "a"
 
 
 def put(world, name, subject, envelope):

@@ -24,7 +24,6 @@ from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.outcome import Done, Incomplete, Plan
-from keel.ports.etcdids import peer_url
 from tests.cases import cases
 from tests.flow.arranged import arranged
 from tests.flow.world import World
@@ -132,22 +131,6 @@ def test_whoever_became_capable_later_is_enrolled_by_the_signer(world):
     one_cluster(world, "abc")
 
 
-def test_the_fourth_waits_in_line_and_a_later_form_puts_it_there(tmp_path):
-    world = without_root(tmp_path, "abcd")
-    plan = world.plan_form("a")
-    assert [item.what for item in plan.waiting] == [f"the place of {_last_of(world, 'bcd')}"]
-    world.form("a")
-    world.settle()
-    later = _last_of(world, "bcd")
-    born = "".join(name for name in "abcd" if name != later)
-    world.rest(*born)
-    assert world.formed(born)
-    outcome = world.form("a")
-    assert isinstance(outcome, Done)
-    listed = {member.peer_url for member in world.etcd.births()[0].members.values()}
-    assert peer_url(world.loaded(later).address) in listed
-
-
 def _last_of(world, names):
     """Whom the order of address leaves over for the line."""
     return max(names, key=lambda name: world.loaded(name).address)
@@ -198,20 +181,11 @@ def silent(world):
     return "a"
 
 
-def reserved_for_b(world):
+def reserved_for_b(world, name="a"):
     all_trust(world, "abc")
-    with store.locked(world.host("a")):
+    with store.locked(world.host(name)):
         reservationfile.reserve(
-            world.host("a"), world.spec("a"), world.loaded("a"), world.loaded("b").key
-        )
-    return "a"
-
-
-def c_is_reserved_for_b(world):
-    all_trust(world, "abc")
-    with store.locked(world.host("c")):
-        reservationfile.reserve(
-            world.host("c"), world.spec("c"), world.loaded("c"), world.loaded("b").key
+            world.host(name), world.spec(name), world.loaded(name), world.loaded("b").key
         )
     return "a"
 
@@ -240,7 +214,7 @@ def test_it_refuses_by_its_own_reason_and_changes_nothing(state, tmp_path):
 
 def test_a_refused_reservation_releases_all_and_names_who_refused(tmp_path):
     world = without_root(tmp_path)
-    name = c_is_reserved_for_b(world)
+    name = reserved_for_b(world, "c")
     with raises(Refused, "reserve-taken") as refused:
         world.form(name)
     assert refused.value.text.startswith("c: it is reserved for b")

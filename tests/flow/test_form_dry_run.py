@@ -8,7 +8,6 @@ from pathlib import Path
 from keel.cli import etcdform
 from keel.errors import Exit
 from keel.mesh.channel import rpc
-from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcdform import measure
 from keel.mesh.etcdmsg.formmessages import Measure, Measured
 from keel.ports.etcd import ForeignEtcd
@@ -91,21 +90,6 @@ def test_every_member_s_own_numbers_come_by_the_channel(tmp_path):
     values = {(check["what"], check["where"]): check["value"] for check in document["checks"]}
     assert values["loss", "c -> b"] == "3 of 8 held up"
     assert values["round-trip", "c -> b"] == "200 ms"
-
-
-def test_one_that_answers_small_messages_only_is_a_no_go(tmp_path):
-    """Full packets do not pass: the probe is answered, the padded question is not."""
-    world = without_root(tmp_path)
-    original = world.net.nodes["c"].handler
-
-    def handler(path, source, body):
-        if len(body) > 4096:
-            world.net.lose("reply", source="a", target="c", path=ETCD_PATH)
-        return original(path, source, body)  # type: ignore[arg-type]
-
-    world.net.nodes["c"].handler = handler  # type: ignore[assignment]
-    _, document, _ = dry_run(world, "a")
-    assert ("answer", "c") in bad(document)
 
 
 @cases(

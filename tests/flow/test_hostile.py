@@ -21,23 +21,13 @@ from keel.mesh.membership import dsse, members, roster
 from keel.mesh.membership.truststore import with_block
 from keel.mesh.node import store
 from keel.types import Endpoint
-from tests.flow.arranged import arranged, given
+from tests.flow.arranged import given
 from tests.flow.held import says
-from tests.flow.world import World
+from tests.flow.test_pending_change import three_members
 from tests.raises import raises
 from tests.records import replace
 
 SILENT_SECONDS = 3600.0
-
-
-@arranged
-def three_members(scratch):
-    """a founded a mesh, b and c are in it; b is the hostile one."""
-    made = World(scratch)
-    made.mesh("abc", mode="cloud")
-    for name in "abc":
-        made.sync(name)
-    return made
 
 
 world = given(three_members)
@@ -49,16 +39,6 @@ def tell(world, teller, listener, *records):
     member = members.find(node.view, listener)
     ask = RosterRequest(digest=roster.digest(node.roster), records=records)
     rpc.call(world.host(teller), node, member, exchange.ROSTER, ask, RosterAnswer)
-
-
-def said(world, name, *endpoints):
-    """A self record with these endpoints, signed by that member."""
-    return says(world, name, endpoints=endpoints)
-
-
-def replaced_key(world, name, wireguard):
-    """A self record that says that the member has this WireGuard key now."""
-    return says(world, name, wireguard=wireguard)
 
 
 def inside(world):
@@ -80,7 +60,12 @@ NOWHERE = {
 def test_endpoints_that_no_packet_should_go_to_are_left_out_and_stop_no_sync(world, endpoint):
     bad = endpoint or inside(world)
     good = world.net.nodes["b"].endpoint(51820)
-    tell(world, "b", "a", said(world, "b", bad, replace(bad, port=7), good, replace(good, port=9)))
+    tell(
+        world,
+        "b",
+        "a",
+        says(world, "b", endpoints=(bad, replace(bad, port=7), good, replace(good, port=9))),
+    )
     world.net.nodes["b"].power_off()
     tried = set()
     for _ in range(4):
@@ -122,7 +107,7 @@ def test_a_member_that_takes_an_invites_key_later_stops_no_sync(world):
     world.settle()
     wireguard = _take_key_of_invite(world, joiner, token.invite)
     with pytest.raises(PeerError):  # a looks for it under the new key at once
-        tell(world, "d", "a", replaced_key(world, "d", wireguard))
+        tell(world, "d", "a", says(world, "d", wireguard=wireguard))
     world.sync("a")
     assert world.loaded("d").address in world.peers("a")
     assert world.loaded("c").address in world.peers("a")

@@ -9,14 +9,13 @@ from msgspec.structs import force_setattr
 from keel.cli import status
 from keel.errors import PeerError, Refused
 from keel.mesh import etcd
-from keel.mesh.etcdca import enrol, revocation, signing, stalesigner
+from keel.mesh.etcdca import enrol, signing, stalesigner
 from keel.mesh.etcdca.healthprobe import probe_capable
 from keel.mesh.etcdca.signing import MAX_UNEXPIRED
 from keel.mesh.etcdcluster import diskage
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import signer_of
@@ -28,6 +27,7 @@ from keel.mesh.node import store
 from keel.types import EtcdMemberId, Fingerprint, Secret
 from tests.flow import growing
 from tests.flow.held import says
+from tests.flow.test_revoke import revoke
 from tests.flow.world import World
 from tests.records import replace
 
@@ -176,16 +176,10 @@ def test_enrolments_in_a_loop_end_and_the_ledger_stays_small(world):
     assert reasons == ["enrolment-too-many"] * 5
     ledger = files.load_ledger(world.host("a"))
     assert len(granted_to(ledger, node.key)) == MAX_UNEXPIRED
-    number = revoke_b(world)
+    number = revoke(world, "b")
     assert number == 2
     world.timers()
     assert _crl_number(world) == 2
-
-
-def revoke_b(world):
-    host, key = world.host("a"), world.loaded("b").key
-    with store.locked(host):
-        return revocation.revoke(host, world.loaded("a"), key, Reason.KEY_COMPROMISE)
 
 
 def test_who_calls_itself_the_signer_keeps_no_joiner_from_its_grant(fresh):

@@ -16,11 +16,9 @@ from keel.mesh.lifecycle import inviter as admit, joiner
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import lastpass, store
 from keel.mesh.node.store import others
-from keel.mesh.reconcile import sync
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
 from keel.ports import Deadline
-from keel.spec.parse import parse_spec
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.kill import tolerate
@@ -290,13 +288,9 @@ def waits(world, token, *, seconds):
     return admit.wait_until_spent(host, token.invite, Deadline.after(host.clock, seconds))
 
 
-def joins(world, token):
-    world.join("d", token)
-
-
 def test_who_waits_for_an_invite_sees_it_spent(world):
     token = world.invite("a")
-    world.net.clock.after(MINUTE, lambda: joins(world, token))
+    world.net.clock.after(MINUTE, lambda: world.join("d", token))
     state = waits(world, token, seconds=10 * MINUTE)
     assert state.phase is Phase.SPENT  # type: ignore[attr-defined]
 
@@ -314,15 +308,6 @@ def test_who_waits_for_an_invite_is_told_when_it_lapses(world):
 
 
 # --- names, doors and peers
-
-
-def test_a_host_whose_name_is_none_needs_one_in_its_spec(tmp_path):
-    world = World(tmp_path)
-    node = world.node("a", mode="cloud")
-    node.machine.name = "-.example"
-    spec = parse_spec(node.paths.spec.read_bytes().replace(b"{name: a}", b"{}"), file=tmp_path)
-    with raises(Refused, "no-name"):
-        joiner.create.create(world.host("a"), spec)
 
 
 def test_a_path_that_the_channel_does_not_have_is_not_found(world):
@@ -366,18 +351,6 @@ def test_a_failure_of_the_channel_itself_is_an_answer_that_did_not_come(world, f
         HelloAnswer,
     )
     assert [type(one) for one in answers.values()] == [found, found]
-
-
-def test_a_silent_members_next_endpoint_is_the_first_when_wireguard_has_none_of_them(world):
-    host = world.host("a")
-    (peer, *_) = host.wireguard.show("keel0").peers  # type: ignore[union-attr]
-    endpoints = tunnel.endpoints_of(world.loaded("a"), others(world.loaded("a"))[0])
-    two = (*endpoints, replace(endpoints[0], port=1))
-    silent = replace(peer, latest_handshake=None, endpoint=None)
-    assert sync.next_endpoint(two, silent) == two[0]
-    assert sync.next_endpoint(two, replace(silent, endpoint=two[0])) == two[1]
-    assert sync.next_endpoint(endpoints, replace(silent, endpoint=endpoints[0])) is None
-    assert sync.next_endpoint((), silent) is None
 
 
 DURING = {

@@ -353,10 +353,7 @@ def members_are(*names):
 
 def one_cluster(world):
     members_are("a", "b", "c")(world)
-    (cluster,) = world.etcd.births()
-    assert {member.name for member in cluster.voters()} == {
-        f"keel-{world.loaded(name).address.packed.hex()}" for name in "abc"
-    }
+    assert voters(world) == "abc"
     assert world.formed("abc")
 
 

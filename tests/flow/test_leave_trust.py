@@ -11,16 +11,9 @@ from keel.mesh.lifecycle import leave
 from keel.mesh.node import store
 from keel.mesh.wireguard.firewall import DELETE_TABLE
 from keel.unitnames import CHANNEL_SOCKET, FAST_TIMER, MESH_UNIT, PASSES, PULLED_IN, TIMERS
-from tests.flow.arranged import arranged
-from tests.flow.world import World
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.test_pending_change import mesh_of
 from tests.raises import raises
-
-
-def mesh_of(world, names, *, mode="cloud"):
-    world.mesh(names, mode=mode)
-    for name in names:
-        world.sync(name)
-        world.settle()
 
 
 def test_who_is_alone_leaves_without_a_word(world):
@@ -28,18 +21,6 @@ def test_who_is_alone_leaves_without_a_word(world):
     left = world.leave("a")
     assert (left.told, left.not_told) == ((), ())
     assert store.load(world.host("a")) is None
-
-
-def test_a_leave_that_was_cut_off_goes_on_and_signs_nothing_twice(world):
-    mesh_of(world, "ab")
-    node = world.net.nodes["b"]
-    node.effects.crash_on = lambda text: text.startswith("post ")
-    assert node.dies(lambda: world.leave("b"))
-    node.new_life()
-    signed = world.loaded("b").view.removed
-    assert len(signed) == 1
-    assert world.leave("b").told == ("a",)
-    assert world.loaded("a").view.removed == signed
 
 
 def test_who_leaves_gives_tcp_back_to_the_kernel(world):
@@ -55,16 +36,8 @@ def voters(world):
     return len(cluster.voters())
 
 
-@arranged
-def formed(tmp_path):
-    world = World(tmp_path)
-    mesh_of(world, "abc", mode="cloud_advanced")
-    world.rest("a", "b", "c")
-    return world
-
-
 def test_a_voter_leaves_and_the_others_take_it_out_of_their_list(tmp_path):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     paths = world.host("c").paths
     world.host("c").units.start(FAST_TIMER, block=False)  # something is open just then
     world.leave("c")
@@ -87,7 +60,7 @@ def test_a_voter_leaves_and_the_others_take_it_out_of_their_list(tmp_path):
 
 
 def test_a_pass_that_is_at_work_has_its_end_before_the_node_is_out(tmp_path):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     host = world.host("c")
     with host.locks.hold(host.paths.tend_lock, what="the tend"), pytest.raises(LockHeld):
         world.leave("c")
@@ -97,7 +70,7 @@ def test_a_pass_that_is_at_work_has_its_end_before_the_node_is_out(tmp_path):
 
 
 def test_a_change_to_the_network_that_begins_while_the_gates_are_asked_stops_a_leave(tmp_path):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     world.net.delay("c", "a", 1.0)
     world.net.clock.after(1.0, lambda: world.open_window("c", "b"))
     with raises(Refused, "window-open"):
@@ -121,7 +94,7 @@ def planned(world, name):
 
 
 def test_a_dry_run_shows_the_steps_and_changes_nothing(tmp_path):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     whole = ["sign-removal", "tell-members", "stop-etcd", "lower", "move-aside"]
     assert planned(world, "c") == whole
     node = world.net.nodes["c"]
@@ -145,7 +118,7 @@ def test_a_dry_run_of_one_that_is_alone_tells_nobody(world):
 
 
 def test_one_of_two_voters_leaves_by_consent_alone(tmp_path):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     world.leave("c")
     world.timers("a", "b", rounds=3)
     host, spec = world.host("b"), world.spec("b")

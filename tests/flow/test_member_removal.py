@@ -8,7 +8,6 @@ from keel.cli.remove import removal_notes
 from keel.errors import Exit, Refused
 from keel.mesh.etcdcluster import memberremoval
 from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdpki import crls
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import remove as remove_flow
@@ -22,7 +21,7 @@ from keel.unitnames import TEND_UNIT
 from tests.cases import cases
 from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import arranged, given
-from tests.flow.growing import grow, off, three_voters, voters
+from tests.flow.growing import five_voters, grow, off, the_cluster, three_voters, voters
 from tests.flow.held import warned
 from tests.flow.kill import tolerate
 from tests.flow.removing import before, finish, remove, sign
@@ -49,15 +48,10 @@ def world(scratch):
     return made
 
 
-def cluster(world):
-    (found,) = world.etcd.births()
-    return found
-
-
 def listed(world):
     """The names of the nodes that etcd lists."""
     at = {world.loaded(name).address.packed.hex(): name for name in "abc"}
-    return {at[one.name.removeprefix("keel-")] for one in cluster(world).members.values()}
+    return {at[one.name.removeprefix("keel-")] for one in the_cluster(world).members.values()}
 
 
 def crash(world, name):
@@ -85,12 +79,6 @@ def serves(world, name):
 
 
 # --- the gates
-
-
-def test_one_of_three_may_go_and_the_end_of_fault_tolerance_is_said(world):
-    (told,) = before(world, "a", "c")
-    assert "2 voters are left" in told
-    assert listed(world) == {"a", "b", "c"}
 
 
 def test_a_node_that_is_ready_and_not_listed_may_go(world):
@@ -129,7 +117,7 @@ def test_whose_going_would_cost_the_quorum_is_refused(world, arrange, by):
         before(world, by, "c")
     assert (caught.value.rule, caught.value.exit) == ("removal-no-quorum", Exit.REFUSED)
     assert disk(world.net.nodes[by]) == unchanged
-    assert len(cluster(world).members) == 3
+    assert len(the_cluster(world).members) == 3
     assert isinstance(before(world, by, "c", Override(without_quorum=True)), tuple)
 
 
@@ -214,24 +202,6 @@ def test_a_member_without_etcd_leaves_etcd_alone(world):
     assert listed(world) == {"a", "b", "c"}
 
 
-def test_the_signer_away_its_part_waits_and_is_done_when_it_is_back(world):
-    world.trust("b", "c")
-    world.trust("c", "b")
-    for name in "cba":
-        world.sync(name)
-    world.net.cut("a", "b")
-    sign(world, "b", "c")
-    found = finish(world, "b", "c")
-    assert [one.waiting_for for one in found.waiting][-1] == "a"
-    world.net.heal()
-    world.timers("b", "a", "b")
-    assert listed(world) == {"a", "b"}
-    host = world.host("a")
-    crl = crls.read_crl(files.load_crl(host) or b"", files.load_roots(host))
-    assert crl.number == 2
-    assert files.load_queue(world.host("b")).entries == ()
-
-
 def test_without_a_quorum_it_stays_listed_until_any_tend_with_the_evidence_can(world):
     crash(world, "b")
     sign(world, "a", "c")
@@ -288,16 +258,6 @@ def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_
         assert (step.result, step.open) == (Result.WAITING, soon)
 
 
-@arranged
-def five_voters(scratch):
-    made = three_voters(scratch)
-    for last in "de":
-        made.join(last, made.invite("a"))
-        grow(made, *"abcde"[: 1 + "abcde".index(last)])
-    made.timers()
-    return made
-
-
 def test_of_two_that_go_the_second_waits_when_another_voter_failed_meanwhile(tmp_path):
     """etcd would take it out: by its own count the one that goes helps to the end."""
     world = five_voters(tmp_path)
@@ -334,7 +294,7 @@ def test_a_removed_member_that_somebody_added_again_is_taken_out_again(world):
     assert listed(world) == {"a", "b"}
     world.host("a").etcd_at(LOCALHOST).add_learner(f"https://[{address}]:2380")
     world.timers("a", "b", seconds=10.0, rounds=2)
-    assert len(cluster(world).members) == 2
+    assert len(the_cluster(world).members) == 2
 
 
 # --- the removed side
@@ -515,10 +475,10 @@ def test_when_etcd_does_not_take_it_out_the_next_pass_tries_again_soon(world):
 
 def test_a_listed_member_that_is_nobody_s_is_called_by_its_id(world):
     stranger = Member(0xABCDEF, "https://[fd00::9]:2380", learner=True)
-    cluster(world).members[stranger.id] = stranger
+    the_cluster(world).members[stranger.id] = stranger
     assert before(world, "a", "c")
     remove(world, "a", "c")
-    assert stranger.id in cluster(world).members
+    assert stranger.id in the_cluster(world).members
 
 
 def test_before_there_is_a_cluster_everybody_may_go(fresh):

@@ -6,7 +6,7 @@ import pytest
 from keel.mesh.etcdca import revocation
 from keel.mesh.etcdcluster import memberplace
 from keel.mesh.etcdconf import MEMBER_FILE, localstatus
-from keel.mesh.etcdpki import crls, encode_credential
+from keel.mesh.etcdpki import encode_credential
 from keel.mesh.etcdpki.certs import Algorithm, serial_of
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import Stage, files, numbered
@@ -16,6 +16,7 @@ from keel.outcome import Done, Result
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import BORN, grow, learners, off, three_voters, voters
+from tests.flow.held import crl
 from tests.records import replace
 
 pytestmark = pytest.mark.lives
@@ -173,19 +174,13 @@ def renewed(world, name):
         revocation.append_revocation(signer, node.address, node.key, why, serial)
         revocation.publish(signer, world.loaded("a"))
     world.timers(*BORN, seconds=10.0)
-    assert _revoked(world, before)
-    assert not _revoked(world, _own_intermediate(world, name))
+    assert crl(world).revokes(before)
+    assert not crl(world).revokes(_own_intermediate(world, name))
 
 
 def _own_intermediate(world, name):
     found = files.load_intermediate(world.host(name))
     return found[1].certificate
-
-
-def _revoked(world, certificate):
-    host = world.host("a")
-    crl = crls.read_crl(files.load_crl(host) or b"", files.load_roots(host))
-    return crl.revokes(certificate)
 
 
 @pytest.mark.parametrize("leaves_too", [False, True], ids=["intermediate", "and its leaves"])
@@ -204,7 +199,7 @@ def test_an_intermediate_that_was_renewed_since_is_renewed_again(world, name, le
         assert host.overlay.laid(MEMBER_FILE) == laid  # what is laid is better than what is known
     world.net.heal()
     world.timers(*BORN, seconds=10.0, rounds=3)
-    assert not _revoked(world, _own_intermediate(world, name))
+    assert not crl(world).revokes(_own_intermediate(world, name))
     leaves = files.load_leaves(host)
     assert leaves.member.chain[0] == _own_intermediate(world, name)
     assert host.overlay.laid(MEMBER_FILE) == encode_credential(leaves.member)

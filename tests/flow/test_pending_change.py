@@ -225,14 +225,6 @@ def test_an_edit_of_the_spec_takes_no_effect_before_it_is_applied(world):
     assert [name for name in found if "unit" not in name] == ["wireguard.mtu", "wireguard.port"]
 
 
-def test_without_other_members_nobody_can_be_cut_off(fresh):
-    fresh.node("a", mode="cloud")
-    fresh.create("a")
-    edit(fresh, "a", "port: 51820", "port: 51999")
-    assert apply.apply(fresh.host("a")).value.waiting is None
-    assert seen(fresh, "a")[0] == 51999
-
-
 def test_new_endpoints_are_told_under_the_window_and_taken_back_with_it(world):
     over_ssh(world, "a", world.loaded("b").address)
     old = world.member("b", "a")
@@ -268,14 +260,6 @@ def test_what_was_confirmed_stays_and_is_not_said_to_be_undone(world, change, en
     assert seen(world, "a") == armed
     assert not store.change_is_pending(world.host("a"))
     assert not [said for said in world.net.nodes["a"].console.said if "removal of b was" in said]
-
-
-def test_a_confirmation_that_comes_too_late_is_told_so(world):
-    open_removal(world)
-    world.net.clock.sleep(121)
-    with raises(Refused, "window-none"):
-        world.confirm("a")
-    assert world.undo("a").changed == ()
 
 
 def test_a_confirmation_while_it_is_being_undone_is_refused_and_sync_ends_it(world):

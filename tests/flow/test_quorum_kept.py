@@ -13,21 +13,12 @@ from keel.mesh.lifecycle.removalpolicy import Mode
 from keel.outcome import Incomplete
 from keel.types import LOCALHOST
 from tests.fakes.etcd import UNIT
-from tests.flow.arranged import arranged
-from tests.flow.growing import grow, off, three_voters, voters
+from tests.flow.growing import four_voters, grow, off, three_voters, voters
 from tests.flow.test_refusals import disk
 from tests.flow.test_remove_cli import typed
 from tests.raises import raises
 
 COMMAND = re.compile("`keel ([^`]+)`")
-
-
-@arranged
-def four_voters(scratch):
-    world = three_voters(scratch)
-    world.join("d", world.invite("a"))
-    grow(world, *"abcd")
-    return world
 
 
 @pytest.fixture

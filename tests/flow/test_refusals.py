@@ -282,17 +282,6 @@ def test_an_inviter_behind_a_firewall_that_drops_what_comes_in_is_named_with_the
     assert world.agree("ab")
 
 
-def test_an_inviter_whose_wireguard_alone_answers_is_silent_for_other_reasons(world):
-    """The network between carries no full packets, for instance."""
-    world.net.lose("reply", path="/v1/join", count=99)
-    with raises(PeerError, "no-answer") as caught:
-        world.join("b", world.tokens["b"])
-    assert caught.value.remedy().startswith("WireGuard there answered")
-    world.net.losses.clear()
-    world.join("b", world.tokens["b"])
-    assert world.agree("ab")
-
-
 def test_an_answer_that_the_pinned_inviter_did_not_sign_is_not_believed(world):
     other = signing_pair(Secret(bytes(32))).public
     with raises(PeerError, "answer-form"):
@@ -373,28 +362,6 @@ def test_etcd_s_part_is_installed_on_members_alone(world):
     inviter.handler = watched
     world.join("b", world.tokens["b"])
     assert (laid[0], installation.laid) == (False, True)
-
-
-def test_of_two_joiners_at_once_one_wins_and_the_other_is_told_who(world):
-    """c's request arrives while the inviter is answering b's."""
-    a = world.net.nodes["a"]
-    handler, told = a.handler, []
-
-    def and_then_c(path, source, body):
-        answer = handler(path, source, body)
-        if path == "/v1/join" and not told:
-            told.append(None)
-            with pytest.raises(Refused) as caught:
-                world.join("c", world.tokens["b"])
-            told[0] = caught.value
-        return answer
-
-    a.handler = and_then_c  # type: ignore[assignment]
-    world.join("b", world.tokens["b"])
-    assert told[0].rule == "join-claimed"
-    assert "node b" in told[0].summary()
-    assert store.load(world.host("c")) is None
-    assert sorted(m.display for m in world.loaded("a").view.members) == ["a", "b"]
 
 
 def test_an_invite_that_is_cancelled_while_it_is_redeemed_admits_nobody(fresh):

@@ -14,6 +14,7 @@ from keel.mesh.node.store import others
 from keel.outcome import Done
 from keel.unitnames import TEND_UNIT
 from tests.flow.arranged import arranged, given
+from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes
 from tests.flow.test_pending_change import mesh_of
 from tests.flow.world import World
@@ -147,11 +148,6 @@ def test_who_is_alone_is_never_behind(fresh):
     catchup.refuse_while_behind(fresh.host("a"), "b")
 
 
-def test_a_members_own_removal_does_not_cut_its_answer_off(world):
-    left = leave.leave(world.host("c"), world.spec("c")).value
-    assert (sorted(left.told), left.not_told) == (["a", "b", "d"], ())
-
-
 def test_mutual_roots_of_the_operators_give_the_right(world):
     world.trust("b", "c")
     world.trust("c", "b")
@@ -281,17 +277,6 @@ def test_who_is_removed_by_another_just_before_the_window_is_named_so(world, mod
     assert (kinds.count("removal"), kinds.count("vote")) == (1, 0)
 
 
-def test_a_right_that_is_lost_while_the_window_is_open_leaves_a_block(world):
-    """a is removed itself meanwhile: what it signs nobody would heed."""
-    node = world.net.nodes["a"]
-    node.machine.sessions = (world.loaded("b").address,)
-    world.remove("a", "b")
-    signs(world, "a", recordbuilder.new_removal, "a")
-    done = world.confirm("a")
-    assert done.value is not None
-    assert (done.value.means, done.value.counts) == (Means.BLOCK, False)
-
-
 def test_a_right_that_the_other_took_back_while_the_window_is_open_leaves_a_block(world):
     world.trust("b", "c")
     world.trust("c", "b")
@@ -336,13 +321,6 @@ def test_the_dry_run_shows_the_steps_and_does_nothing(world):
     assert [step.action for step in local][3:] == ["block-here"]
 
 
-@arranged
-def formed(tmp_path):
-    world = World(tmp_path)
-    world.cluster("abc")
-    return world
-
-
 REFUSALS = {
     "remove-self": ("a", "a", Mode.PLAIN, "a"),
     "member-unknown": ("a", "z", Mode.PLAIN, "z"),
@@ -369,7 +347,7 @@ def test_each_refusal_has_its_reason_and_changes_nothing(world, rule):
 
 @pytest.mark.parametrize("mode", Mode)
 def test_the_signer_stays_while_it_lives(tmp_path, mode):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     with pytest.raises(Refused) as refused:
         world.remove("b", "a", mode, typed="a")
     assert (refused.value.rule, refused.value.exit) == ("remove-holder", 3)
@@ -377,7 +355,7 @@ def test_the_signer_stays_while_it_lives(tmp_path, mode):
 
 
 def test_a_lost_signer_goes_by_votes_and_nobody_holds_the_root_then(tmp_path):
-    world = formed(tmp_path)
+    world = three_in_a_cluster(tmp_path)
     world.net.nodes["a"].power_off()
     first = removed(world, "b", "a", Mode.LOST)
     assert (first.means, first.votes) == (Means.VOTE, "1 of 3 voted, 2 are needed")

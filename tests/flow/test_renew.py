@@ -16,21 +16,10 @@ from keel.mesh.node import clockcheck
 from keel.mesh.reconcile import apply
 from keel.outcome import Result
 from keel.types import Secret
-from tests.flow.arranged import arranged, given
+from tests.flow.arranged import given
+from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import failed, warned
-from tests.flow.world import World
 from tests.records import replace
-
-DAY = 86400.0
-
-
-@arranged
-def three_in_a_cluster(scratch):
-    made = World(scratch)
-    made.cluster("abc")
-    assert made.formed("abc")
-    return made
-
 
 world = given(three_in_a_cluster)
 
@@ -38,12 +27,6 @@ world = given(three_in_a_cluster)
 def tend(world, name):
     world.sync(name)
     return {one.name: one for one in world.tend(name)}
-
-
-def days(world, count):
-    """Time passes, and nobody does anything."""
-    world.net.clock.leap(count * DAY)
-    world.net.clock.sleep(30)
 
 
 def until_due(world, name, certificate):

@@ -24,8 +24,8 @@ from keel.mesh.etcdmsg.clustermessages import LOG, LogAnswer
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
-from keel.mesh.membership.records import RESET as RESET_RECORD, SELF, ResetRecord, SelfRecord
-from keel.mesh.node import selfrecord, store
+from keel.mesh.membership.records import RESET as RESET_RECORD, ResetRecord
+from keel.mesh.node import store
 from keel.outcome import Result
 from keel.ports import Completed
 from keel.types import LOCALHOST, Fingerprint, FormationId
@@ -33,6 +33,8 @@ from tests.fakes.etcd import UNIT
 from tests.fakes.raftlog import ENTRY, file_of, message
 from tests.flow.growing import three_voters
 from tests.flow.stories_reset import die, led, two_left
+from tests.flow.test_replace import refused
+from tests.flow.test_rotation import age
 from tests.raises import raises
 from tests.records import replace
 
@@ -48,12 +50,6 @@ def world(tmp_path):
 
 def reset(world, *dead, at="a"):
     return etcdform.reset.run(world.host(at), dead=dead, dry_run=False).text
-
-
-def refused(run):
-    with pytest.raises(Refused) as caught:
-        run()
-    return caught.value.rule
 
 
 def cluster(world, name="a"):
@@ -180,14 +176,7 @@ def test_a_member_that_does_not_say_what_it_holds_may_have_the_newest(tmp_path):
 def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
     """b holds what a says of itself with the last release."""
     world = two_left(tmp_path)
-    host, node = world.host("b"), world.loaded("b")
-    signer = world.loaded("a").identity.signing
-    raw = selfrecord.newest_of(node, signer.public) or b""
-    said = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, signer.public)
-    older = tuple(one for one in said.versions if one != "reset.v1")
-    record = dsse.seal(SELF, replace(said, versions=older, counter=said.counter + 1), signer)
-    with store.locked(host):
-        store.merge_into(host, node, (dsse.encode(record),))
+    age(world, "a", "reset.v1", told="b")
     with pytest.raises(Refused, match="the keel on a is too old") as caught:
         reset(world, "c", "d", at="b")
     assert caught.value.rule == "reset-too-old"

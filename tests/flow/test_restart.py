@@ -8,9 +8,8 @@ from keel import codec
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import startguard
-from keel.mesh.membership import dsse
-from keel.mesh.membership.records import RESTART, SELF, VERSIONS, SelfRecord
-from keel.mesh.node import selfrecord, store
+from keel.mesh.membership.records import RESTART
+from keel.mesh.node import store
 from keel.mesh.reconcile import apply
 from keel.ports.etcderrors import GrpcCode
 from keel.unitnames import ETCD_UNIT
@@ -18,6 +17,7 @@ from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.test_remove_cli import typed
+from tests.flow.test_rotation import age
 from tests.records import replace
 
 world = given(three_in_a_cluster)
@@ -137,14 +137,8 @@ def test_what_would_not_start_again_is_not_stopped(world):
 
 def test_a_voter_of_the_last_release_has_to_serve(world):
     """a holds what such a one says of itself."""
-    host, node, b = world.host("a"), world.loaded("a"), world.loaded("b")
-    raw = selfrecord.newest_of(node, b.key) or b""
-    said = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, b.key)
-    older = tuple(one for one in VERSIONS if not one.startswith(RESTART))
-    newer = replace(said, versions=older, counter=said.counter + 1)
-    with store.locked(host):
-        record = dsse.encode(dsse.seal(SELF, newer, b.identity.signing))
-        node, _ = store.merge_into(host, node, (record,))
+    age(world, "b", RESTART)
+    host, node = world.host("a"), world.loaded("a")
     assert restart.restart(host, node) is None
     down(world)
     left = restart.restart(host, node)

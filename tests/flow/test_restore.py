@@ -10,16 +10,12 @@ from keel.ports.etcd import KeyValue
 from keel.spec.model import Backup
 from keel.types import LOCALHOST
 from tests.fakes.etcd import FakeKeys
+from tests.flow.arranged import given
+from tests.flow.growing import three_in_a_cluster
 from tests.flow.world import World
 from tests.raises import raises
 
-
-@pytest.fixture
-def world(tmp_path):
-    made = World(tmp_path)
-    made.cluster("abc")
-    made.settle()
-    return made
+world = given(three_in_a_cluster)
 
 
 def etcd(world, name="a"):

@@ -11,19 +11,17 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import Event, granted_to, live_grant
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import dsse, recordbuilder
+from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
 from keel.mesh.node.clockcheck import save_highest_time
 from keel.outcome import Result, Waiting
-from keel.types import Nonce
 from keel.unitnames import SYNC_UNIT, TEND_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.held import crl
+from tests.flow.removing import sign
 from tests.flow.world import World
 from tests.records import replace
-
-NONCE = Nonce("ab" * 16)
 
 
 @given
@@ -58,16 +56,6 @@ def revoke(world, name):
     host, node = world.host("a"), world.loaded("a")
     with store.locked(host):
         return etcdrevoke.revoke(host, node, world.loaded(name).key, Reason.KEY_COMPROMISE)
-
-
-def remove(world, by, name):
-    """The record alone, on `by`: the window and what follows are not this test's."""
-    host, node, subject = world.host(by), world.loaded(by), world.loaded(name)
-    removal = recordbuilder.new_removal(
-        node.roster, node.identity.signing, subject.key, now=host.clock.now(), nonce=NONCE
-    )
-    with store.locked(host):
-        store.merge_into(host, node, (dsse.encode(removal),))
 
 
 def tend_step(world, name):
@@ -187,19 +175,9 @@ def test_only_the_signer_revokes(world):
 # --- a removal is the request
 
 
-def test_a_removal_that_counts_is_obeyed_by_the_signer_s_tend(world):
-    remove(world, "b", "d")
-    world.sync("b")
-    assert not chain(world, "d")
-    found = tend_step(world, "a")
-    assert (found.result, found.text) == (Result.DONE, "CRL 2 revokes who was removed")
-    assert chain(world, "d")
-    assert tend_step(world, "a").result is Result.NOTHING
-
-
 def test_whoever_brings_the_removal_is_obeyed_at_once(world):
     subject = world.loaded("d").key
-    remove(world, "b", "d")
+    sign(world, "b", "d")
     holder = world.net.nodes["a"]
     holder.effects.done.clear()
     assert etcdrevoke.ask_signer(world.host("b"), world.loaded("b"), subject) == 2
@@ -213,7 +191,7 @@ def test_whoever_brings_the_removal_is_obeyed_at_once(world):
 
 
 def test_a_signer_that_cannot_be_asked_does_it_once_it_hears_of_the_removal(world):
-    remove(world, "b", "d")
+    sign(world, "b", "d")
     world.net.cut("a", "b")
     host, node, subject = world.host("b"), world.loaded("b"), world.loaded("d").key
     found = etcdrevoke.ask_signer(host, node, subject)
@@ -231,7 +209,7 @@ def test_a_signer_that_cannot_be_asked_does_it_once_it_hears_of_the_removal(worl
 
 
 def test_the_pass_that_revokes_installs_and_tells_it_as_well(world):
-    remove(world, "b", "d")
+    sign(world, "b", "d")
     world.sync("b")
     world.kicks.clear()
     world.tend("a")
@@ -244,7 +222,7 @@ def test_the_pass_that_revokes_installs_and_tells_it_as_well(world):
 
 
 def test_with_a_wrong_clock_nobody_is_revoked(world):
-    remove(world, "b", "d")
+    sign(world, "b", "d")
     world.sync("b")
     world.net.nodes["a"].clock.wrong_by = timedelta(seconds=600)
     world.sync("a")

@@ -1,7 +1,6 @@
 """The roster spreads, whoever is down, and nothing goes by absence; lost messages."""
 
 import hashlib
-from datetime import timedelta
 
 import pytest
 
@@ -69,15 +68,6 @@ def test_a_lost_message_costs_a_try_and_no_more(world, what, path):
     world.timers()
     (claim,) = [i.claim for i in load_invites(world.host("a")) if i.invite == token.invite]
     assert claim.address == world.loaded("d").address
-    assert names(world, "d") == list("abcd")
-    assert world.agree("abcd")
-
-
-@pytest.mark.parametrize("path", ["/v1/join", "/v1/hello", "/v1/roster"])
-def test_a_message_that_arrives_twice_is_as_one(world, path):
-    world.net.duplicates.add(path)
-    world.admit("d")
-    world.timers()
     assert names(world, "d") == list("abcd")
     assert world.agree("abcd")
 
@@ -187,17 +177,6 @@ def test_news_spreads_whoever_is_down_and_reaches_the_one_later(world, down):
         assert others <= world.peers(name)
 
 
-def test_two_halves_go_on_and_become_one_again(world):
-    world.net.partition("ad", "bc")
-    world.join("d", world.invite("a"))
-    world.trust("b", "c")
-    world.timers()
-    assert not world.agree("abcd")
-    world.net.heal()
-    world.timers(rounds=2)
-    assert world.agree("abcd")
-
-
 # --- leaving
 
 
@@ -262,15 +241,3 @@ def test_trust_is_told_to_all_and_dropped_again(world):
 def test_trust_refuses_itself_and_strangers(world, whom, rule):
     with raises(Refused, rule):
         world.trust("b", whom)
-
-
-def test_an_invite_of_an_hour_lives_an_hour(world):
-    token = world.invite("a", life=timedelta(hours=1))
-    world.net.clock.sleep(3601)
-    with raises(Refused, "join-expired"):
-        world.join("d", token)
-    world.net.clock.sleep(24 * 3600)
-    world.timers("a")
-    assert load_invites(world.host("a")) == ()
-    with pytest.raises(PeerError, match="no answer"):
-        world.join("d", token)

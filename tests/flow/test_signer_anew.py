@@ -6,8 +6,8 @@ from keel.errors import Refused
 from tests.flow.growing import grow, three_voters
 from tests.flow.held import failed
 from tests.flow.test_remove_cli import typed
+from tests.flow.test_rotation import issuer, trusted
 from tests.flow.test_signer_moved import gone, obeyed, rounds, signers, signs_for_all
-from tests.flow.test_signer_record import issuer, trusted
 
 REPLACE = "mesh etcd signer replace"
 

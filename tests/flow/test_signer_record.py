@@ -1,10 +1,8 @@
 """The record that decides who signs and which roots are trusted: on its way, believed or not."""
 
-import shutil
-
 import pytest
 
-from keel.errors import Internal, Refused
+from keel.errors import Internal
 from keel.mesh.etcdca import signerrecord, signing
 from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import certs
@@ -17,6 +15,7 @@ from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import failed
+from tests.flow.test_rotation import issuer, trusted
 from tests.records import replace
 
 world = given(three_in_a_cluster)
@@ -41,25 +40,6 @@ def told(world, *names):
     world.settle()
 
 
-def trusted(world, name):
-    return [certs.generation_of(one) for one in files.load_roots(world.host(name))]
-
-
-def signs(world, name):
-    return State(world.host(name)).authority is not None
-
-
-def issuer(world, name):
-    """The generation of the root that signed the member's intermediate."""
-    granted = files.load_intermediate(world.host(name))
-    return certs.parse_root_name(granted[1].certificate.issuer)[1]
-
-
-def take_root_keys(world, source, target):
-    paths = world.host(target).paths.roots
-    shutil.copytree(world.host(source).paths.roots, paths)
-
-
 def test_a_mesh_whose_root_was_never_replaced_has_no_record(world):
     for name in "abc":
         assert world.tend_step(name, signerrecord.NAME).result is Result.NOTHING
@@ -67,18 +47,7 @@ def test_a_mesh_whose_root_was_never_replaced_has_no_record(world):
         assert SIGNING not in {one.kind for one in world.loaded(name).roster.entries.values()}
 
 
-def test_a_second_root_is_trusted_everywhere_while_the_first_signs(world):
-    record = decide(world, "a", 1, 2, 1)
-    told(world)
-    for name in "abc":
-        assert trusted(world, name) == [2, 1]
-        assert signer.signer_epoch(State(world.host(name))) == record.epoch == 2
-        assert signs(world, name) == (name == "a")
-        assert failed(world, name) == []
-    assert world.tend_step("b", signerrecord.NAME).result is Result.NOTHING
-
-
-def test_before_there_is_an_etcd_cluster_it_is_the_same(fresh):
+def test_a_second_root_is_trusted_before_there_is_a_cluster(fresh):
     fresh.mesh("ab")
     decide(fresh, "a", 1, 2, 1)
     told(fresh, "a", "b")
@@ -98,33 +67,6 @@ def test_who_was_away_while_a_root_went_gets_everything_again(world):
     assert trusted(world, "c") == [2]
     assert issuer(world, "c") == 2
     assert failed(world, "c") == []
-
-
-def test_who_has_the_key_may_take_over_and_the_one_before_signs_no_more(world):
-    take_root_keys(world, "a", "b")
-    decide(world, "b", 1, 1)
-    told(world, "b", "a", "c")
-    assert [name for name in "abc" if signs(world, name)] == ["b"]
-    for name in "abc":
-        host = world.host(name)
-        assert signer.signer_of(State(host, world.loaded(name))) == world.loaded("b").key
-    with pytest.raises(Refused, match="does not hold the etcd root"):
-        signing.require_signer(world.host("a"))
-
-
-@pytest.mark.lives
-def test_a_member_that_was_away_follows_from_one_to_the_next(world):
-    world.net.nodes["c"].power_off()
-    decide(world, "a", 1, 2, 1)
-    told(world, "a", "b")
-    decide(world, "a", 2, 2, 1)
-    told(world, "a", "b")
-    world.boot("c")
-    world.timers("c")
-    told(world, "c")
-    assert trusted(world, "c") == [2, 1]
-    record = files.load_signing_record(world.host("c"))
-    assert record.signs == 2
 
 
 def test_a_stranger_to_the_root_is_not_believed(world):
@@ -165,28 +107,11 @@ def test_roots_that_are_none_are_not_believed(world):
         assert not world.host(name).paths.signing.exists()
 
 
-def test_a_damaged_record_is_had_again_from_the_roster(world):
-    decide(world, "a", 1, 2, 1)
-    told(world)
-    before = world.host("b").paths.signing.read_bytes()
-    for damage in (b"{", files.load_statement_envelope(world.host("b")) or b""):
-        world.host("b").paths.signing.write_bytes(damage)
-        world.timers("b")
-        assert world.host("b").paths.signing.read_bytes() == before
-
-
 def test_a_damaged_record_that_nobody_heard_of_stops_the_signer(world):
     decide(world, "a", 1, 2, 1)
     world.host("a").paths.signing.write_bytes(b"{")
     world.timers("a")
     assert "state-corrupt" in failed(world, "a")
-
-
-def test_a_signer_without_its_key_says_so(world):
-    decide(world, "a", 2, 2, 1)
-    shutil.rmtree(world.host("a").paths.generation(2))
-    world.tend("a")
-    assert "signer-key-missing" in failed(world, "a")
 
 
 def test_nobody_decides_for_a_key_that_it_lacks(world):

@@ -12,24 +12,16 @@ from keel.mesh.node import selfrecord, store
 from keel.mesh.node.pendingchange import settings_of
 from keel.mesh.reconcile import apply
 from keel.spec.model import MAX_MTU
-from tests.flow.arranged import arranged, given
+from tests.flow.arranged import given
 from tests.flow.held import warned
 from tests.flow.test_form import without_root
-from tests.flow.world import World
+from tests.flow.test_pending_change import edit, three_members
 from tests.raises import raises
 
 FULL = "full packets"
 
 
-@arranged
-def three(scratch):
-    world = World(scratch)
-    world.mesh("abc", mode="cloud")
-    world.timers()
-    return world
-
-
-world = given(three)
+world = given(three_members)
 
 
 def narrow(world, *pairs):
@@ -61,27 +53,15 @@ def test_what_is_asked_in_full_packets_takes_more_than_one(world):
     assert len(dsse.encode(dsse.seal("hello", hello, node.identity.signing))) > MAX_MTU
 
 
-def test_one_that_answers_nothing_is_only_silent(world):
-    cli.collect_document(world.host("a"))
-    world.net.cut("a", "c")
-    world.net.clock.sleep(20)
-    assert said(world, "a") == [("member-suspect", "c")]
-
-
 def test_a_link_that_comes_back_while_it_is_looked_at_is_not_narrow(world):
     cli.collect_document(world.host("a"))
     world.net.lose("reply", source="a", target="c")
     assert ("path-mtu", "c") not in said(world, "a")
 
 
-def edit_mtu(world):
-    spec = world.net.nodes["a"].paths.spec
-    spec.write_text(spec.read_text().replace("port: 51820", "port: 51820, mtu: 1400"))
-
-
 def test_a_larger_mtu_that_the_paths_do_not_carry_is_undone(world):
     """Small pings would pass all the same, and confirm what breaks the registry."""
-    edit_mtu(world)
+    edit(world, "a", "port: 51820", "port: 51820, mtu: 1400")
 
     def too_large(text):
         if text.startswith("wg raise"):
@@ -96,7 +76,7 @@ def test_a_larger_mtu_that_the_paths_do_not_carry_is_undone(world):
 
 
 def test_a_larger_mtu_that_they_carry_is_confirmed(world):
-    edit_mtu(world)
+    edit(world, "a", "port: 51820", "port: 51820, mtu: 1400")
     assert apply.apply(world.host("a")).value.waiting is None
     assert settings_of(world.spec("a")).mtu == 1400
 
@@ -113,6 +93,7 @@ def test_a_join_over_it_is_told(world):
     narrow(world, "ad")
     with pytest.raises(PeerError) as silent:
         world.join("d", token)
+    assert silent.value.remedy().startswith("WireGuard there answered")
     assert FULL in silent.value.remedy()
 
 

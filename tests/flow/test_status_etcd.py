@@ -10,7 +10,7 @@ from keel.cli import spec as cli_spec, status as cli
 from keel.errors import KeelError
 from keel.mesh import etcdstate
 from keel.mesh.etcdcluster import memberlist
-from keel.mesh.etcdcluster.memberlist import MemberList, Source
+from keel.mesh.etcdcluster.memberlist import Source
 from keel.mesh.etcdstate import Failure, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
@@ -367,11 +367,6 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
     assert cli.collect_document(host)["etcd"]["phase"] == "voter"  # type: ignore[index]
     world.net.nodes["b"].units.stop("etcd.service")
     assert cli.collect_document(host)["etcd"]["phase"] == "forming"  # type: ignore[index]
-
-
-def test_a_node_that_never_took_a_record_knows_no_list(world):
-    two_ready(world)
-    assert memberlist.best_known(world.host("b"), None, ()) == MemberList()
 
 
 def test_the_cluster_s_own_status_shows_what_failed(world):

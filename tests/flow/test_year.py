@@ -15,21 +15,13 @@ from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
-from tests.flow.growing import grow, three_voters
+from tests.flow.growing import five_voters
 
 EVERY = 21.5
 """Days from one round of the timers to the next: every leaf and the CRL are due by then, and none
 has ended. More often would only take longer."""
 DAY = 86400.0
 NAMES = "abcde"
-
-
-def five_voters(scratch):
-    world = three_voters(scratch)
-    for name in "de":
-        world.admit(name)
-        grow(world, *NAMES[: NAMES.index(name) + 1])
-    return world
 
 
 def rounds(world, count, *, away=()):
@@ -63,16 +55,12 @@ def told(world, name):
     return [line for line in said if line.startswith("alert: ") and "renew" in line]
 
 
-def leave_the_net(world, name):
-    world.net.nodes[name].power_off()
-
-
 @pytest.mark.slow
 def test_a_year_of_five_members(tmp_path):
     world = five_voters(tmp_path)
     rounds(world, 1)
 
-    leave_the_net(world, "e")
+    world.net.nodes["e"].power_off()
     rounds(world, 2, away="e")
     assert all(told(world, name) == [] for name in "abcd")
     world.boot("e")
@@ -81,7 +69,7 @@ def test_a_year_of_five_members(tmp_path):
     assert files.load_failures(world.host("e")).entries == ()
 
     rounds(world, 8)
-    leave_the_net(world, "a")
+    world.net.nodes["a"].power_off()
     rounds(world, 3, away="a")
     late = [name for name in "bcde" if told(world, name)]
     assert late, "an intermediate that is due was told of"
