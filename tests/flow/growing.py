@@ -10,7 +10,7 @@ from tests.fakes.etcd import Cluster
 from tests.flow.arranged import arranged
 from tests.flow.world import World
 
-BORN = "abc"
+FOUNDERS = "abc"
 
 
 @arranged
@@ -25,7 +25,7 @@ def three_voters(scratch: Path) -> World:
     """Of five nodes; the first holds the root."""
     world = World(scratch)
     world.cluster("abc", spare="de")
-    world.timers(*BORN, seconds=7.0)
+    world.timers(*FOUNDERS, seconds=7.0)
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
     return world
 

@@ -1,6 +1,6 @@
 """What status says of a real state, compared with golden files: of a healthy member (`up`) the
 whole document and its text, of each other state the lines of the text that it adds. Every document
-has the fields that `fields.txt` lists. `KEEL_GOLDEN=write` writes them anew, `up` first.
+has the fields that `fields.txt` lists. `KEEL_GOLDEN=write` writes them again, `up` first.
 """
 
 import json
@@ -43,19 +43,19 @@ def steady_text(text: str) -> str:
 
 
 def expect(state: str, found: dict[str, Any], *more: str) -> None:
-    """This document, its text and what else is said are those of the golden files."""
-    said = steady(found)
-    text = steady_text("\n".join((status.status_text(said), *more, "")))
+    """This document, its text and what else is reported are those of the golden files."""
+    document = steady(found)
+    text = steady_text("\n".join((status.status_text(document), *more, "")))
     golden = GOLDEN / f"{state}.txt"
     if golden == WHOLE:
-        text = steady_text(json.dumps(said, indent=2, sort_keys=True)) + "\n\n" + text
+        text = steady_text(json.dumps(document, indent=2, sort_keys=True)) + "\n\n" + text
     else:
         before = set(WHOLE.read_text().splitlines())
         text = "".join(f"{line}\n" for line in text.splitlines() if line not in before)
     if os.environ.get("KEEL_GOLDEN") == "write":
         golden.write_text(text)
     assert text == golden.read_text()
-    assert dict(_fields(said, "document")).items() <= FIELDS.items()
+    assert dict(_fields(document, "document")).items() <= FIELDS.items()
 
 
 def _fields(value: Any, path: str) -> Iterator[tuple[str, str]]:

@@ -124,7 +124,7 @@ def remember_again(world: World) -> None:
     world.timers(seconds=10.0, rounds=3)
 
 
-def expelled(world: World) -> None:
+def removed(world: World) -> None:
     gone("c", "a", "b")(world)
     assert voters(world) == "ab"
     assert world.formed("ab")
@@ -132,21 +132,21 @@ def expelled(world: World) -> None:
 
 
 def revoked(world: World) -> None:
-    """One line in the ledger, and the same CRL on a and b, laid for etcd as well."""
+    """One line in the ledger, and the same CRL on a and b, installed for etcd as well."""
     granted = files.load_intermediate(world.host("c"))
     assert granted is not None
     seen = {name: crl(world, name) for name in "ab"}
     for name, one in seen.items():
         assert one.revokes(granted[1].certificate)
-        laid = world.host(name).overlay.laid("crl.der")
-        assert laid.reveal() == one.der
+        installed = world.host(name).overlay.laid("crl.der")
+        assert installed.reveal() == one.der
     assert seen["a"].der == seen["b"].der
     assert files.load_restored(world.host("a")) is None
 
 
 STORIES = {
-    "removal of a voter, the signer": Story(three_voters, remove, remove_again, expelled, "a", 105),
-    "removal of a voter, the other": Story(three_voters, remove, remove_again, expelled, "b", 52),
+    "removal of a voter, the signer": Story(three_voters, remove, remove_again, removed, "a", 105),
+    "removal of a voter, the other": Story(three_voters, remove, remove_again, removed, "b", 52),
     "leave of a voter, itself": Story(three_voters, leave, leave_again, c_left, "c", 50),
     "leave of a voter, the signer": Story(three_voters, leave, leave_again, c_left, "a", 40),
     "revocation": Story(removed_by_b, revoke, revoke_again, revoked, "a", 55),

@@ -89,17 +89,17 @@ def nobody_has_the_keys(scratch: Path) -> World:
     return world
 
 
-def begin_anew(world: World) -> None:
+def make_new_root(world: World) -> None:
     tolerate(lambda: signerexport.begin_new_root(world.host("b"), world.loaded("b")))
 
 
-def begin_anew_again(world: World) -> None:
+def make_new_root_again(world: World) -> None:
     world.settle()
-    begin_anew(world)
+    make_new_root(world)
     passes(world, *"bcbc")
 
 
-def it_signs_anew(world: World) -> None:
+def new_root_signs(world: World) -> None:
     """With one new root, which both have."""
     (new, old) = files.load_roots(world.host("b"))
     assert certs.generation_of(old) == 1
@@ -116,6 +116,8 @@ def it_signs_anew(world: World) -> None:
 STORIES = {
     "signer moved, the old one": Story(three_voters, move, move_again, it_moved, "a", 15),
     "signer moved, the new one": Story(three_voters, move, move_again, it_moved, "b", 40),
-    "signer anew": Story(nobody_has_the_keys, begin_anew, begin_anew_again, it_signs_anew, "b", 10),
+    "signer, new root": Story(
+        nobody_has_the_keys, make_new_root, make_new_root_again, new_root_signs, "b", 10
+    ),
     "signer replaced": Story(the_signer_is_gone, replace, replace_again, it_was_replaced, "b", 40),
 }

@@ -1,4 +1,4 @@
-"""A machine that is installed anew, or another one, joins under a name that was used before: it is
+"""A machine that is installed again, or another one, joins under a name that was used before: it is
 a new member, and nothing of the old one's comes back with it."""
 
 import shutil
@@ -19,7 +19,7 @@ def spec(world, name, called):
     world.net.nodes[name].paths.spec.write_text(text)
 
 
-def anew(world, name):
+def reinstall(world, name):
     """Nothing of keel's or etcd's is left on the machine."""
     node = world.net.nodes[name]
     off(world, name)
@@ -58,7 +58,7 @@ def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
     world = three_voters(tmp_path)
     old = world.loaded("c").address
     gone(world)
-    anew(world, "c")
+    reinstall(world, "c")
     world.admit("c")
     world.timers("a", "c", rounds=3)
     if not world.net.nodes["b"].alive:
@@ -78,7 +78,7 @@ def test_one_that_was_off_for_all_of_it_takes_both_in_turn(tmp_path):
     off(world, "d")
     world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
     world.settle()
-    anew(world, "c")
+    reinstall(world, "c")
     world.admit("c", "b")
     world.timers(*"abc", rounds=3)
     world.boot("d")
@@ -107,7 +107,7 @@ def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
 
 def test_one_that_was_installed_again_and_not_removed_is_told_to_remove_it_first(tmp_path):
     world = three_voters(tmp_path)
-    anew(world, "c")
+    reinstall(world, "c")
     with raises(Refused, "join-name") as refused:
         world.admit("c")
     assert "`keel mesh remove c`" in refused.value.remedy()

@@ -78,8 +78,8 @@ def test_a_failure_is_told_to_every_channel_once_reminded_daily_and_closed(world
     assert events(world)[2:] == ["closed"]
     whom = {who for who, _ in world.net.nodes["a"].alerts.taken}
     assert whom == {HOOK, "root@localhost", "/usr/bin/tell"}
-    said = [line for line in world.net.nodes["a"].console.said if line.startswith("alert: ")]
-    of_etcd = [line.split(": ")[1] for line in said if "etcd: etcd failed" in line]
+    lines = [line for line in world.net.nodes["a"].console.said if line.startswith("alert: ")]
+    of_etcd = [line.split(": ")[1] for line in lines if "etcd: etcd failed" in line]
     assert of_etcd == ["critical", "still critical", "over"]
 
 
@@ -224,13 +224,13 @@ def test_what_is_told_at_once_is_told_within_a_minute(tmp_path):
     made.cluster("abc")
     made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(made)
-    said = made.net.nodes["a"].console.said
-    assert not any("etcd-corrupt" in line for line in said)
+    lines = made.net.nodes["a"].console.said
+    assert not any("etcd-corrupt" in line for line in lines)
     the_cluster(made).alarms.add(min(the_cluster(made).members))
     minute(made)
-    assert sum("etcd-corrupt" in line for line in said) == 1
+    assert sum("etcd-corrupt" in line for line in lines) == 1
     minute(made)
-    assert sum("etcd-corrupt" in line for line in said) == 1
+    assert sum("etcd-corrupt" in line for line in lines) == 1
 
 
 def minute(world):
@@ -245,9 +245,9 @@ def test_what_held_for_five_minutes_is_told_by_the_next_sync(world):
     world.host("a").paths.mesh.chmod(0o755)
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
-    said = world.net.nodes["a"].console.said
+    lines = world.net.nodes["a"].console.said
     for told in (0, 0, 0, 0, 0, 1, 1):
-        assert sum("file-exposed" in line for line in said) == told
+        assert sum("file-exposed" in line for line in lines) == told
         minute(world)
 
 
@@ -256,10 +256,10 @@ def test_a_member_is_told_of_by_how_long_it_was_silent_not_by_when_it_was_looked
     world.net.cut("a", "b")
     world.net.clock.sleep(200.0)
     tend(world)
-    said = world.net.nodes["a"].console.said
-    assert sum("alert: critical: b is down" in line for line in said) == 0
+    lines = world.net.nodes["a"].console.said
+    assert sum("alert: critical: b is down" in line for line in lines) == 0
     minute(world)
-    assert sum("alert: critical: b is down" in line for line in said) == 1
+    assert sum("alert: critical: b is down" in line for line in lines) == 1
 
 
 def test_a_list_of_alerts_that_cannot_be_read_stops_no_sync(world):
@@ -300,7 +300,7 @@ def silent(world, name):
     return [w.subject for w in found if w.code == "tend-silent"]
 
 
-def test_what_nothing_tends_is_said_by_it_by_the_others_and_by_the_textfile(world):
+def test_what_nothing_tends_is_reported_by_it_by_the_others_and_by_the_textfile(world):
     tend(world, "a")
     tend(world, "b")
     world.net.clock.sleep(3 * 300 - 10)

@@ -189,15 +189,15 @@ def test_a_member_is_removed_only_after_a_snapshot(world):
     before = taken(world)
     world.remove("a", "c")
     assert len(taken(world)) == len(before) + 1
-    said = world.net.nodes["a"].console.said
-    assert any(text.startswith("etcd's data of now is in ") for text in said)
+    lines = world.net.nodes["a"].console.said
+    assert any(text.startswith("etcd's data of now is in ") for text in lines)
 
 
 def test_a_removal_goes_on_without_one_and_says_so(world):
     world.net.nodes["a"].machine.free = 100 << 20
     world.remove("a", "c")
-    said = world.net.nodes["a"].console.said
-    assert any("no snapshot of etcd was taken first, the last is of " in text for text in said)
+    lines = world.net.nodes["a"].console.said
+    assert any("no snapshot of etcd was taken first, the last is of " in text for text in lines)
     assert world.loaded("a").view.by_address(world.loaded("c").address) is None
 
 
@@ -228,8 +228,8 @@ def test_etcd_s_users_keep_it_from_taking_one_and_there_is_a_way_by_hand(world):
 def test_without_a_leader_what_this_member_holds_is_better_than_nothing(world):
     for name in "bc":
         world.net.nodes[name].power_off()
-    said = etcdbackup.now.run(world.host("a"), if_due=False)
-    assert "the newest writes may be missing" in "".join(said.notes)
+    report = etcdbackup.now.run(world.host("a"), if_due=False)
+    assert "the newest writes may be missing" in "".join(report.notes)
     world.net.nodes["a"].units.stop("etcd.service")
     with pytest.raises(EtcdError):
         daily.take(world.host("a"), world.spec("a"))
@@ -308,8 +308,8 @@ def test_each_new_one_is_copied_and_none_twice(world, places):
     assert step(world).result is Result.NOTHING
     assert not plan_command(world.host("a"), etcdbackup.copy.run)
     assert etcdbackup.copy.run(world.host("a")).text == ""
-    said = etcdbackup.now.run(world.host("a"), if_due=False)
-    assert said.text.endswith("copied to /mnt/far")
+    report = etcdbackup.now.run(world.host("a"), if_due=False)
+    assert report.text.endswith("copied to /mnt/far")
     assert [*places.took] == ["a-thursday.db"]
     assert not plan_command(world.host("a"), partial(etcdbackup.now.run, if_due=True))
     assert etcdbackup.now.run(world.host("a"), if_due=True).text == ""
@@ -370,10 +370,10 @@ def test_a_copy_that_hangs_is_given_up(world):
 
     world.net.nodes["a"].proc.answers["systemd-run",] = hangs
     wants(world, "{copies: [{type: command, argv: [/bin/far, secret]}]}")
-    said = etcdbackup.copy.run(world.host("a"))
-    assert said.exit is Exit.INCOMPLETE
-    assert "not done in 60 minutes" in said.notes[0]
-    assert "secret" not in said.notes[0]
+    report = etcdbackup.copy.run(world.host("a"))
+    assert report.exit is Exit.INCOMPLETE
+    assert "not done in 60 minutes" in report.notes[0]
+    assert "secret" not in report.notes[0]
 
 
 @pytest.mark.parametrize("recipient", ["", f", recipient: 'CQ{41 * 'A'}='"])
@@ -400,8 +400,8 @@ def test_two_at_once_copy_one_after_the_other(world, places):
     host, at_work = world.host("a"), ExitStack()
     at_work.enter_context(host.locks.hold(host.paths.copy_lock, what="copying"))
     world.net.clock.after(60.0, at_work.close)
-    said = etcdbackup.now.run(host, if_due=False)
-    assert said.text.endswith("copied to /mnt/far")
+    report = etcdbackup.now.run(host, if_due=False)
+    assert report.text.endswith("copied to /mnt/far")
     assert places.took
 
 

@@ -1,4 +1,4 @@
-"""The birth of the etcd cluster on bad days: one cluster ever, and every member in it."""
+"""The bootstrap of the etcd cluster on bad days: one cluster ever, and every member in it."""
 
 import shutil
 from pathlib import Path
@@ -37,7 +37,7 @@ world = given(two_and_one_invited)
 
 
 def one_cluster(world, *names):
-    """One birth ever, its voters exactly these, all of them serving."""
+    """One bootstrap ever, its voters exactly these, all of them serving."""
     assert voters(world) == "".join(sorted(names))
     assert world.formed(names)
 
@@ -188,7 +188,7 @@ def test_a_member_knows_the_others_by_the_word_that_begins_the_bootstrap(world):
     assert world.loaded("b").view.by_address(third)
 
 
-# --- never a second birth
+# --- never a second bootstrap
 
 
 @pytest.mark.lives
@@ -214,9 +214,9 @@ def test_two_of_three_wiped_refuse_to_start_and_say_what_to_do(formed, what):
     formed.timers(rounds=5)
     assert len(formed.etcd.clusters) == 1
     assert not formed.formed("b")
-    said = {(n, getattr(e, "rule", e.code)): e.remedy() for n, e in formed.refused}
+    remedies = {(n, getattr(e, "rule", e.code)): e.remedy() for n, e in formed.refused}
     for name in "bc":
-        assert "/var/lib/keel-etcd was moved" in said[name, "start-data-missing"]
+        assert "/var/lib/keel-etcd was moved" in remedies[name, "start-data-missing"]
         (failure,) = files.load_failures(formed.host(name)).entries
         assert failure.code == "etcd-data-missing"
     (cluster,) = formed.etcd.births()

@@ -1,4 +1,4 @@
-"""Births that do not go by the book: a signer that died at its desk, earlier ones that come first,
+"""Unusual bootstraps: a signer that died half way, earlier ones that come first,
 a formation without a quorum, a stray beside it."""
 
 import pytest
@@ -32,7 +32,7 @@ world = given(two_and_one_invited)
 def test_a_signer_that_died_between_the_record_and_its_note_gives_the_same_bootstrap(world):
     """The reservation is on disk, the invite does not know of it yet: its record comes to the
     joiner once the same command has confirmed it."""
-    holder = world.net.nodes["a"]
+    signer = world.net.nodes["a"]
     reserved = False
 
     def between(text):
@@ -40,10 +40,10 @@ def test_a_signer_that_died_between_the_record_and_its_note_gives_the_same_boots
         reserved |= text.startswith("disk rename") and text.endswith("formation.json")
         return reserved and "/mesh/invites/" in text
 
-    holder.effects.crash_on = between
+    signer.effects.crash_on = between
     tolerate(lambda: world.join("c", world.tokens["c"]))
-    assert holder.effects.dead
-    holder.new_life()
+    assert signer.effects.dead
+    signer.new_life()
     world.join("c", world.tokens["c"])
     (formation,) = files.load_bootstrap_log(world.host("a")).formations
     world.rest(*"abc")

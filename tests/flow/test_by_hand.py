@@ -89,17 +89,17 @@ def test_a_channel_whose_socket_failed_listens_again_after_the_next_pass(world):
 
 
 @cases(
-    "happen, said",
+    "happen, expected",
     {
         "disabled": (lambda units: units.disable(SYNC_TIMER), "no boot starts it"),
         "stopped": (lambda units: units.stop(TEND_TIMER), "does not run"),
     },
 )
-def test_a_unit_that_does_not_do_its_work_is_named_and_apply_mends_it(happen, said, world):
+def test_a_unit_that_does_not_do_its_work_is_named_and_apply_mends_it(happen, expected, world):
     """As after a purge and a new installation, when all else looks well."""
     happen(world.net.nodes["a"].units)
     (told,) = warnings(world, "a")
-    assert (told.code, said in told.text) == ("unit-idle", True)
+    assert (told.code, expected in told.text) == ("unit-idle", True)
     apply.apply(world.host("a"))
     assert codes(world, "a") == []
 

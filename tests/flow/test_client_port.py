@@ -22,7 +22,7 @@ from keel.mesh.node import store
 from keel.outcome import Result
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, days, three_voters
+from tests.flow.growing import FOUNDERS, days, three_voters
 from tests.flow.held import crl
 from tests.flow.test_rotation import age
 from tests.raises import raises
@@ -47,7 +47,7 @@ def signed(world, name):
 
 
 def test_every_member_serves_clients_by_the_root_s_own_and_peers_by_its_leaf(world):
-    for name in BORN:
+    for name in FOUNDERS:
         held = signed(world, name)
         assert held.leaf.issuer == files.load_roots(world.host(name))[0].subject
         assert shown(world, name) == (certs.der(held.leaf), own(world, name))
@@ -68,7 +68,7 @@ def test_its_serial_is_revoked_with_its_member(world):
 def test_it_is_renewed_under_a_new_key_before_it_ends(world, name):
     before = signed(world, name)
     days(world, 270)
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     after = signed(world, name)
     assert after.key != before.key
     assert after.leaf.not_valid_after_utc > before.leaf.not_valid_after_utc
@@ -88,8 +88,8 @@ def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_agai
         now=host.clock.now(),
     )
     host.files.write(host.paths.server(number) / "cert.pem", certs.pem(foreign))
-    laid = startguard.files_to_install(State(host), node.address)
-    assert laid["server.pem"] == laid["member.pem"]
+    installed = startguard.files_to_install(State(host), node.address)
+    assert installed["server.pem"] == installed["member.pem"]
     world.timers("b")
     assert signed(world, "b").leaf not in (foreign, held.leaf)
     assert shown(world, "b")[0] == certs.der(signed(world, "b").leaf)

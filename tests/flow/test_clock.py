@@ -40,7 +40,7 @@ def set_clock(world, name, wrong_by):
     world.sync(name)
 
 
-def until_born(world):
+def until_bootstrapped(world):
     for _ in range(6):
         world.settle()
         for name in "abc":
@@ -58,7 +58,7 @@ def test_a_signer_of_a_wrong_clock_gives_no_bootstrap_until_it_is_right(world, w
     assert files.load_cluster(world.host("a")).formation is None
     world.net.nodes["a"].clock.wrong_by = timedelta()
     assert world.tend_step("a", "birth").result is Result.DONE
-    assert until_born(world) == 3
+    assert until_bootstrapped(world) == 3
 
 
 def test_a_member_of_a_wrong_clock_starts_no_etcd_until_it_is_right(world):
@@ -71,7 +71,7 @@ def test_a_member_of_a_wrong_clock_starts_no_etcd_until_it_is_right(world):
     assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
     assert "b" not in world.etcd.processes
     world.net.nodes["b"].clock.wrong_by = timedelta()
-    assert until_born(world) == 3
+    assert until_bootstrapped(world) == 3
     assert started <= set(world.etcd.processes)
 
 
@@ -218,4 +218,4 @@ def test_a_signer_begins_no_bootstrap_while_its_network_changes(world):
     assert waits.waiting[0].waiting_for == "the change to the network"
     assert files.load_cluster(host).formation is None
     host.files.remove(host.paths.pending_change)
-    assert until_born(world) == 3
+    assert until_bootstrapped(world) == 3

@@ -25,7 +25,7 @@ from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, days, status_of, three_voters
+from tests.flow.growing import FOUNDERS, days, status_of, three_voters
 from tests.flow.held import crl, failed
 from tests.flow.test_remove_cli import document, typed
 from tests.flow.test_rotation import age
@@ -43,7 +43,7 @@ def provide(world, at, name="patroni", run=RELOAD):
     return credentialcommands.provide(host, node, name, "postgres", run)
 
 
-def laid(world, at, name="patroni"):
+def installed(world, at, name="patroni"):
     """As the program reads it, checked; and that nobody else can."""
     host, node = world.host(at), world.loaded(at)
     place = host.paths.installed_credential(name)
@@ -103,18 +103,18 @@ def revoked(world):
 def test_a_program_gets_its_files_and_keeps_them_for_ever(world, at):
     """On the signer and on another member: another certificate every month, the same key."""
     assert isinstance(provide(world, at), ListedProgram)
-    first = laid(world, at)
+    first = installed(world, at)
     assert kept(world, at).result is Result.NOTHING
     days(world, 25)
     kept(world, at)
-    assert laid(world, at) == first
+    assert installed(world, at) == first
     assert commands(world, at) == []
     for _ in range(14):
         days(world, 6)
-        for name in BORN:
+        for name in FOUNDERS:
             world.sync(name)
             world.tend(name)
-    last = laid(world, at)
+    last = installed(world, at)
     assert last.key == first.key
     assert last.leaf.not_valid_after_utc - first.leaf.not_valid_after_utc > timedelta(days=80)
     assert commands(world, at) == [RELOAD] * 3
@@ -122,14 +122,14 @@ def test_a_program_gets_its_files_and_keeps_them_for_ever(world, at):
 
 def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(world):
     assert typed(world, "b", f"{MADE} --run true")[0] == 0
-    before = laid(world, "b")
+    before = installed(world, "b")
     status, out, _ = typed(world, "b", MADE)
     place = world.host("b").paths.installed_credential("patroni")
     assert (status, out.splitlines()) == (
         0,
         [f"{place}/cert.pem", f"{place}/key.pem", f"{place}/ca.pem"],
     )
-    assert laid(world, "b") == before
+    assert installed(world, "b") == before
     assert (place / "command").read_text() == "true"  # where the channel's process can't write
     assert stat.S_IMODE((place / "command").stat().st_mode) == 0o400
     assert typed(world, "b", f"{MADE} --dry-run") == (0, "nothing to do", [])
@@ -138,26 +138,26 @@ def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(wor
 
 def test_whatever_is_not_as_it_has_to_be_is_installed_again(world):
     provide(world, "b")
-    before, place = laid(world, "b"), world.host("b").paths.installed_credential("patroni")
+    before, place = installed(world, "b"), world.host("b").paths.installed_credential("patroni")
     (place / "key.pem").unlink()
     (place / "cert.pem").unlink()
     (place / "cert.pem").symlink_to("/etc/hostname")
     (place / "ca.pem").chmod(0o644)
     kept(world, "b")
-    assert laid(world, "b") == before
+    assert installed(world, "b") == before
     assert commands(world, "b") == []
 
 
 def test_a_lost_key_is_replaced_together_with_its_certificate(world):
     provide(world, "b")
-    first = laid(world, "b")
+    first = installed(world, "b")
     world.host("b").paths.credential_key("patroni").unlink()
     world.net.cut("a", "b")
     kept(world, "b")
-    assert laid(world, "b") == first
+    assert installed(world, "b") == first
     world.net.heal()
     assert kept(world, "b").result is Result.DONE
-    assert laid(world, "b").key != first.key
+    assert installed(world, "b").key != first.key
     assert commands(world, "b") == [RELOAD]
 
 
@@ -207,14 +207,14 @@ def test_commands_that_hang_leave_time_for_the_rest_of_a_pass(world):
     assert kept(world, "b").result is Result.NOTHING
 
 
-@pytest.mark.parametrize(("run", "said"), [(None, []), ("echo $HOME", ["echo $$HOME"])])
-def test_its_command_reaches_the_shell_as_it_was_typed(world, run, said):
+@pytest.mark.parametrize(("run", "expected"), [(None, []), ("echo $HOME", ["echo $$HOME"])])
+def test_its_command_reaches_the_shell_as_it_was_typed(world, run, expected):
     """systemd makes one $ of two. Without a command nothing is run."""
     provide(world, "b", run=run)
     days(world, 31)
     assert kept(world, "b").result is Result.DONE
     assert kept(world, "b").result is Result.NOTHING
-    assert commands(world, "b") == said
+    assert commands(world, "b") == expected
 
 
 def test_while_the_signer_is_away_the_timer_goes_on_with_it(world):
@@ -226,14 +226,14 @@ def test_while_the_signer_is_away_the_timer_goes_on_with_it(world):
     assert kept(world, "b").result is Result.WAITING
     world.net.heal()
     kept(world, "b")
-    first = laid(world, "b")
+    first = installed(world, "b")
     world.net.cut("a", "b")
     days(world, 60)
     assert kept(world, "b").result is Result.WAITING
-    assert laid(world, "b") == first
+    assert installed(world, "b") == first
 
 
-def test_without_a_signer_it_is_said_why(tmp_path):
+def test_without_a_signer_it_is_reported_why(tmp_path):
     world = without_signer(tmp_path)
     found = provide(world, "b")
     assert isinstance(found, Waiting)
@@ -260,7 +260,7 @@ def test_one_of_a_root_that_nobody_trusts_is_asked_for_again(world):
     )
     files.save_credential(host, "patroni", replace(note, certificate=certs.der(foreign)))
     kept(world, "b")
-    assert laid(world, "b").leaf != foreign
+    assert installed(world, "b").leaf != foreign
 
 
 def test_a_signer_of_the_last_release_is_not_asked(world):
@@ -316,7 +316,7 @@ def test_for_use_elsewhere_it_is_written_to_a_new_directory_once(world):
 def test_its_end_is_told_in_time_and_the_next_one_ends_that(world):
     export(world, "first")
     days(world, 350)
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     (ends,) = told(world)
     assert "keel mesh etcd credentials laptop --out DIR" in ends["remedy"]
     export(world, "second")
@@ -370,10 +370,10 @@ def test_nothing_is_written_while_the_signer_is_away(world):
 @pytest.mark.parametrize("at", ["a", "b"])
 def test_revoked_it_is_in_the_crl_and_its_files_are_gone(world, at):
     provide(world, at)
-    serials = {certs.serial_of(laid(world, at).leaf)}
+    serials = {certs.serial_of(installed(world, at).leaf)}
     days(world, 31)
     kept(world, at)
-    serials.add(certs.serial_of(laid(world, at).leaf))
+    serials.add(certs.serial_of(installed(world, at).leaf))
     assert len(serials) == 2
     place = world.host(at).paths.installed_credential("patroni")
     status, out, _ = typed(world, at, "mesh etcd credentials patroni --revoke --dry-run")
@@ -388,12 +388,12 @@ def test_revoked_it_is_in_the_crl_and_its_files_are_gone(world, at):
     provide(world, at)
     provide(world, at, "haproxy")
     assert typed(world, at, "mesh etcd credentials haproxy --revoke")[0] == 0
-    assert certs.serial_of(laid(world, at).leaf) not in revoked(world)
+    assert certs.serial_of(installed(world, at).leaf) not in revoked(world)
 
 
 def test_while_the_signer_is_away_its_files_go_and_the_rest_follows(world):
     provide(world, "b")
-    serial = certs.serial_of(laid(world, "b").leaf)
+    serial = certs.serial_of(installed(world, "b").leaf)
     world.net.cut("a", "b")
     status, out, _ = typed(world, "b", "mesh etcd credentials patroni --revoke")
     assert status == 0
@@ -413,7 +413,7 @@ def test_while_the_signer_is_away_its_files_go_and_the_rest_follows(world):
 def test_what_is_forgotten_here_can_still_be_revoked(world):
     """A disk that was put back knows nothing of it; the signer does."""
     provide(world, "b")
-    serial = certs.serial_of(laid(world, "b").leaf)
+    serial = certs.serial_of(installed(world, "b").leaf)
     world.host("b").files.remove(world.host("b").paths.credentials)
     _, found = document(world, "b", "mesh etcd credentials")
     assert [(one["member"], one["name"]) for one in found["credentials"]] == [("b", "patroni")]
@@ -423,7 +423,7 @@ def test_what_is_forgotten_here_can_still_be_revoked(world):
 
 def test_one_that_the_signer_has_forgotten_is_revoked_all_the_same(world):
     provide(world, "b")
-    serial, ledger = certs.serial_of(laid(world, "b").leaf), world.host("a").paths.ledger
+    serial, ledger = certs.serial_of(installed(world, "b").leaf), world.host("a").paths.ledger
     lines = ledger.read_bytes().splitlines(keepends=True)
     ledger.write_bytes(b"".join(lines[:-1]))  # it signs by an older copy
     assert typed(world, "b", "mesh etcd credentials patroni --revoke")[:2] == (0, "patroni revoked")
@@ -432,7 +432,7 @@ def test_one_that_the_signer_has_forgotten_is_revoked_all_the_same(world):
 
 def test_they_go_with_their_member(world):
     provide(world, "c")
-    serial = certs.serial_of(laid(world, "c").leaf)
+    serial = certs.serial_of(installed(world, "c").leaf)
     world.remove("a", "c")
     world.settle()
     assert serial in revoked(world)
@@ -466,7 +466,7 @@ def test_the_list_has_all_members_programs(world):
     _, found = document(world, "b", "mesh etcd credentials patroni")
     own = next(one for one in found["credentials"] if one["member"] == "b")
     assert own["owner"] == "postgres"
-    assert own["serial"] == certs.serial_of(laid(world, "b").leaf)
+    assert own["serial"] == certs.serial_of(installed(world, "b").leaf)
     assert own["key"].endswith("/etc/keel/credentials/patroni/key.pem")
     assert "PRIVATE" not in json.dumps(found)
 
@@ -483,7 +483,7 @@ def test_without_the_signer_it_has_this_member_s_own(world):
 
 
 def test_bad_options_are_refused_with_what_is_meant(world):
-    for line, said in {
+    for line, expected in {
         "--revoke": "name the program",
         "patroni --owner postgres --revoke": "choose one of",
         "patroni --run true": "--run goes with --owner",
@@ -491,7 +491,7 @@ def test_bad_options_are_refused_with_what_is_meant(world):
     }.items():
         status, _, err = typed(world, "b", f"mesh etcd credentials {line}")
         assert status == 2
-        assert said in err[0]
+        assert expected in err[0]
 
 
 def test_a_name_is_either_a_program_s_here_or_used_elsewhere(world):
@@ -564,15 +564,15 @@ def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     ledger = files.load_ledger(world.host("a"))
     now = world.host("a").clock.now()
     (own,) = valid_credentials(ledger, now, world.loaded("b").address)
-    other = certs.der(laid(world, "c").leaf)
+    other = certs.der(installed(world, "c").leaf)
     files.append_grant(
         world.host("a"), replace(own, time=now + timedelta(days=30), credential=other)
     )
-    before = laid(world, "b")
+    before = installed(world, "b")
     days(world, 31)
     found = kept(world, "b")
     assert found.result is Result.WAITING
-    assert laid(world, "b") == before
+    assert installed(world, "b") == before
     assert isinstance(before.leaf, x509.Certificate)
 
 
@@ -594,7 +594,7 @@ def test_a_damaged_note_is_set_aside_and_asks_for_the_command_again(world):
     assert "patroni is lost" in world.tend_step("b", "programs").text
     provide(world, "b", run=None)
     assert world.tend_step("b", "programs").text == "patroni: each has its files"
-    laid(world, "b")
+    installed(world, "b")
 
 
 def test_status_does_without_the_trusted_roots_and_the_note_of_an_export(world):

@@ -35,7 +35,7 @@ def issue(world, *, above=0):
         return revocation.issue(host, store.require(host), above=above)
 
 
-def laid(world, name):
+def installed(world, name):
     found = world.host(name).overlay.laid("crl.der")
     return found.reveal() if found else b""
 
@@ -46,7 +46,7 @@ def test_a_new_crl_is_with_every_member_and_its_etcd_after_one_exchange(world):
     world.tend("a")
     for name in "abc":
         assert crl(world, name).number == number
-        assert laid(world, name) == crl(world, name).der
+        assert installed(world, name) == crl(world, name).der
     assert world.tend_step("b", "crl").result is Result.NOTHING
 
 
@@ -121,7 +121,7 @@ def test_a_copy_that_is_damaged_or_gone_is_made_good_from_another(world, damage)
             path.write_bytes(damage)
     assert world.tend_step("b", "crl").result is Result.DONE
     assert crl(world, "b").number == number
-    assert laid(world, "b") == crl(world, "b").der
+    assert installed(world, "b") == crl(world, "b").der
 
 
 def test_before_any_record_tells_of_one_the_copy_that_etcd_reads_makes_it_good(world):
@@ -163,7 +163,7 @@ def test_no_crl_is_signed_by_a_clock_that_differs(world):
 @pytest.mark.parametrize("ago", [20, 730], ids=["days", "years"])
 def test_under_clocks_that_are_all_before_the_root_the_crl_stands_and_can_be_replaced(world, ago):
     """A host that gives all its machines one wrong time; nobody contradicts it, once they have
-    found one another anew: WireGuard remembers a later time of each."""
+    found one another again: WireGuard remembers a later time of each."""
     before = crl(world, "a")
     for name in "abc":
         world.net.nodes[name].clock.wrong_by = -timedelta(days=ago)

@@ -1,4 +1,4 @@
-"""The power goes at every point of the recorded trace of a create, a join and a birth.
+"""The power goes at every point of the recorded trace of a create, a join and a bootstrap.
 
 What each flow does to its node's disk is recorded once; every prefix of it is made into the disk
 that a power cut leaves, and asked what node it is. It never knows less than it knew a moment
@@ -35,7 +35,7 @@ ADVANCE = {
     Phase.EXPIRED: 2,
     Phase.CANCELLED: 2,
 }
-BIRTH = {Stage.IDLE: 0, Stage.STARTING: 1, Stage.FORMED: 2}
+STAGES = {Stage.IDLE: 0, Stage.STARTING: 1, Stage.FORMED: 2}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,14 +46,14 @@ class Knows:
     member: bool
     records: frozenset[tuple[str, str]]
     invites: int
-    birth: int
+    stage: int
     formation: frozenset[str]
     epoch: int
     roots: frozenset[bytes]
     granted: int
     leaves: int
     grants: int
-    holder: bool
+    is_signer: bool
     lived: int
 
     def lost(self, later):
@@ -85,14 +85,14 @@ def knows(host):
         member=node is not None,
         records=frozenset((one.kind, one.signer) for one in records.values()),
         invites=sum(ADVANCE[one.phase] for one in invites),
-        birth=BIRTH[cluster.stage],
+        stage=STAGES[cluster.stage],
         formation=frozenset({str(cluster.formation)} if cluster.formation else ()),
         epoch=record.epoch if record else 0,
         roots=frozenset(certs.der(one) for one in files.load_roots(host)),
         granted=granted[0] if granted else 0,
         leaves=leaves.number if leaves else 0,
         grants=len(files.load_ledger(host).lines),
-        holder=State(host).authority is not None,
+        is_signer=State(host).authority is not None,
         lived=files.load_disk_age(host).counter,
     )
 
@@ -112,9 +112,9 @@ def _keys(host):
         "create",
         "join, the joiner",
         "join, the inviter",
-        "birth, the joiner",
-        "birth, the signer",
-        "birth, the other",
+        "bootstrap, the joiner",
+        "bootstrap, the signer",
+        "bootstrap, the other",
     ],
 )
 def test_a_power_cut_anywhere_leaves_a_disk_that_knows_all_it_knew(tmp_path, name, unsynced):

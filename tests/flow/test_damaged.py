@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from keel.errors import StateCorrupt
-from keel.mesh.etcdstate import files as etcdstore, signer
+from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.monitoring import status
@@ -34,7 +34,7 @@ def read_all(host):
     node = store.load(host)
     load_invites(host)
     load_pending_join(host, node.mesh)
-    etcdstore.load_pinned(host)
+    files.load_pinned(host)
     _ = State(host).authority
     signer.signer_epoch(State(host))
 
@@ -178,7 +178,7 @@ def test_a_root_beside_anothers_key_is_not_used(world):
     assert "key-match" in caught.value.problem
 
 
-def test_another_record_in_the_place_of_the_holders_statement_is_not_obeyed(world):
+def test_another_record_in_the_place_of_the_signers_statement_is_not_obeyed(world):
     host = world.host("a")
     host.paths.signer_statement.write_bytes(host.paths.genesis.read_bytes())
     with pytest.raises(StateCorrupt) as caught:
@@ -189,8 +189,8 @@ def test_another_record_in_the_place_of_the_holders_statement_is_not_obeyed(worl
 def test_a_granted_intermediate_counts_until_the_next_one_is_granted(world):
     """The directory of the next one has only its key while the request is on its way (D3)."""
     host = world.host("a")
-    etcdstore.make_key(host, host.paths.intermediate(2) / "key.pem")
-    granted = etcdstore.load_intermediate(host)
+    files.make_key(host, host.paths.intermediate(2) / "key.pem")
+    granted = files.load_intermediate(host)
     assert granted[0] == 1
 
 

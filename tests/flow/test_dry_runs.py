@@ -567,7 +567,7 @@ ONLY_LOOK = {
     "keel spec show",
 }
 A_PASS = {"keel mesh etcd tend"}
-"""Each of its duties asks the others and acts on their answers before the next one looks."""
+"""Each of its steps asks the others and acts on their answers before the next one looks."""
 
 
 def test_every_command_that_changes_something_has_a_dry_run():

@@ -88,9 +88,9 @@ def test_a_key_cannot_be_had_again_and_stops_who_needs_it(world, name):
     path.write_bytes(b"")
     world.refused.clear()
     world.timers("a")
-    said = [error for who, error in world.refused if who == "a"]
+    errors = [error for who, error in world.refused if who == "a"]
     kept = files.load_failures(world.host("a")).entries
-    assert str(path) in " ".join([*map(str, said), *(one.text for one in kept)])
+    assert str(path) in " ".join([*map(str, errors), *(one.text for one in kept)])
     assert not path.read_bytes()
     assert "backup" in StateCorrupt(path, "").remedy()
     path.write_bytes(held)

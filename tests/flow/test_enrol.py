@@ -213,7 +213,7 @@ def test_a_damaged_queue_keeps_nobody_from_joining(world):
     queue.write_bytes(b"{")
     world.admit("c", "b")
     assert {member.display for member in world.loaded("c").view.members} == set("abcx")
-    assert any("is not relayed" in said for said in world.net.nodes["b"].console.said)
+    assert any("is not relayed" in text for text in world.net.nodes["b"].console.said)
 
 
 def bring(world, giver, taker, grant):
@@ -271,14 +271,16 @@ def replace_by(key):
 
 
 def test_who_joins_while_the_signer_grants_to_enough_others_is_a_member_and_granted_later(world):
-    host, doors, clock = world.host("a"), etcd.doors(), world.net.clock
+    host, handlers, clock = world.host("a"), etcd.doors(), world.net.clock
     world.net.nodes["a"].handler = lambda path, source, body: dispatch.receive(
-        host, world.spec("a"), doors, path, source, body
+        host, world.spec("a"), handlers, path, source, body
     )
     token = world.invite("a")
     with ExitStack() as others:
         for one in range(JOINS.at_once or 0):
-            others.enter_context(doors.limits.taken(dispatch.JOIN, one, JOINS, clock.monotonic()))
+            others.enter_context(
+                handlers.limits.taken(dispatch.JOIN, one, JOINS, clock.monotonic())
+            )
         joined = world.join("c", token)
     assert joined.etcd.grant is None
     assert "as many join messages as may be" in (joined.etcd.note or "")

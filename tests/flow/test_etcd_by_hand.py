@@ -16,14 +16,14 @@ from keel.ports import UnitRuns
 from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import given
 from tests.flow.full import GROWS
-from tests.flow.growing import BORN, grow, off, the_cluster, three_voters
+from tests.flow.growing import FOUNDERS, grow, off, the_cluster, three_voters
 from tests.flow.held import warned
 from tests.raises import raises
 
 world = given(three_voters)
 
 
-def said(world, name, code):
+def warning_texts(world, name, code):
     found = warned(world, name)
     return [f"{one['text']}; {one['remedy']}" for one in found if one["code"] == code]
 
@@ -59,11 +59,11 @@ STRANGERS = {
 @pytest.mark.parametrize("how", STRANGERS)
 def test_a_member_that_keel_did_not_add_is_named_with_the_line_that_takes_it_out(world, how):
     act, words = STRANGERS[how]
-    assert said(world, "a", "etcd-stranger") == []
+    assert warning_texts(world, "a", "etcd-stranger") == []
     act(world)
-    world.timers(*BORN, seconds=10.0)
-    for name in BORN:
-        (text,) = said(world, name, "etcd-stranger")
+    world.timers(*FOUNDERS, seconds=10.0)
+    for name in FOUNDERS:
+        (text,) = warning_texts(world, name, "etcd-stranger")
         assert words in text
         assert "etcdctl member remove" in text
     assert len(world.etcd.births()) == 1
@@ -82,8 +82,8 @@ def test_a_new_voter_is_no_stranger_to_a_member_whose_disk_is_full(world):
     world.join("d", world.invite("a"))
     grow(world, *"abcd")
     assert "d" not in {one.display for one in world.loaded("b").view.members}
-    assert said(world, "b", "etcd-stranger") == []
-    (told,) = said(world, "b", "etcd-unknown-here")
+    assert warning_texts(world, "b", "etcd-stranger") == []
+    (told,) = warning_texts(world, "b", "etcd-unknown-here")
     assert "member remove" not in told
     assert "; whether its etcd serves cannot be seen from here" in told
     with pytest.raises(DiskTrouble) as trouble:
@@ -91,29 +91,29 @@ def test_a_new_voter_is_no_stranger_to_a_member_whose_disk_is_full(world):
     assert "make room" in trouble.value.remedy()
     victim.disk.refuse = lambda _: None
     world.sync("b")
-    assert said(world, "b", "etcd-unknown-here") == []
+    assert warning_texts(world, "b", "etcd-unknown-here") == []
 
 
 def test_while_a_member_is_off_nobody_is_called_a_stranger(world):
     added("https://[fd00::99]:2380", learner=False)(world)
-    assert said(world, "a", "etcd-stranger")
+    assert warning_texts(world, "a", "etcd-stranger")
     off(world, "c")
-    assert said(world, "a", "etcd-stranger") == []
-    assert said(world, "a", "etcd-unknown-here")
+    assert warning_texts(world, "a", "etcd-stranger") == []
+    assert warning_texts(world, "a", "etcd-unknown-here")
 
 
 def test_one_who_joins_just_now_is_no_stranger(world):
     world.join("d", world.invite("a"))
     world.tend("a")
     assert any(one.learner for one in the_cluster(world).members.values())
-    assert [said(world, name, "etcd-stranger") for name in BORN] == [[], [], []]
+    assert [warning_texts(world, name, "etcd-stranger") for name in FOUNDERS] == [[], [], []]
 
 
 def test_a_voter_that_was_taken_out_by_hand_says_so_and_is_not_started_again(world):
     members = the_cluster(world).members
     del members[own(world, "c").id]
-    world.timers(*BORN, seconds=20.0, rounds=2)
-    assert said(world, "c", "etcd-removed")
+    world.timers(*FOUNDERS, seconds=20.0, rounds=2)
+    assert warning_texts(world, "c", "etcd-removed")
     codes = {one.code for one in files.load_failures(world.host("c")).entries}
     assert codes == {"etcd-member-removed"}
     assert "c" not in world.etcd.processes
@@ -121,8 +121,8 @@ def test_a_voter_that_was_taken_out_by_hand_says_so_and_is_not_started_again(wor
 
 def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     world.etcd.users = True
-    world.timers(*BORN)
-    for name in BORN:
+    world.timers(*FOUNDERS)
+    for name in FOUNDERS:
         found = status.collect_document(world.host(name))
         (warned,) = as_rows(found["warnings"])
         assert warned["code"] == "etcd-auth"
@@ -131,8 +131,12 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     (waiting,) = localetcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
     assert waiting == localetcdplan.BARRED
     world.etcd.users = False
-    world.timers(*BORN)
-    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    world.timers(*FOUNDERS)
+    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
+        [],
+        [],
+        [],
+    ]
 
 
 def test_a_removal_blames_nobody_for_etcd_s_users(world):
@@ -154,7 +158,7 @@ def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world
     units = world.net.nodes["c"].units
     units.stop(UNIT)
     units.disable(UNIT)
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     assert (units.unit(UNIT).active, units.unit(UNIT).enabled) == (True, True)
     assert status.collect_document(world.host("c"))["warnings"] == []
 
@@ -164,23 +168,27 @@ def test_an_etcd_that_was_masked_stays_down_and_says_what_starts_it(world, runti
     unit = world.net.nodes["c"].units.unit(UNIT)
     world.net.nodes["c"].units.stop(UNIT)
     unit.masked, unit.until_boot = True, runtime
-    world.timers(*BORN, rounds=2)
+    world.timers(*FOUNDERS, rounds=2)
     assert "c" not in world.etcd.processes
-    (text,) = said(world, "c", "etcd-down")
+    (text,) = warning_texts(world, "c", "etcd-down")
     assert "masked" in text
     assert "systemctl unmask etcd" in text
     assert files.load_failures(world.host("c")).entries == ()
-    assert said(world, "a", "etcd-voter-silent")
+    assert warning_texts(world, "a", "etcd-voter-silent")
     unit.masked = unit.until_boot = False
-    world.timers(*BORN)
-    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    world.timers(*FOUNDERS)
+    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
+        [],
+        [],
+        [],
+    ]
 
 
-def test_an_etcd_that_ends_whenever_it_is_started_is_not_said_to_wait_for_a_leader(world):
+def test_an_etcd_that_ends_whenever_it_is_started_is_not_reported_to_wait_for_a_leader(world):
     world.net.nodes["c"].units.stop(UNIT)
     world.etcd.guards["c"] = lambda: False
-    world.timers(*BORN)
-    (text,) = said(world, "c", "etcd-down")
+    world.timers(*FOUNDERS)
+    (text,) = warning_texts(world, "c", "etcd-down")
     assert "it ends whenever it is started" in text
     assert "journalctl -u etcd" in text
     assert "recover --replace" in text
@@ -199,44 +207,52 @@ def without_the_guard(world):
 
 def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(world):
     guard = without_the_guard(world)
-    (text,) = said(world, "c", "etcd-unguarded")
+    (text,) = warning_texts(world, "c", "etcd-unguarded")
     assert "`keel mesh etcd tend`" in text  # first keel's settings have to be there
     starts = world.net.nodes["c"].units.unit(UNIT).starts
-    world.timers(*BORN, rounds=2)
+    world.timers(*FOUNDERS, rounds=2)
     assert world.net.nodes["c"].paths.etcd_drop_in.exists()
     assert world.net.nodes["c"].units.unit(UNIT).starts == starts
-    (text,) = said(world, "c", "etcd-unguarded")
+    (text,) = warning_texts(world, "c", "etcd-unguarded")
     assert text.endswith("`systemctl restart etcd`")
-    duty = world.tend_step("c", "etcd")
-    assert "without keel's guard" in duty.text
+    step = world.tend_step("c", "etcd")
+    assert "without keel's guard" in step.text
     world.etcd.guards["c"] = guard
     world.net.nodes["c"].units.restart(UNIT)
-    world.timers(*BORN)
-    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    world.timers(*FOUNDERS)
+    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
+        [],
+        [],
+        [],
+    ]
 
 
 def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
     unit.runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")
-    world.timers(*BORN)
-    (text,) = said(world, "c", "etcd-unit-changed")
+    world.timers(*FOUNDERS)
+    (text,) = warning_texts(world, "c", "etcd-unit-changed")
     assert "another program, /opt/etcd" in text
     assert "systemctl cat etcd" in text
     world.net.nodes["c"].units.stop(UNIT)
     starts = unit.starts
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     assert unit.starts == starts
-    assert said(world, "c", "etcd-unit-changed")
-    assert said(world, "c", "etcd-down") == []
+    assert warning_texts(world, "c", "etcd-unit-changed")
+    assert warning_texts(world, "c", "etcd-down") == []
     unit.runs = UnitRuns()
-    world.timers(*BORN)
-    assert [status.collect_document(world.host(name))["warnings"] for name in BORN] == [[], [], []]
+    world.timers(*FOUNDERS)
+    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
+        [],
+        [],
+        [],
+    ]
 
 
 def test_a_setting_that_has_no_effect_is_told(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
     unit.runs = UnitRuns(environment="ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000")
-    (text,) = said(world, "c", "etcd-setting-ignored")
+    (text,) = warning_texts(world, "c", "etcd-setting-ignored")
     assert text.startswith("ETCD_HEARTBEAT_INTERVAL=1000 in a drop-in")
     assert len(as_rows(status.collect_document(world.host("c"))["warnings"])) == 1
 
@@ -248,7 +264,7 @@ def as_rows(value):
 
 def test_a_mask_under_a_running_etcd_is_told_before_it_matters(world):
     world.net.nodes["c"].units.unit(UNIT).masked = True
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     assert "c" in world.etcd.processes
-    (text,) = said(world, "c", "etcd-waits")
+    (text,) = warning_texts(world, "c", "etcd-waits")
     assert "the start of etcd waits for the operator" in text

@@ -19,7 +19,7 @@ from keel.mesh.etcdmsg.formmessages import (
     Reserve,
     ReserveAnswer,
 )
-from keel.mesh.etcdstate import Stage, Wanted, files as etcdstore, reservationfile
+from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
@@ -67,7 +67,7 @@ def one_cluster(world, names):
     assert world.formed(names)
 
 
-def files(world, name):
+def disk_files(world, name):
     """The whole disk of a node, but for what every message that comes leaves behind."""
     root = world.net.nodes[name].root
     return {
@@ -79,14 +79,14 @@ def files(world, name):
 
 def refuses(world, name, *without):
     """Both the dry run and the real one, with the same words, and no file is another anywhere."""
-    before = {each: files(world, each) for each in world.net.nodes}
+    before = {each: disk_files(world, each) for each in world.net.nodes}
     with pytest.raises(Refused) as planned:
         world.plan_form(name, *without)
     with pytest.raises(Refused) as refused:
         world.form(name, *without)
     assert (planned.value.rule, planned.value.text) == (refused.value.rule, refused.value.text)
     assert refused.value.exit is Exit.REFUSED
-    assert {each: files(world, each) for each in world.net.nodes} == before
+    assert {each: disk_files(world, each) for each in world.net.nodes} == before
     return refused.value
 
 
@@ -98,7 +98,7 @@ def test_a_mesh_without_a_root_gets_none_by_itself(tmp_path):
     world.create("a")
     world.timers()
     for name in "abc":
-        assert etcdstore.load_roots(world.host(name)) == ()
+        assert files.load_roots(world.host(name)) == ()
         assert signer_of(State(world.host(name), world.loaded(name))) is None
 
 
@@ -150,19 +150,19 @@ def test_a_silent_one_is_left_out_by_name_and_comes_later(tmp_path):
     world.settle()
     world.timers(seconds=30, rounds=2)
     assert signer_of(State(world.host("d"), world.loaded("d"))) == world.loaded("a").key
-    assert etcdstore.load_intermediate(world.host("d")) is not None
+    assert files.load_intermediate(world.host("d")) is not None
 
 
 def test_formed_again_before_a_pass_noted_the_leader_it_waits_for_nobody_who_is_silent(tmp_path):
-    """As after the birth: it was formed without d, and is a cluster now."""
+    """As after the bootstrap: it was formed without d, and is a cluster now."""
     world = without_root(tmp_path, "abcd")
     world.net.nodes["d"].power_off()
     world.form("a", "d")
     world.rest("a", "b", "c")
     world.tends("abc")  # the client ports' certificates
     host = world.host("a")
-    starting = replace(etcdstore.load_cluster(host), stage=Stage.STARTING)
-    etcdstore.save_cluster(host, starting)
+    starting = replace(files.load_cluster(host), stage=Stage.STARTING)
+    files.save_cluster(host, starting)
     noted = "etcd runs here as a member of the cluster"
     assert world.form("a") == Done(value=Plan(), changed=(noted,))
     assert world.form("a") == Done(value=Plan(), changed=())
@@ -245,10 +245,10 @@ def test_of_two_at_once_one_wins_and_the_other_leaves_nothing(tmp_path):
     fought: list[Refused] = []
     meets = {"on": True}
     console = world.net.nodes["a"].console
-    said = console.waiting
+    lines = console.waiting
 
     def b_forms(text):
-        said(text)
+        lines(text)
         if text.startswith("reserving") and meets["on"]:
             meets["on"] = False
             try:
@@ -264,8 +264,8 @@ def test_of_two_at_once_one_wins_and_the_other_leaves_nothing(tmp_path):
     world.rest("a", "b", "c")
     assert len(fought) == 1
     one_cluster(world, "abc")
-    holders = {signer_of(State(world.host(name), world.loaded(name))) for name in "abc"}
-    assert len(holders) == 1
+    signers = {signer_of(State(world.host(name), world.loaded(name))) for name in "abc"}
+    assert len(signers) == 1
 
 
 def test_a_root_that_nobody_took_yields_to_the_one_that_won(tmp_path):
@@ -290,7 +290,7 @@ def test_a_root_that_nobody_took_yields_to_the_one_that_won(tmp_path):
     assert "roots" in world.host("a").files.names(world.host("a").paths.left / aside)
     world.timers(seconds=30, rounds=2)
     assert signer_of(State(world.host("a"), world.loaded("a"))) == world.loaded("b").key
-    assert etcdstore.load_intermediate(world.host("a")) is not None
+    assert files.load_intermediate(world.host("a")) is not None
 
 
 # --- interruptions
@@ -314,7 +314,7 @@ def test_an_enrolment_that_fails_is_named_and_no_record_leaves(answers, failing,
     assert sorted(text.partition(":")[0] for text in outcome.missing) == [*failing]
     world.tend("a")
     assert world.etcd.births() == []
-    assert etcdstore.load_bootstrap_log(world.host("a")).formations == ()
+    assert files.load_bootstrap_log(world.host("a")).formations == ()
     for name in failing:
         world.net.nodes[name].handler = originals[name]
     assert isinstance(world.form("a"), Done)
@@ -365,14 +365,14 @@ def test_a_pass_of_the_tend_that_runs_already_gives_the_bootstrap(tmp_path):
 def test_on_a_formed_cluster_the_ready_get_in_line_while_a_voter_is_down(tmp_path):
     world = without_root(tmp_path, "abcd")
     later = _last_of(world, "bcd")
-    born = "".join(name for name in "abcd" if name != later)
+    founders = "".join(name for name in "abcd" if name != later)
     world.etcd.guards[later] = lambda: False
     world.form("a")
     world.settle()
     for _ in range(6):
-        if world.formed(born):
+        if world.formed(founders):
             break
-        for name in born:
+        for name in founders:
             world.tend(name)
         world.net.clock.sleep(5)
     host = world.host("a")
@@ -380,10 +380,10 @@ def test_on_a_formed_cluster_the_ready_get_in_line_while_a_voter_is_down(tmp_pat
     for number, member in list(cluster.members.items()):
         if member.learner:
             del cluster.members[number]
-    world.net.nodes[born[1]].units.stop("etcd.service")
+    world.net.nodes[founders[1]].units.stop("etcd.service")
     host.files.remove(host.paths.etcd_queue)
     assert isinstance(world.form("a"), Done)
-    line = [q.subject for q in etcdstore.load_queue(host).entries if q.what is Wanted.LEARNER]
+    line = [q.subject for q in files.load_queue(host).entries if q.what is Wanted.LEARNER]
     assert line == [world.loaded(later).key]
     world.net.nodes["a"].units.stop("etcd.service")
     planned = world.plan_form("a")  # etcd is silent: the record says who is in it
@@ -401,7 +401,7 @@ def test_the_timers_go_on_with_a_form_that_was_cut_off_once_its_root_was_told(tm
     one_cluster(world, "abc")
 
 
-# --- the doors
+# --- the handlers
 
 
 def ask(world, kind, body, answer):
@@ -462,10 +462,10 @@ def test_a_root_that_was_cut_off_before_it_was_told_waits_for_the_command(tmp_pa
     signed = host.files.read(host.paths.etcd_crl)
     world.timers("a")
     world.settle()
-    (duty,) = [one for one in world.tend("a") if one.name == "credentials"]
-    assert "`keel mesh etcd form` was cut off" in duty.text
+    (step,) = [one for one in world.tend("a") if one.name == "credentials"]
+    assert "`keel mesh etcd form` was cut off" in step.text
     assert host.files.read(host.paths.etcd_crl) == signed
-    assert etcdstore.load_intermediate(host) is None
+    assert files.load_intermediate(host) is None
     assert isinstance(world.form("a"), Done)
     world.rest("a", "b", "c")
     one_cluster(world, "abc")

@@ -16,8 +16,8 @@ from tests.flow.held import warned
 from tests.flow.test_kill import STORIES
 
 HERE_AND_THERE = [
-    *((story, Trouble.FULL) for story in ("create", "join, the joiner", "birth, the signer")),
-    *((story, Trouble.READ_ONLY) for story in ("join, the inviter", "birth, the other")),
+    *((story, Trouble.FULL) for story in ("create", "join, the joiner", "bootstrap, the signer")),
+    *((story, Trouble.READ_ONLY) for story in ("join, the inviter", "bootstrap, the other")),
     *((story, Trouble.FULL) for story in ("learner, the signer", "form, the signer")),
     *((story, Trouble.READ_ONLY) for story in ("learner, the joiner", "revocation")),
     *((story, Trouble.QUOTA) for story in ("replacement, the member", "renewal, a member")),
@@ -63,7 +63,7 @@ def test_a_full_run_directory_costs_its_hints_and_no_pass(world):
     victim.disk.refuse = full
     assert isinstance(world.sync("a"), Done)
     assert {one.state for one in collect(world.host("a"), world.spec("a")).members} == {"up"}
-    failed = [duty for duty in world.tend("a") if duty.result is Result.FAILED]
+    failed = [result for result in world.tend("a") if result.result is Result.FAILED]
     assert failed == []
     assert any(text.startswith("not kept: ") for text in victim.console.said)
 
@@ -82,8 +82,8 @@ def test_a_sync_that_fails_is_told_by_status_and_alerts_until_there_is_room(worl
     for _ in range(2):  # what a restart may bring is told after five minutes
         world.tend("b")
         world.net.clock.sleep(360)
-    (said,) = alerts(world, "b")
-    assert "no space left" in said
+    (text,) = alerts(world, "b")
+    assert "no space left" in text
     assert victim.units.unit(ALERT_UNIT)
     victim.disk.refuse = lambda _: None
     world.sync("b")
@@ -102,8 +102,8 @@ def test_a_sync_that_waits_for_another_command_has_not_failed(world):
 
 
 def alerts(world, name):
-    said = world.net.nodes[name].console.said
-    return [one for one in said if one.startswith("alert: ") and "(sync-failed)" in one]
+    lines = world.net.nodes[name].console.said
+    return [one for one in lines if one.startswith("alert: ") and "(sync-failed)" in one]
 
 
 def warnings(world, name, code):

@@ -211,9 +211,9 @@ def test_one_member_s_word_of_a_removal_ends_no_voter(fresh):
     def lies(path, source, body):
         if path != JOIN_PATH:
             return 500, b""
-        said = Refusal(rule=KEY_REMOVED, text="it was removed", remedy="leave")
+        refusal = Refusal(rule=KEY_REMOVED, text="it was removed", remedy="leave")
         pair, now = fresh.loaded("c").identity.signing, fresh.net.clock.now()
-        return 200, join_messages.seal_answer(said, body, keys, pair, mesh=token.mesh, now=now)
+        return 200, join_messages.seal_answer(refusal, body, keys, pair, mesh=token.mesh, now=now)
 
     fresh.net.nodes["c"].handler = lies
     with raises(Refused, KEY_REMOVED):

@@ -46,11 +46,11 @@ def world(tmp_path):
 def lies(world, name, **twists):
     """From now on that member's answers to these kinds are what `twist` makes of the true ones."""
     node = world.net.nodes[name]
-    doors = etcd.doors()
-    kinds = dict(doors.etcd)
+    handlers = etcd.doors()
+    kinds = dict(handlers.etcd)
     for kind, twist in twists.items():
         kinds[kind] = replace(kinds[kind], handle=_twisted(kinds[kind].handle, twist))
-    twisted = replace(doors, etcd=kinds)
+    twisted = replace(handlers, etcd=kinds)
     node.handler = lambda path, source, body: dispatch.receive(
         node.host, world.spec(name), twisted, path, source, body
     )
@@ -61,9 +61,9 @@ def _twisted(act, twist):
     return lambda asked: twist(act(asked))
 
 
-def forged(said, values):
+def forged(reply, values):
     """What this keel itself would not say."""
-    copy = replace(said)
+    copy = replace(reply)
     for name, value in values.items():
         force_setattr(copy, name, value)
     return copy
@@ -90,7 +90,7 @@ OUT_OF_RANGE: dict[str, dict[str, object]] = {
 @pytest.mark.parametrize("claim", UNPROVEN)
 def test_who_claims_more_than_it_can_show_stops_the_signer_once_an_hour_at_most(world, claim):
     host, before = world.host("a"), _crl_number(world)
-    lies(world, "b", probe=lambda said: replace(said, **UNPROVEN[claim]))
+    lies(world, "b", probe=lambda reply: replace(reply, **UNPROVEN[claim]))
     world.timers(rounds=6)
     assert files.load_restored(host) is None
     assert signing.require_signer(host)
@@ -103,7 +103,7 @@ def test_who_claims_more_than_it_can_show_stops_the_signer_once_an_hour_at_most(
 @pytest.mark.parametrize("claim", OUT_OF_RANGE)
 def test_who_answers_with_a_number_that_is_none_has_not_answered(world, claim):
     host = world.host("a")
-    lies(world, "b", probe=lambda said: forged(said, OUT_OF_RANGE[claim]))
+    lies(world, "b", probe=lambda reply: forged(reply, OUT_OF_RANGE[claim]))
     found = probe_capable(State(host, world.loaded("a")))
     assert [one.display for one in found] == ["c"]
     assert files.load_restored(host) is None
@@ -114,7 +114,7 @@ def test_who_claims_more_and_then_says_nothing_stops_the_signer_once_an_hour_at_
     host = world.host("a")
     world.admit("d")
     world.timers(rounds=2)
-    lies(world, "b", probe=lambda said: replace(said, epoch=said.epoch + 1), tell=refuse)
+    lies(world, "b", probe=lambda reply: replace(reply, epoch=reply.epoch + 1), tell=refuse)
     numbers = []
     for _ in range(8):
         world.timers("a", "c", "d")
@@ -133,9 +133,9 @@ def _crl_number(world):
 def test_only_what_a_node_signed_itself_says_how_long_its_disk_lived(world):
     record = says(world, "b", lived=10**9)
     before = diskage.ask_remembered_age(world.host("a"))
-    lies(world, "b", probe=lambda said: replace(said, newest_of_you=record))
+    lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=record))
     assert diskage.ask_remembered_age(world.host("a")) == before
-    lies(world, "b", probe=lambda said: replace(said, newest_of_you=b"{}"))
+    lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=b"{}"))
     assert diskage.ask_remembered_age(world.host("a")) == before
     world.net.nodes["a"].power_off()
     world.boot("a")
@@ -157,20 +157,20 @@ def test_nobody_speaks_for_the_etcd_of_another(tmp_path):
     voter = localstatus.health(world.host("a"))
     assert voter is not None
     word = replace(voter, member_id=EtcdMemberId(learner.id), learner=True)
-    lies(world, "e", probe=lambda said: replace(said, etcd=word))
+    lies(world, "e", probe=lambda reply: replace(reply, etcd=word))
     world.timers("a", "b", "c", "e", seconds=5.0, rounds=4)
     assert growing.voters(world) == "abc"
 
 
 def test_enrolments_in_a_loop_end_and_the_ledger_stays_small(world):
     host, node = world.host("b"), world.loaded("b")
-    holder = members.find(node.view, "a")
+    signer = members.find(node.view, "a")
     reasons = []
     for n in range(MAX_UNEXPIRED + 4):
         key = certs.new_key(Secret(bytes(range(n, n + certs.KEY_ENTROPY_BYTES))))
         request = savereceived.enrolment(host, node.mesh, node.identity.signing, key)
         try:
-            enrol.request_grant(host, node, holder, request, node.key)
+            enrol.request_grant(host, node, signer, request, node.key)
         except PeerError as error:
             reasons.append(error.reason)
     assert reasons == ["enrolment-too-many"] * 5

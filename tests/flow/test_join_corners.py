@@ -1,4 +1,4 @@
-"""Joins that do not go by the book: begun twice, answered wrongly, without a way back."""
+"""Unusual joins: begun twice, answered wrongly, without a way back."""
 
 from datetime import timedelta
 
@@ -12,7 +12,7 @@ from keel.mesh.invite import messages
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invitestate import Phase, derive
 from keel.mesh.invite.token import parse_token
-from keel.mesh.lifecycle import inviter as admit, joiner
+from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import lastpass, store
 from keel.mesh.node.store import others
@@ -231,7 +231,7 @@ def test_a_member_that_is_refused_by_another_inviter_keeps_its_open_confirmation
     first = world.invite("a")
     unconfirmed(world, first)
     other = world.make_invite("b")
-    admit.cancel(world.host("b"), world.spec("b"), other.state.invite)
+    inviter.cancel(world.host("b"), world.spec("b"), other.state.invite)
     world.net.losses.clear()
     with pytest.raises(Refused):
         world.join("d", parse_token(other.token.reveal().decode()))
@@ -242,8 +242,8 @@ def test_a_member_that_is_refused_by_another_inviter_keeps_its_open_confirmation
 
 def answering(world, token, change):
     """From now on a signs another answer than it should."""
-    inviter = world.net.nodes["a"]
-    honest = inviter.handler
+    node = world.net.nodes["a"]
+    honest = node.handler
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix_of(token.mesh))
 
     def handler(path, source, body):
@@ -256,7 +256,7 @@ def answering(world, token, change):
         changed = change(admitted)
         return 200, messages.seal_answer(changed, body, keys, pair, mesh=token.mesh, now=now)
 
-    inviter.handler = handler
+    node.handler = handler
 
 
 @pytest.mark.parametrize("reason", ["wrong-genesis", "not-admitted"])
@@ -285,7 +285,7 @@ def test_an_inviter_that_answers_with_another_mesh_or_for_another_key_is_not_fol
 
 def waits(world, token, *, seconds):
     host = world.host("a")
-    return admit.wait_until_spent(host, token.invite, Deadline.after(host.clock, seconds))
+    return inviter.wait_until_spent(host, token.invite, Deadline.after(host.clock, seconds))
 
 
 def test_who_waits_for_an_invite_sees_it_spent(world):
@@ -307,7 +307,7 @@ def test_who_waits_for_an_invite_is_told_when_it_lapses(world):
         waits(world, token, seconds=60 * MINUTE)
 
 
-# --- names, doors and peers
+# --- names, handlers and peers
 
 
 def test_a_path_that_the_channel_does_not_have_is_not_found(world):

@@ -92,7 +92,7 @@ def a_third_invited_by_b(scratch):
 
 @arranged
 def a_claim_that_lapsed(scratch):
-    """c was granted and promised a birth; its confirmation was lost until its time was over."""
+    """c was granted and promised a bootstrap; its confirmation was lost until its time was over."""
     world = two_members(scratch)
     world.node("c")
     world.tokens["c"] = world.invite("a", life=timedelta(minutes=30))
@@ -222,12 +222,12 @@ def join_again(name, others):
     return act
 
 
-def birth(world):
+def bootstrap(world):
     tolerate(lambda: world.join("c", world.tokens["c"]))
     world.rest("a", "b", "c", rounds=4)
 
 
-def birth_again(world):
+def bootstrap_again(world):
     join_again("c", "ab")(world)
     world.rest("a", "b", "c", rounds=12)
 
@@ -376,7 +376,7 @@ def whole_under_a_new_id(world):
 
 
 def nothing_is_open(world, *names):
-    """Nobody waits in a line, no wish is left, and the signer's book is closed."""
+    """Nobody waits in a line, no wish is left, and the signer's log is closed."""
     for name in names:
         assert files.load_queue(world.host(name)).entries == ()
     assert files.load_learner_log(world.host("a")) == LearnerLog()
@@ -420,8 +420,8 @@ def one_crl_everywhere(world):
     assert len({one.der for one in found.values()}) == 1
     assert found["a"].next_update - now > timedelta(days=29)
     for name in "abc":
-        laid = world.host(name).overlay.laid("crl.der")
-        assert laid.reveal() == found["a"].der
+        installed = world.host(name).overlay.laid("crl.der")
+        assert installed.reveal() == found["a"].der
         assert files.load_failures(world.host(name)).entries == ()
 
 
@@ -448,15 +448,21 @@ STORIES = {
     ),
     "sync": Story(one_has_news, sync, sync_again, members_are("a", "b", "c"), "b", 18),
     "leave": Story(three_without_etcd, leave, leave_again, b_is_gone, "b", 28),
-    "birth, the joiner": Story(a_third_invited, birth, birth_again, one_cluster, "c", 330),
-    "birth, the signer": Story(a_third_invited, birth, birth_again, one_cluster, "a", 210),
+    "bootstrap, the joiner": Story(
+        a_third_invited, bootstrap, bootstrap_again, one_cluster, "c", 330
+    ),
+    "bootstrap, the signer": Story(
+        a_third_invited, bootstrap, bootstrap_again, one_cluster, "a", 210
+    ),
     "relay, the inviter": Story(
-        a_third_invited_by_b, birth, birth_again, one_cluster_and_no_queue, "b", 165
+        a_third_invited_by_b, bootstrap, bootstrap_again, one_cluster_and_no_queue, "b", 165
     ),
     "lapse, the signer": Story(
         a_claim_that_lapsed, timers, timers, nothing_is_left_of_the_claim, "a", 40
     ),
-    "birth, the other": Story(a_third_invited, birth, birth_again, one_cluster, "b", 165),
+    "bootstrap, the other": Story(
+        a_third_invited, bootstrap, bootstrap_again, one_cluster, "b", 165
+    ),
     "learner, the joiner": Story(a_fourth_invited, grow, grow_again, four_voters, "d", 300),
     "learner, the signer": Story(a_fourth_invited, grow, grow_again, four_voters, "a", 200),
     "replacement, the member": Story(

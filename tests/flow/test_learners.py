@@ -18,7 +18,7 @@ from keel.unitnames import FAST_TIMER
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import (
-    BORN,
+    FOUNDERS,
     grow,
     learners,
     off,
@@ -41,7 +41,7 @@ def test_the_fourth_is_a_learner_once_it_has_joined_and_then_a_voter(world):
     answered = world.join("d", token)
     assert (answered.etcd.state, answered.etcd.cluster_record) == (EtcdHint.RUNNING, None)
     world.tend("a")
-    assert (voters(world), learners(world)) == (BORN, ["d"])
+    assert (voters(world), learners(world)) == (FOUNDERS, ["d"])
     grow(world, *"abcd")
     world.timers(*"abcd")
     assert world.host("d").etcd_at(LOCALHOST).get(b"early") == b"kept"
@@ -70,11 +70,11 @@ def test_two_that_join_at_once_come_in_one_after_the_other(world):
 @pytest.mark.parametrize("lost", ["answer", "request"])
 @pytest.mark.parametrize("kind", ["add_learner", "promote"])
 def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
-    book = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
-    book[kind] = 1
+    losses = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
+    losses[kind] = 1
     world.join("d", world.invite("a"))
     grow(world, *"abcd")
-    assert book[kind] == 0
+    assert losses[kind] == 0
     assert len(the_cluster(world).members) == 4
 
 
@@ -94,8 +94,8 @@ def test_while_a_voter_is_down_the_fourth_waits_with_its_name(world):
     off(world, "c")
     world.join("d", world.invite("a"))
     world.settle()
-    duty = world.tend_step("a", "membership")
-    assert (duty.result, duty.waiting[0].waiting_for) == (Result.WAITING, "c")
+    step = world.tend_step("a", "membership")
+    assert (step.result, step.waiting[0].waiting_for) == (Result.WAITING, "c")
     world.timers("d")
     assert waits(world, "d").endswith("d as a learner waits for c: " + learnerplan.VOTER_DOWN)
     assert learners(world) == []
@@ -140,8 +140,8 @@ def test_a_dead_learner_is_not_promoted_and_is_reported_after_a_day(world):
     world.join("e", world.invite("a"))
     world.timers(*"abce", seconds=60.0, rounds=3)
     assert voters(world) == "abc"
-    duty = world.tend_step("a", "membership")
-    assert (duty.waiting[0].waiting_for, duty.waiting[0].why) == ("d", "its etcd does not answer")
+    step = world.tend_step("a", "membership")
+    assert (step.waiting[0].waiting_for, step.waiting[0].why) == ("d", "its etcd does not answer")
     pass_by(world, *"abce", seconds=5 * 3600.0, rounds=6)
     assert voters(world) == "abc"
     (failure,) = files.load_failures(world.host("a")).entries
@@ -240,11 +240,11 @@ def test_one_that_answers_is_not_taken_out_by_hand(world):
 
 def test_a_learner_that_somebody_else_added_and_that_never_starts_goes(world):
     world.host("a").etcd_at(LOCALHOST).add_learner("https://[fd00::99]:2380")
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     (waiting,) = world.tend_step("a", "membership").waiting
     assert waiting.why == "its etcd has not started yet"
     world.net.clock.sleep(3700)
-    world.timers(*BORN)
+    world.timers(*FOUNDERS)
     assert len(the_cluster(world).members) == 3
 
 
@@ -261,7 +261,7 @@ def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):
     spec.write_text(spec.read_text().replace("cloud_advanced", "cloud"))
     world.boot("c")
     world.timers(*"abcd", seconds=20.0, rounds=3)
-    assert (learners(world), voters(world)) == ([], BORN)
+    assert (learners(world), voters(world)) == ([], FOUNDERS)
     assert stands(world, "d") is None
 
 

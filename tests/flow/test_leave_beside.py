@@ -13,7 +13,7 @@ from tests.flow.world import World
 
 @arranged
 def stopped(tmp_path):
-    """Three voters; c's etcd was stopped, so that a pass lays its files and starts it."""
+    """Three voters; c's etcd was stopped, so that a pass installs its files and starts it."""
     world = World(tmp_path)
     world.cluster("abc")
     host = world.host("c")

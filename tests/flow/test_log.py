@@ -27,10 +27,12 @@ def keep_journal(calls, answers):
     """journalctl has what logger was told, and a line of somebody else's."""
 
     def journal(_):
-        said = [one.argv[-1] for one in calls if one.argv[0] == "logger"]
+        logged = [one.argv[-1] for one in calls if one.argv[0] == "logger"]
         when = 2**31 * SECOND
         foreign = ("hello", f"a: b: {'c' * 200}")
-        lines = [{"MESSAGE": text, "__REALTIME_TIMESTAMP": str(when)} for text in (*said, *foreign)]
+        lines = [
+            {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(when)} for text in (*logged, *foreign)
+        ]
         lines.append({"__REALTIME_TIMESTAMP": str(when)})
         return "\n".join(map(json.dumps, lines)).encode()
 

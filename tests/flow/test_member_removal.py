@@ -1,4 +1,4 @@
-"""A removed member's place in etcd: the gates before, the end of it after, what is said."""
+"""A removed member's place in etcd: the gates before, the end of it after, what is reported."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -141,7 +141,7 @@ def test_the_last_but_one_is_taken_out_first_while_both_serve(world):
     assert serves(world, "a")
 
 
-def test_the_last_but_one_whose_removal_is_undone_has_a_way_back_that_is_said(world):
+def test_the_last_but_one_whose_removal_is_undone_has_a_way_back_that_is_reported(world):
     two_voters(world)
     over_ssh(world, "a", world.loaded("b").address)  # only the operator may confirm
     begun = world.remove("a", "b", typed="b", consent=Override(one_voter=True))
@@ -377,7 +377,7 @@ def test_a_dry_run_takes_nobody_out(world):
 
 
 @arranged
-def a_voter_whom_the_holder_did_not_admit(scratch):
+def a_voter_whom_the_signer_did_not_admit(scratch):
     """As above, but d let b in."""
     made = World(scratch)
     for name in "abc":
@@ -395,7 +395,7 @@ def a_voter_whom_the_holder_did_not_admit(scratch):
 @pytest.mark.parametrize("mode", [Mode.VOTE, Mode.PLAIN])
 def test_of_two_voters_neither_goes_while_etcd_goes_on_counting_it(tmp_path, mode):
     """Its peer would go now, and its place only once the removal counts: etcd would stop."""
-    world = two_voters(a_voter_whom_the_holder_did_not_admit(tmp_path))
+    world = two_voters(a_voter_whom_the_signer_did_not_admit(tmp_path))
     unchanged = disk(world.net.nodes["a"])
     for consent in (None, Override(one_voter=True), Override(without_quorum=True)):
         with pytest.raises(Refused) as dry:
@@ -421,7 +421,7 @@ def test_a_block_by_a_voter_costs_no_fault_tolerance_and_says_nothing_of_it(worl
 
 
 def test_a_block_by_a_node_that_carries_no_etcd_passes_no_gates(tmp_path):
-    world = a_voter_whom_the_holder_did_not_admit(tmp_path)
+    world = a_voter_whom_the_signer_did_not_admit(tmp_path)
     crash(world, "b")
     assert world.plan("d", remove_flow.remove, "c", Mode.PLAIN)
     with raises(Refused, "removal-no-quorum"):
@@ -429,7 +429,7 @@ def test_a_block_by_a_node_that_carries_no_etcd_passes_no_gates(tmp_path):
 
 
 def test_a_change_to_the_network_that_begins_while_the_gates_are_asked_stops_a_vote(tmp_path):
-    world = a_voter_whom_the_holder_did_not_admit(tmp_path)
+    world = a_voter_whom_the_signer_did_not_admit(tmp_path)
     world.remove("a", "b")  # a block on a alone
     world.net.delay("a", "c", 1.0)
     world.net.clock.after(1.0, lambda: world.open_window("a", "d"))

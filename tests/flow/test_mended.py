@@ -1,5 +1,5 @@
 """What becomes of a damaged file that others rely on: who was shut out stays so, and what was
-signed is not signed anew (keel.mesh.reconcile.replacements)."""
+signed is not signed again (keel.mesh.reconcile.replacements)."""
 
 from dataclasses import replace
 

@@ -85,15 +85,15 @@ def test_a_peer_that_wireguard_does_not_take_keeps_nobody_elses_from_being_set(w
 def test_the_signer_starts_its_own_etcd_while_the_others_are_told(world):
     world.mesh("ab", spare="c")
     world.tend("a")
-    holder = world.net.nodes["a"]
-    holder.units.on_start[TEND_UNIT] = lambda: None
+    signer = world.net.nodes["a"]
+    signer.units.on_start[TEND_UNIT] = lambda: None
     world.join("c", world.invite("a"))
-    holder.effects.done.clear()
+    signer.effects.done.clear()
     world.tend("a")
-    done = holder.effects.done
-    said = next(at for at, what in enumerate(done) if what.startswith("post"))
+    done = signer.effects.done
+    posted = next(at for at, what in enumerate(done) if what.startswith("post"))
     answered = next(at for at, what in enumerate(done) if what.startswith("answer"))
-    assert "start etcd.service" in done[said:answered]
+    assert "start etcd.service" in done[posted:answered]
     assert "daemon-reload" not in done
     world.settle()
     assert len(world.etcd.births()) == 1

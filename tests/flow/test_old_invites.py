@@ -45,9 +45,9 @@ def test_it_lets_nobody_else_in(world):
     put_back(world)
     assert Phase.UNUSED in {one.phase for one in load_invites(world.host("a"))}
     world.settle()
-    said = refused(world, "d")
-    assert said.rule == "join-spent"
-    assert "c" in said.summary()
+    refusal = refused(world, "d")
+    assert refusal.rule == "join-spent"
+    assert "c" in refusal.summary()
 
 
 def test_before_the_others_were_asked_none_of_before_the_boot_is_good(world):

@@ -15,7 +15,7 @@ from keel.mesh.node import store
 from keel.outcome import Done, Result
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, grow, learners, off, three_voters, voters
+from tests.flow.growing import FOUNDERS, grow, learners, off, three_voters, voters
 from tests.flow.held import crl
 from tests.records import replace
 
@@ -34,26 +34,26 @@ def codes(world, name):
 
 
 def reserved_only(log):
-    """The signer's book as it was between the third's admission and its confirmation."""
+    """The signer's log as it was between the third's admission and its confirmation."""
     (one,) = log.formations
     return BootstrapLog(epoch=1, formations=(replace(one, confirmed=False),))
 
 
-OLDER_BOOKS = {
+OLDER_LOGS = {
     "before any formation": lambda _: BootstrapLog(),
     "of the reservation": reserved_only,
 }
 
 
-@pytest.mark.parametrize("when", OLDER_BOOKS)
-@pytest.mark.parametrize("cluster_too", [False, True], ids=["the book", "book and cluster.json"])
+@pytest.mark.parametrize("when", OLDER_LOGS)
+@pytest.mark.parametrize("cluster_too", [False, True], ids=["the log", "log and cluster.json"])
 def test_an_older_log_of_the_signer_gives_no_second_bootstrap_while_the_cluster_is_away(
     world, when, cluster_too
 ):
     for name in "bc":
         off(world, name)
     host = world.host("a")
-    files.save_bootstrap_log(host, OLDER_BOOKS[when](files.load_bootstrap_log(host)))
+    files.save_bootstrap_log(host, OLDER_LOGS[when](files.load_bootstrap_log(host)))
     if cluster_too:
         host.files.remove(host.paths.etcd_cluster)
         stopped(world, "a")
@@ -80,7 +80,7 @@ def test_a_log_that_lost_its_cluster_while_nobody_answered_knows_it_again(world)
     for name in "bc":
         world.boot(name)
     world.settle()
-    world.timers(*BORN, seconds=20.0, rounds=3)
+    world.timers(*FOUNDERS, seconds=20.0, rounds=3)
     world.join("d", world.invite("a"))
     assert world.tend_step("a", "membership").result is not Result.FAILED
     assert "d" in (*learners(world), *voters(world))
@@ -93,7 +93,7 @@ def test_a_cluster_json_that_is_gone_is_had_again(world, name):
     before = files.load_cluster(host)
     host.files.remove(host.paths.etcd_cluster)
     stopped(world, name)
-    world.timers(*BORN, seconds=20.0)
+    world.timers(*FOUNDERS, seconds=20.0)
     after = files.load_cluster(host)
     assert (after.stage, after.formation) == (Stage.FORMED, before.formation)
     assert localstatus.serves(host)
@@ -109,7 +109,7 @@ def test_a_cluster_json_of_the_place_before_is_named_and_a_new_place_is_the_cure
     _replaced(world, "c")
     files.save_cluster(host, before)
     stopped(world, "c")
-    world.timers(*BORN, seconds=20.0)
+    world.timers(*FOUNDERS, seconds=20.0)
     failed = codes(world, "c")
     assert "etcd-state-older" in failed
     assert "recover --replace" in failed["etcd-state-older"]
@@ -122,25 +122,25 @@ def _replaced(world, name):
         world.settle()
         if isinstance(found, Done):
             break
-    grow(world, *BORN)
-    world.timers(*BORN, seconds=10.0, rounds=3)
+    grow(world, *FOUNDERS)
+    world.timers(*FOUNDERS, seconds=10.0, rounds=3)
     assert name in world.etcd.processes
     assert codes(world, name) == {}
 
 
-@pytest.mark.parametrize("how", ["gone", "of the birth"])
+@pytest.mark.parametrize("how", ["gone", "of the bootstrap"])
 def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, how):
     host = world.host("c")
-    born = files.load_record(host)
-    assert born is not None
+    first = files.load_record(host)
+    assert first is not None
     world.admit("d")
     grow(world, *"abcd")
     newest = files.load_record(host)
-    assert newest not in (None, born)
+    assert newest not in (None, first)
     if how == "gone":
         host.files.remove(host.paths.etcd_record)
     else:
-        files.save_record(host, born)
+        files.save_record(host, first)
     world.timers(*"abcd", seconds=20.0, rounds=2)
     assert files.load_record(host) == files.load_record(world.host("a"))
 
@@ -168,12 +168,12 @@ def renewed(world, name):
     host, node, signer = world.host(name), world.loaded(name), world.host("a")
     before = _own_intermediate(world, name)
     files.next_key(host, "intermediate", Algorithm.P256)
-    world.timers(*BORN, seconds=10.0)
+    world.timers(*FOUNDERS, seconds=10.0)
     with store.locked(signer):
         why, serial = Reason.SUPERSEDED, serial_of(before)
         revocation.append_revocation(signer, node.address, node.key, why, serial)
         revocation.publish(signer, world.loaded("a"))
-    world.timers(*BORN, seconds=10.0)
+    world.timers(*FOUNDERS, seconds=10.0)
     assert crl(world).revokes(before)
     assert not crl(world).revokes(_own_intermediate(world, name))
 
@@ -192,13 +192,13 @@ def test_an_intermediate_that_was_renewed_since_is_renewed_again(world, name, le
     if leaves_too:
         for number in range(2, numbered.newest_leaves(host) + 1):
             host.files.remove(host.paths.leaf(number))
-    laid = host.overlay.laid(MEMBER_FILE)
+    installed = host.overlay.laid(MEMBER_FILE)
     world.net.partition("a", "bc")
     world.tend("c")
     if name == "c" and not leaves_too:
-        assert host.overlay.laid(MEMBER_FILE) == laid  # what is laid is better than what is known
+        assert host.overlay.laid(MEMBER_FILE) == installed  # the installed one is newer
     world.net.heal()
-    world.timers(*BORN, seconds=10.0, rounds=3)
+    world.timers(*FOUNDERS, seconds=10.0, rounds=3)
     assert not crl(world).revokes(_own_intermediate(world, name))
     leaves = files.load_leaves(host)
     assert leaves.member.chain[0] == _own_intermediate(world, name)

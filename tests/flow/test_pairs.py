@@ -44,7 +44,7 @@ def with_lost_data(scratch, name="c"):
     return world
 
 
-def holder_without_data(scratch):
+def signer_without_data(scratch):
     return with_lost_data(scratch, "a")
 
 
@@ -184,7 +184,7 @@ def test_two_commands_at_once_come_to_an_end_of_one_after_the_other(
     [
         *((whole, one) for one in FIRST),
         *((with_lost_data, one) for one in FIRST_AFTER_LOSS),
-        (holder_without_data, "a: recover"),
+        (signer_without_data, "a: recover"),
     ],
     ids=[*FIRST, *(f"data lost, {one}" for one in FIRST_AFTER_LOSS), "data lost, a: recover"],
 )

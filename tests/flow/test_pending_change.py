@@ -49,7 +49,7 @@ def seen(world, name):
     return device.port, device.mtu, world.peers(name)
 
 
-def said(world, name):
+def roster_members(world, name):
     """The members by this node's roster, with their endpoints."""
     return [(m.name, m.address, m.endpoints) for m in world.loaded(name).view.members]
 
@@ -116,7 +116,7 @@ UNDONE_BY = {
 @pytest.mark.parametrize("undo", UNDONE_BY)
 @pytest.mark.parametrize("change", OPEN)
 def test_unconfirmed_it_is_undone_alike(world, change, undo):
-    before, told = seen(world, "a"), said(world, "a")
+    before, told = seen(world, "a"), roster_members(world, "a")
     OPEN[change](world)
     assert seen(world, "a") != before
     UNDONE_BY[undo](world)
@@ -125,7 +125,7 @@ def test_unconfirmed_it_is_undone_alike(world, change, undo):
     assert not world.host("a").units.scheduled(commitconfirm.UNDO_UNIT)
     world.settle()
     world.timers()
-    assert said(world, "a") == told
+    assert roster_members(world, "a") == told
     assert world.agree("abc")
 
 
@@ -170,7 +170,11 @@ def members_of(world, name):
 @pytest.mark.parametrize("change", OPEN)
 def test_a_clock_that_leaps_hastens_no_undoing_and_loses_none(world, change, by):
     """The timer is systemd's, which knows no date."""
-    clock, before, told = world.net.nodes["a"].clock, members_of(world, "a"), said(world, "a")
+    clock, before, told = (
+        world.net.nodes["a"].clock,
+        members_of(world, "a"),
+        roster_members(world, "a"),
+    )
     OPEN[change](world)
     clock.wrong_by = by
     world.net.clock.sleep(30)
@@ -182,7 +186,7 @@ def test_a_clock_that_leaps_hastens_no_undoing_and_loses_none(world, change, by)
     assert members_of(world, "a") == before
     clock.wrong_by = timedelta()
     world.timers(rounds=4)
-    assert said(world, "a") == told
+    assert roster_members(world, "a") == told
     assert world.agree("abc")
 
 
@@ -249,7 +253,7 @@ def settled_and_dead(world):
 
 @pytest.mark.parametrize("ended", UNDONE_BY)
 @pytest.mark.parametrize("change", OPEN)
-def test_what_was_confirmed_stays_and_is_not_said_to_be_undone(world, change, ended):
+def test_what_was_confirmed_stays_and_is_not_reported_to_be_undone(world, change, ended):
     OPEN[change](world)
     settled_and_dead(world)
     armed = seen(world, "a")
@@ -259,7 +263,7 @@ def test_what_was_confirmed_stays_and_is_not_said_to_be_undone(world, change, en
         UNDONE_BY[ended](world)
     assert seen(world, "a") == armed
     assert not store.change_is_pending(world.host("a"))
-    assert not [said for said in world.net.nodes["a"].console.said if "removal of b was" in said]
+    assert not [text for text in world.net.nodes["a"].console.said if "removal of b was" in text]
 
 
 def test_a_confirmation_while_it_is_being_undone_is_refused_and_sync_ends_it(world):
@@ -326,10 +330,10 @@ def test_while_one_waits_other_changes_are_refused_and_change_nothing(world, cha
 
 def test_nobody_is_asked_about_the_removal_of_the_only_other_member(fresh):
     mesh_of(fresh, "ab")
-    said = fresh.net.nodes["a"].console.waited
-    before, carried = len(said), len(fresh.net.exchanges)
+    lines = fresh.net.nodes["a"].console.waited
+    before, carried = len(lines), len(fresh.net.exchanges)
     assert isinstance(fresh.remove("a", "b"), Incomplete)
-    assert (said[before:], fresh.net.exchanges[carried:]) == ([], [])
+    assert (lines[before:], fresh.net.exchanges[carried:]) == ([], [])
 
 
 def test_of_two_changes_at_once_the_one_that_armed_first_stands(world):

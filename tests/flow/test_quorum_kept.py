@@ -72,8 +72,8 @@ def test_who_does_as_keel_says_has_the_whole_cluster_back(two_off):
 @pytest.mark.lives
 def test_of_four_with_two_off_only_one_goes_without_a_quorum(two_off):
     go(two_off, "c", Override(without_quorum=True))
-    said = two_off.net.nodes["a"].console.said
-    assert "etcd serves again, and takes it out, once 3 of these are up: a, b, d" in said
+    lines = two_off.net.nodes["a"].console.said
+    assert "etcd serves again, and takes it out, once 3 of these are up: a, b, d" in lines
     for consent in (None, Override(without_quorum=True), Override(one_voter=True)):
         with raises(Refused, "removal-ends-cluster") as refused:
             two_off.remove("a", "d", typed="d", consent=consent)

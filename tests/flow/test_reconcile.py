@@ -1,4 +1,4 @@
-"""A pass of the tend: a list of duties behind boundaries of their own."""
+"""A pass of the tend: a list of steps behind boundaries of their own."""
 
 import re
 from functools import partial
@@ -33,21 +33,21 @@ def results(world):
 
 
 def test_every_step_says_one_sentence_in_the_order_of_the_list(world):
-    duties = world.tend("a")
-    assert [one.name for one in duties] == list(tend.STEPS)
-    assert all(one.text and "\n" not in one.text for one in duties)
+    steps = world.tend("a")
+    assert [one.name for one in steps] == list(tend.STEPS)
+    assert all(one.text and "\n" not in one.text for one in steps)
 
 
 def test_a_pass_says_in_words_how_far_this_nodes_etcd_is(world):
-    def said():
+    def step_text():
         return {one.name: one.text for one in world.tend("a")}["etcd"]
 
-    assert said() == "no etcd runs here yet"
+    assert step_text() == "no etcd runs here yet"
     for name in "bc":
         world.node(name)
         world.join(name, world.invite("a"))
     world.settle()
-    assert said() == "etcd runs here as a member of the cluster"
+    assert step_text() == "etcd runs here as a member of the cluster"
 
 
 def test_a_step_that_fails_is_kept_until_it_works_and_stops_no_other(world):
@@ -71,8 +71,8 @@ class OddUnits(FakeUnits):
 
 def test_a_bug_in_a_step_is_kept_by_its_place_and_stops_no_other(world):
     host = replace(world.host("a"), units=OddUnits(world.net.nodes["a"].effects))
-    duties = tend.tend(host)
-    found = {one.name: one for one in duties}
+    steps = tend.tend(host)
+    found = {one.name: one for one in steps}
     assert found["etcd"].result is Result.FAILED
     assert found["lived"].result is Result.NOTHING
     (kept,) = [f for f in files.load_failures(host).entries if f.subject == "etcd"]

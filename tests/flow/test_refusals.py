@@ -9,7 +9,7 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Phase
 from keel.mesh.invite.messages import EtcdPart, JoinRequest, seal_request
 from keel.mesh.invite.token import derive
-from keel.mesh.lifecycle import create, inviter as admit, joiner as join
+from keel.mesh.lifecycle import create, inviter, joiner
 from keel.mesh.membership.keypairs import signing_pair
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
@@ -52,12 +52,12 @@ def one_invited(scratch):
 world = given(one_invited)
 
 
-def refuse(world, joiner, token, *, inviter="a"):
+def refuse(world, who, token, *, by="a"):
     """The refusal; neither side's state may differ from before."""
-    nodes = [world.net.nodes[name] for name in (joiner, inviter)]
+    nodes = [world.net.nodes[name] for name in (who, by)]
     before = [(disk(node), node.installation.laid) for node in nodes]
     with pytest.raises(Refused) as caught:
-        world.join(joiner, token)
+        world.join(who, token)
     assert [(disk(node), node.installation.laid) for node in nodes] == before
     assert caught.value.exit is Exit.REFUSED
     assert caught.value.remedy()
@@ -105,7 +105,7 @@ def _expired(world):
 
 
 def _cancelled(world):
-    admit.cancel(world.host("a"), world.spec("a"), world.tokens["b"].invite)
+    inviter.cancel(world.host("a"), world.spec("a"), world.tokens["b"].invite)
 
 
 def _claimed(world):
@@ -151,7 +151,7 @@ def test_who_discarded_its_join_is_told_that_the_claim_is_its_own_and_how_to_end
     with pytest.raises(PeerError):
         world.join("b", token)
     world.net.losses.clear()
-    join.discard_pending(world.host("b"), world.spec("b"))
+    joiner.discard_pending(world.host("b"), world.spec("b"))
     refusal = refuse(world, "b", token)
     assert refusal.rule == "join-claimed"
     assert "before its join was discarded" in refusal.remedy()
@@ -212,7 +212,7 @@ def test_a_member_refuses_another_meshs_token_and_tells_the_way_out(world):
     world.create("c")
     foreign = world.invite("c")
     world.join("b", world.tokens["b"])
-    refusal = refuse(world, "b", foreign, inviter="c")
+    refusal = refuse(world, "b", foreign, by="c")
     assert refusal.rule == "other-mesh"
     assert "keel mesh leave" in refusal.remedy()
 
@@ -224,7 +224,7 @@ def test_a_join_of_another_mesh_that_may_be_open_there_is_not_forgotten(world):
     with pytest.raises(PeerError):
         world.join("b", world.tokens["b"])
     world.net.losses.clear()
-    refusal = refuse(world, "b", foreign, inviter="c")
+    refusal = refuse(world, "b", foreign, by="c")
     assert refusal.rule == "pending-join"
     assert "--discard-pending" in refusal.remedy()
     with pytest.raises(Refused, match="was begun here"):
@@ -256,7 +256,7 @@ def test_a_wrong_token_meets_silence_and_nothing_changes(world, spoil):
 
 
 def test_a_token_that_was_used_long_ago_is_met_with_silence_and_the_hint_says_so(world):
-    """Its invite is forgotten, and its temporary peer with it: also where the clocks only said that
+    """Its invite is forgotten, and its temporary peer with it: also where the clocks claimed that
     a day had passed."""
     world.join("c", world.tokens["b"])
     world.settle()
@@ -352,16 +352,16 @@ def test_a_claimed_invite_that_is_cancelled_removes_its_claimant_for_good(world)
 
 def test_etcd_s_part_is_installed_on_members_alone(world):
     """Debian's own etcd is stopped by it."""
-    inviter, installation = world.net.nodes["a"], world.net.nodes["b"].installation
-    laid, handler = [], inviter.handler
+    a, installation = world.net.nodes["a"], world.net.nodes["b"].installation
+    installed, handler = [], a.handler
 
     def watched(path, source, body):
-        laid.append(installation.laid)
+        installed.append(installation.laid)
         return handler(path, source, body)
 
-    inviter.handler = watched
+    a.handler = watched
     world.join("b", world.tokens["b"])
-    assert (laid[0], installation.laid) == (False, True)
+    assert (installed[0], installation.laid) == (False, True)
 
 
 def test_an_invite_that_is_cancelled_while_it_is_redeemed_admits_nobody(fresh):
@@ -373,12 +373,12 @@ def test_an_invite_that_is_cancelled_while_it_is_redeemed_admits_nobody(fresh):
     host = fresh.host("a")
 
     def too_late(_host, _node, _claim):
-        admit.cancel(host, fresh.spec("a"), token.invite)
+        inviter.cancel(host, fresh.spec("a"), token.invite)
         return EtcdPart(note="granted")
 
     fresh.net.nodes["a"].handler = lambda _path, source, body: (
         200,
-        admit.redeem_request(host, fresh.spec("a"), source, body, too_late),
+        inviter.redeem_request(host, fresh.spec("a"), source, body, too_late),
     )
     with pytest.raises(PeerError):
         fresh.join("b", token)

@@ -170,7 +170,7 @@ def test_a_root_on_one_side_gives_no_right(world, who):
     assert (found.means, found.counts) == (Means.BLOCK, False)
 
 
-def test_without_right_it_is_a_block_here_and_said_so(world):
+def test_without_right_it_is_a_block_here_and_says_so(world):
     records = world.loaded("b").roster.raws
     found = removed(world, "b", "c")
     assert (found.means, found.counts, found.told) == (Means.BLOCK, False, ())

@@ -78,7 +78,7 @@ def test_the_dry_run_of_a_block_says_who_may_do_more(world):
 
 
 @cases(
-    "off, said",
+    "off, expected",
     {
         "all heard it": ((), ()),
         "one heard it": (("c",), ("keel: not reached, learn it from the others: c",)),
@@ -91,14 +91,14 @@ def test_the_dry_run_of_a_block_says_who_may_do_more(world):
         ),
     },
 )
-def test_who_leaves_is_told_from_whom_the_others_hear_it(world, off, said):
+def test_who_leaves_is_told_from_whom_the_others_hear_it(world, off, expected):
     for name in off:
         world.net.nodes[name].power_off()
     address = world.loaded("b").address
     status, out, err = typed(world, "b", "mesh leave --yes")
     assert (status, out) == (0, f"member/{address} left")
     assert err[0].startswith("keel: its keys and state are kept below")
-    assert tuple(err[1:]) == said
+    assert tuple(err[1:]) == expected
 
 
 def test_a_block_that_the_operator_confirms_is_one_as_well(world):

@@ -242,9 +242,9 @@ def test_a_root_at_a_time_at_which_it_is_not_valid_is_no_renewal_s_to_mend(world
     days_on, code, words, remedy = ROOTS[when]
     world.net.nodes["b"].clock.wrong_by = timedelta(days=days_on)
     found = warned(world, "b")
-    said = [one for one in found if one["code"].startswith("root-")]
-    assert [one["code"] for one in said] == ([code] if code else [])
-    for one in said:
+    warnings = [one for one in found if one["code"].startswith("root-")]
+    assert [one["code"] for one in warnings] == ([code] if code else [])
+    for one in warnings:
         assert words in one["text"]
         assert remedy in one["remedy"]
         assert "tend" not in one["remedy"]

@@ -16,7 +16,7 @@ from keel.types import LOCALHOST
 from keel.unitnames import FAST_TIMER
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, grow, learners, off, the_cluster, three_voters, voters
+from tests.flow.growing import FOUNDERS, grow, learners, off, the_cluster, three_voters, voters
 from tests.flow.held import warned
 from tests.flow.test_remove_cli import typed
 from tests.records import replace
@@ -55,10 +55,10 @@ def own_id(world, name):
 
 def whole_again(world, name):
     for _ in range(12):
-        if voters(world) == BORN and world.formed(BORN):
+        if voters(world) == FOUNDERS and world.formed(FOUNDERS):
             break
-        world.timers(*BORN, seconds=7.0)
-    world.timers(*BORN)
+        world.timers(*FOUNDERS, seconds=7.0)
+    world.timers(*FOUNDERS)
     assert world.host(name).etcd_at(LOCALHOST).get(b"early") == b"kept"
     assert files.load_cluster(world.host(name)).stage is Stage.FORMED
     assert not savereceived.wants_replacement(world.host(name), world.loaded(name).key)
@@ -99,9 +99,9 @@ def test_one_that_has_the_record_of_its_new_place_is_signed_no_other_before_it_s
     guard = world.etcd.guards["b"]
     world.etcd.guards["b"] = lambda: False
     recover(world, "b")
-    world.timers(*BORN, seconds=7.0)
+    world.timers(*FOUNDERS, seconds=7.0)
     before = files.load_bootstrap_log(world.host("a")).epoch
-    world.timers(*BORN, seconds=7.0, rounds=2)
+    world.timers(*FOUNDERS, seconds=7.0, rounds=2)
     assert files.load_bootstrap_log(world.host("a")).epoch == before
     world.etcd.guards["b"] = guard
     whole_again(world, "b")
@@ -211,16 +211,16 @@ def test_no_pass_does_the_same_beside_the_command(world):
 @pytest.mark.parametrize("kind", ["remove", "add_learner"])
 @pytest.mark.parametrize("lost", ["answer", "request"])
 def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
-    book = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
+    losses = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
     lose(world, "b")
-    book[kind] = 1
+    losses[kind] = 1
     recover(world, "b")
     whole_again(world, "b")
-    assert book[kind] == 0
+    assert losses[kind] == 0
 
 
 @pytest.mark.parametrize("lost", ["request", "reply"])
-def test_the_holders_answer_is_lost_and_the_tend_goes_on(world, lost):
+def test_the_signers_answer_is_lost_and_the_tend_goes_on(world, lost):
     lose(world, "b")
     world.net.lose(lost, source="b", path="/v1/etcd", count=1, skip=1)
     with pytest.raises(PeerError):
@@ -229,7 +229,7 @@ def test_the_holders_answer_is_lost_and_the_tend_goes_on(world, lost):
     whole_again(world, "b")
 
 
-def test_the_signer_is_off_and_the_wish_is_not_kept_before_it_said_yes(world):
+def test_the_signer_is_off_and_the_wish_is_not_kept_before_it_agreed(world):
     lose(world, "b")
     off(world, "a")
     with pytest.raises(PeerError):
@@ -244,8 +244,8 @@ def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
     world.timers(*"abcde")
     lose(world, "b")
     off(world, "c")
-    said = cli_etcd.recover.run(world.host("b"))
-    assert said.text == (
+    report = cli_etcd.recover.run(world.host("b"))
+    assert report.text == (
         f"a new place in the cluster waits for c: {learnerplan.VOTER_DOWN}; the timer goes on"
     )
     assert voters(world) == "acde"
@@ -309,13 +309,13 @@ def test_under_a_wrong_clock_it_is_refused(world, at):
     lose(world, "b")
     world.net.nodes[at].clock.wrong_by = timedelta(minutes=10)
     world.sync(at)
-    before, holder = own_id(world, "b"), world.loaded("a")
-    asker = find(holder.view, "b")
+    before, signer = own_id(world, "b"), world.loaded("a")
+    asker = find(signer.view, "b")
 
     def asked():
         if at == "b":
             return recover(world, "b")
-        return addlearners.replace_member(world.host("a"), holder, asker, dry_run=False)
+        return addlearners.replace_member(world.host("a"), signer, asker, dry_run=False)
 
     assert refused(asked) == "clock-off"
     assert own_id(world, "b") == before
@@ -357,7 +357,7 @@ def test_where_no_signer_is_known_it_is_refused(fresh):
     assert refused(lambda: recover(fresh, "a")) == "replace-no-holder"
 
 
-def test_another_refusal_of_the_holders_is_told_as_it_is(world):
+def test_another_refusal_of_the_signers_is_told_as_it_is(world):
     lose(world, "b")
     world.host("a").files.write(world.host("a").paths.learner_log, b"not json")
     with pytest.raises(KeelError) as caught:

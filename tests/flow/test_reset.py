@@ -1,4 +1,4 @@
-"""`keel mesh etcd reset`: most voters are gone for good, and a survivor begins the cluster anew, by
+"""`keel mesh etcd reset`: most voters are gone for good, and a survivor rebuilds the cluster, by
 whole nodes."""
 
 from pathlib import Path
@@ -17,7 +17,7 @@ from keel.errors import (
 )
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import snapshots
-from keel.mesh.etcdcluster import reset as etcdreset, resetrecord
+from keel.mesh.etcdcluster import reset as reset_flow, resetrecord
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Ask, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, LogAnswer
@@ -88,8 +88,8 @@ def test_who_returns_from_the_old_cluster_comes_into_the_new_one(world):
         led = {one.cluster.id for one in world.etcd.processes.values() if world.etcd.led(one)}
         assert led == {cluster(world).id}
     assert voters(world) == "abc"
-    said = {getattr(error, "rule", "") for name, error in world.refused if name in "bc"}
-    assert "start-cluster-ended" in said
+    rules = {getattr(error, "rule", "") for name, error in world.refused if name in "bc"}
+    assert "start-cluster-ended" in rules
     assert world.host("b").etcd_at(LOCALHOST).get(b"early") == b"kept"
 
 
@@ -335,7 +335,7 @@ def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
     )
     assert node.dies(lambda: reset(world, "b", "c"))
     node.new_life()
-    etcdreset.resume(State(node.host, world.loaded("a")))
+    reset_flow.resume(State(node.host, world.loaded("a")))
     localetcd.reconcile(node.host, world.loaded("a"))
     assert node.host.load(Reset, node.host.paths.etcd_reset) is not None
     cluster(world).compacted = 1 << 62
@@ -410,15 +410,15 @@ def test_a_reset_that_was_cut_off_is_over_once_another_member_made_one(tmp_path)
 def test_of_two_survivors_one_begins_again(tmp_path):
     """The command is typed on a while b has the signer's word, and has not started yet."""
     world = two_left(tmp_path)
-    node, said = world.net.nodes["b"], []
+    node, rules = world.net.nodes["b"], []
 
     def meanwhile(text):
-        if text == f"start {UNIT}" and node.paths.etcd_reset.exists() and not said:
-            said.append("")
-            said[0] = refused(lambda: reset(world, "c", "d"))
+        if text == f"start {UNIT}" and node.paths.etcd_reset.exists() and not rules:
+            rules.append("")
+            rules[0] = refused(lambda: reset(world, "c", "d"))
         return False
 
     node.effects.crash_on = meanwhile
     assert reset(world, "c", "d", at="b").startswith("etcd serves again")
-    assert said == ["reset-begun"]
+    assert rules == ["reset-begun"]
     assert len({one.cluster.id for one in led(world)}) == 1

@@ -82,9 +82,9 @@ def asks(world, *, seconds_ago=0.0):
 )
 def test_nobody_restarts_while_another_voter_may_be_down(world, happens, why):
     happens(world)
-    said = refused(world, "a")
-    assert said.startswith(why)
-    assert "b: b:" not in said
+    text = refused(world, "a")
+    assert text.startswith(why)
+    assert "b: b:" not in text
     assert restart.preview(world.host("a"), world.loaded("a")).waiting
 
 

@@ -60,8 +60,8 @@ def test_every_key_is_as_it_was_with_its_lease(world):
     held = fill(world)
     file = snapshot(world)
     live_on(world)
-    said = etcdbackup.restore.run(world.host("a"), file=file, dry_run=False)
-    assert said.text == "keys restored: 152 deleted since, 100 changed since; keys deleted: 2"
+    report = etcdbackup.restore.run(world.host("a"), file=file, dry_run=False)
+    assert report.text == "keys restored: 152 deleted since, 100 changed since; keys deleted: 2"
     assert cluster(world).data == held
     assert cluster(world).leased == {b"leased": 7, b"short": 8}
     assert cluster(world).leases == {7: 100, 8: 10}

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import Exit, Refused
-from keel.mesh.etcdca import revocation as etcdrevoke
+from keel.mesh.etcdca import revocation
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import Event, granted_to, live_grant
@@ -55,11 +55,11 @@ def chain(world, name):
 def revoke(world, name):
     host, node = world.host("a"), world.loaded("a")
     with store.locked(host):
-        return etcdrevoke.revoke(host, node, world.loaded(name).key, Reason.KEY_COMPROMISE)
+        return revocation.revoke(host, node, world.loaded(name).key, Reason.KEY_COMPROMISE)
 
 
 def tend_step(world, name):
-    return etcdrevoke.revoke_removed(State(world.host(name), world.loaded(name)))
+    return revocation.revoke_removed(State(world.host(name), world.loaded(name)))
 
 
 def client_ports(world, name):
@@ -102,9 +102,9 @@ def test_what_has_ended_long_ago_by_a_time_that_was_vouched_for_is_left_out(worl
     assert {one.serial for one in crl(world).revoked} == {past.serial, *kept}
     save_highest_time(host, now)
     with store.locked(host):
-        assert etcdrevoke.publish(host, node) == 2
-        assert etcdrevoke.issue(host, node) == 3
-        assert etcdrevoke.publish(host, node) == 3
+        assert revocation.publish(host, node) == 2
+        assert revocation.issue(host, node) == 3
+        assert revocation.publish(host, node) == 3
     assert {one.serial for one in crl(world).revoked} == kept
 
 
@@ -120,7 +120,7 @@ def test_the_next_crl_loses_no_serial_though_the_ledger_did(world):
     revoke(world, "c")
     first = crl(world).revoked
     host.paths.ledger.write_bytes(before)
-    assert etcdrevoke.issue(host, world.loaded("a")) == 3
+    assert revocation.issue(host, world.loaded("a")) == 3
     assert first
     assert crl(world).revoked == first
 
@@ -128,7 +128,7 @@ def test_the_next_crl_loses_no_serial_though_the_ledger_did(world):
 def noted(world, name):
     """The signer was killed with the line in its ledger, and no CRL yet."""
     node, host = world.loaded(name), world.host("a")
-    etcdrevoke.append_revocation(host, node.address, node.key, Reason.KEY_COMPROMISE)
+    revocation.append_revocation(host, node.address, node.key, Reason.KEY_COMPROMISE)
 
 
 def test_a_kill_between_the_line_and_the_crl_is_made_good_by_the_step(world):
@@ -149,11 +149,11 @@ def test_the_roster_s_copy_counts_when_it_is_newer_and_the_root_s_own(world):
             host, node, (dsse.encode(dsse.seal(CRL, body, node.identity.signing)),)
         )
     assert merged.added
-    known = etcdrevoke.newest_known(State(host, node))
+    known = revocation.newest_known(State(host, node))
     assert known.number == 7
     with store.locked(host):
-        assert etcdrevoke.issue(host, node) == 8
-        assert etcdrevoke.issue(host, node, above=20) == 21
+        assert revocation.issue(host, node) == 8
+        assert revocation.issue(host, node, above=20) == 21
 
 
 def test_with_no_crl_left_a_new_one_has_all_that_the_ledger_revoked(world):
@@ -162,13 +162,13 @@ def test_with_no_crl_left_a_new_one_has_all_that_the_ledger_revoked(world):
     host.paths.etcd_crl.unlink()
     world.net.nodes["a"].overlay.lay({})
     with store.locked(host):
-        assert etcdrevoke.publish(host, world.loaded("a")) == 1
+        assert revocation.publish(host, world.loaded("a")) == 1
     assert chain(world, "c")
 
 
 def test_only_the_signer_revokes(world):
     with pytest.raises(Refused) as refused:
-        etcdrevoke.issue(world.host("b"), world.loaded("b"))
+        revocation.issue(world.host("b"), world.loaded("b"))
     assert (refused.value.rule, refused.value.exit) == ("not-the-holder", Exit.REFUSED)
 
 
@@ -178,13 +178,13 @@ def test_only_the_signer_revokes(world):
 def test_whoever_brings_the_removal_is_obeyed_at_once(world):
     subject = world.loaded("d").key
     sign(world, "b", "d")
-    holder = world.net.nodes["a"]
-    holder.effects.done.clear()
-    assert etcdrevoke.ask_signer(world.host("b"), world.loaded("b"), subject) == 2
-    assert {f"start {SYNC_UNIT}", f"start {TEND_UNIT}"} <= set(holder.effects.done)
+    signer = world.net.nodes["a"]
+    signer.effects.done.clear()
+    assert revocation.ask_signer(world.host("b"), world.loaded("b"), subject) == 2
+    assert {f"start {SYNC_UNIT}", f"start {TEND_UNIT}"} <= set(signer.effects.done)
     assert subject in world.loaded("a").view.removed
     assert chain(world, "d")
-    left = etcdrevoke.ask_signer(world.host("b"), world.loaded("b"), world.loaded("c").key)
+    left = revocation.ask_signer(world.host("b"), world.loaded("b"), world.loaded("c").key)
     assert isinstance(left, Waiting)
     assert "no removal of that node" in left.why
     assert not chain(world, "c")
@@ -194,12 +194,12 @@ def test_a_signer_that_cannot_be_asked_does_it_once_it_hears_of_the_removal(worl
     sign(world, "b", "d")
     world.net.cut("a", "b")
     host, node, subject = world.host("b"), world.loaded("b"), world.loaded("d").key
-    found = etcdrevoke.ask_signer(host, node, subject)
+    found = revocation.ask_signer(host, node, subject)
     assert isinstance(found, Waiting)
     assert (found.waiting_for, found.why) == ("a", "no answer")
-    holder = world.loaded("a").key
-    view = replace(node.view, members=tuple(one for one in node.view.members if one.key != holder))
-    found = etcdrevoke.ask_signer(host, replace(node, view=view), subject)
+    signer = world.loaded("a").key
+    view = replace(node.view, members=tuple(one for one in node.view.members if one.key != signer))
+    found = revocation.ask_signer(host, replace(node, view=view), subject)
     assert isinstance(found, Waiting)
     assert found.waiting_for == "a signer"
     world.net.heal()
@@ -217,8 +217,8 @@ def test_the_pass_that_revokes_installs_and_tells_it_as_well(world):
     assert chain(world, "d")
     told = [one.body for one in world.loaded("a").roster.entries.values() if one.kind == CRL]
     assert [one.der for one in told if isinstance(one, CrlRecord)] == [found.der]
-    laid = world.host("a").overlay.laid("crl.der")
-    assert laid.reveal() == found.der
+    installed = world.host("a").overlay.laid("crl.der")
+    assert installed.reveal() == found.der
 
 
 def test_with_a_wrong_clock_nobody_is_revoked(world):

@@ -86,12 +86,12 @@ def test_a_data_disk_behind_a_link_is_judged_by_itself(world):
 def test_status_says_it_and_what_mends_it(world):
     path = world.host("a").paths.mesh
     os.chmod(path, 0o704)
-    said = [
+    warnings = [
         w for w in cli.collect_document(world.host("a"))["warnings"] if w["code"] == "file-exposed"
     ]  # type: ignore[attr-defined]
     os.chmod(path, 0o700)
-    assert [(w["severity"], str(path) in w["text"]) for w in said] == [("critical", True)]
-    assert "chmod 700" in said[0]["remedy"]
+    assert [(w["severity"], str(path) in w["text"]) for w in warnings] == [("critical", True)]
+    assert "chmod 700" in warnings[0]["remedy"]
 
 
 def test_the_real_disk_tells_mode_and_owner_and_what_is_not_there(tmp_path):

@@ -44,11 +44,11 @@ def test_what_is_signed_while_a_sync_runs_goes_with_it(world):
     answer = b.handler
 
     def and_a_signs(path, source, body):
-        said, b.handler = answer(path, source, body), answer
+        reply, b.handler = answer(path, source, body), answer
         host, vote = world.host("a"), recordbuilder.new_vote
         with store.locked(host):
             store.sign(host, world.loaded("a"), vote, world.loaded("c").key)
-        return said
+        return reply
 
     b.handler = and_a_signs
     world.sync("a")

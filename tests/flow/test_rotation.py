@@ -257,9 +257,9 @@ def age(world, name="b", lacks=ROTATION, *, told="a"):
     """One member holds what another one of an older release says of itself."""
     host, node, older = world.host(told), world.loaded(told), world.loaded(name)
     raw = selfrecord.newest_of(node, older.key) or b""
-    said = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
+    record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
     versions = tuple(one for one in VERSIONS if not one.startswith(lacks))
-    newer = replace(said, versions=versions, counter=said.counter + 1)
+    newer = replace(record, versions=versions, counter=record.counter + 1)
     with store.locked(host):
         store.merge_into(host, node, (dsse.encode(dsse.seal(SELF, newer, older.identity.signing)),))
 
@@ -310,15 +310,15 @@ def test_who_is_done_has_the_signer_look(world):
 def test_the_leader_restarts_last(world):
     start(world)
     world.sync("a")
-    said = {name: localstatus.status(world.host(name)) for name in "abc"}
-    (leader,) = [name for name, own in said.items() if own.leader == own.member_id]
+    statuses = {name: localstatus.status(world.host(name)) for name in "abc"}
+    (leader,) = [name for name, own in statuses.items() if own.leader == own.member_id]
     signerrecord.follow(world.host(leader))
     left = member.follow(State(world.host(leader), world.loaded(leader)))
     assert left.text.endswith("its etcd restarts first")
 
 
 def test_a_record_that_comes_amid_a_pass_is_followed_by_it(world):
-    """After the pass has laid etcd's files."""
+    """After the pass has installed etcd's files."""
     start(world)
     until(world, Phase.SWITCHED)
     drop_old(world)
@@ -388,7 +388,7 @@ def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
 
 
 def test_what_is_acknowledged_counts_for_one_root_and_one_rotation(world):
-    """On the way back it has to be said again, of the old root; and of the next one as well."""
+    """On the way back it is needed again, of the old root; and of the next one as well."""
     use_elsewhere(world, "first")
     start(world)
     until(world, Phase.AWAITING_CREDENTIALS)

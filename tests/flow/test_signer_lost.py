@@ -44,20 +44,20 @@ def without_signer(scratch):
 world = given(without_signer)
 
 
-def test_what_is_said_after_one_vote_can_be_typed(fresh):
+def test_what_is_reported_after_one_vote_can_be_typed(fresh):
     """--vote is refused for the signer, and --lost for one that is back."""
     fresh.cluster("abc")
     fresh.off("a")
-    _, _, said = typed(fresh, "b", "mesh remove --lost a --confirm a")
-    assert "keel: hint: for all: the same removal on more than half of the members" in said
+    _, _, err = typed(fresh, "b", "mesh remove --lost a --confirm a")
+    assert "keel: hint: for all: the same removal on more than half of the members" in err
     (blocked,) = [one for one in warned(fresh, "b") if one["code"] == "member-blocked"]
     assert "`keel mesh remove --lost a --confirm a`" in blocked["remedy"]
     assert "--vote" not in blocked["remedy"]
     fresh.boot("a")
-    status, _, said = typed(fresh, "c", "mesh remove --lost a --confirm a")
+    status, _, err = typed(fresh, "c", "mesh remove --lost a --confirm a")
     assert status == 3
-    assert "it answered just now" in said[-2]
-    assert "--lost" not in said[-1]
+    assert "it answered just now" in err[-2]
+    assert "--lost" not in err[-1]
 
 
 def end(world, name):
@@ -90,9 +90,9 @@ def test_every_member_says_that_nobody_grants_and_until_when_it_lasts(world):
 def advice(world, name, line):
     """All that a command says, which names nothing that would cost something."""
     status, out, err = typed(world, name, line)
-    said = "\n".join((out, *err))
-    assert [wrong for wrong in WRONG if wrong in said] == []
-    return status, said
+    text = "\n".join((out, *err))
+    assert [wrong for wrong in WRONG if wrong in text] == []
+    return status, text
 
 
 def joined(world):
@@ -104,10 +104,10 @@ def joined(world):
 def test_who_joins_then_hears_it_with_the_answer(world):
     path = world.scratch() / "token"
     path.write_bytes(world.make_invite("b").token.reveal())
-    status, said = advice(world, "e", f"mesh join --token-file {path}")
+    status, text = advice(world, "e", f"mesh join --token-file {path}")
     assert status == 0
     why = "the signer, a, was removed, and nobody else has the key"
-    assert f"keel: etcd: a certificate waits for a signer: {why}" in said
+    assert f"keel: etcd: a certificate waits for a signer: {why}" in text
 
 
 def test_who_joined_then_waits_for_nobody_and_no_command_sends_anybody_on(world):
@@ -118,14 +118,14 @@ def test_who_joined_then_waits_for_nobody_and_no_command_sends_anybody_on(world)
     assert document(world, "e", "mesh etcd status")[1]["etcd"]["waiting"] == []
     for name in "be":
         for line in ("mesh etcd form", "mesh etcd form --dry-run"):
-            status, said = advice(world, name, line)
-            assert (status, "nobody can grant a certificate any more" in said) == (3, True)
+            status, text = advice(world, name, line)
+            assert (status, "nobody can grant a certificate any more" in text) == (3, True)
         assert "another node holds the root" not in advice(world, name, "mesh etcd tend")[1]
     for line in ("mesh status", "mesh etcd recover --replace"):
         advice(world, "e", line)
     lose(world, "d")
-    status, said = advice(world, "d", "mesh etcd recover --replace")
-    assert (status, "the signer, a, was removed" in said) == (3, True)
+    status, text = advice(world, "d", "mesh etcd recover --replace")
+    assert (status, "the signer, a, was removed" in text) == (3, True)
     world.net.lose("request", source="e", path="/v1/etcd", count=99)
     (found,) = warned(world, "e")
     assert found["text"].endswith("; when the first one ends no member says just now")
@@ -147,13 +147,13 @@ def test_a_renewal_that_nobody_can_grant_is_no_failure_beside_it(world):
 
 
 @pytest.mark.parametrize("option", ["", " --dry-run"])
-def test_what_the_loss_of_a_signer_costs_is_said_before(fresh, option):
+def test_what_the_loss_of_a_signer_costs_is_reported_before(fresh, option):
     fresh.mesh("abc")
     fresh.net.nodes["a"].power_off()
     before = fresh.loaded("b").roster
     typed(fresh, "b", f"mesh remove --lost a{option}")
-    (said,) = [one for one in fresh.net.nodes["b"].console.said if "signer" in one]
-    assert "nobody else can grant, renew or revoke a certificate of etcd's" in said
+    (text,) = [one for one in fresh.net.nodes["b"].console.said if "signer" in one]
+    assert "nobody else can grant, renew or revoke a certificate of etcd's" in text
     assert fresh.loaded("b").roster == before
 
 
@@ -299,8 +299,8 @@ def test_the_old_signer_that_hears_nobody_is_sent_where_it_hears_the_truth(deaf)
 
 def test_once_it_was_told_it_says_one_thing_everywhere(told):
     (found,) = warned(told, "a")
-    said = "this node was removed from the mesh: no member hears or answers it"
-    assert (found["code"], found["text"]) == ("node-removed", said)
+    text = "this node was removed from the mesh: no member hears or answers it"
+    assert (found["code"], found["text"]) == ("node-removed", text)
     for line in (
         "mesh create",
         "mesh create --dry-run",
@@ -320,7 +320,7 @@ def test_once_it_was_told_it_says_one_thing_everywhere(told):
         assert (status, out, err) == (
             3,
             "",
-            [f"keel: error: {said}", f"keel: hint: {found['remedy']}"],
+            [f"keel: error: {text}", f"keel: hint: {found['remedy']}"],
         ), line
 
 
@@ -360,8 +360,8 @@ def test_it_leaves_with_all_it_has_and_says_where_the_key_lies(told):
     before = everything_below(paths.etcd) | everything_below(paths.etcd_data)
     status, out, err = typed(told, "a", "mesh leave --yes")
     assert (status, out.endswith(" left")) == (0, True)
-    (said,) = [line for line in err if "the key of etcd's root is in " in line]
-    place = Path(said.split(" is in ")[1].split(": keep it")[0])
+    (text,) = [line for line in err if "the key of etcd's root is in " in line]
+    place = Path(text.split(" is in ")[1].split(": keep it")[0])
     assert (place / "g1" / "root.key").read_bytes() == key
     assert before <= everything_below(paths.root / "var/lib")
     token = token_of(told, "b")

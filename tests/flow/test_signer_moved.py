@@ -36,7 +36,7 @@ from keel.outcome import Waiting
 from keel.types import NodeName, Secret
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
-from tests.flow.growing import BORN, grow, three_voters
+from tests.flow.growing import FOUNDERS, grow, three_voters
 from tests.flow.held import crl, failed
 from tests.flow.test_remove_cli import document, typed
 from tests.flow.test_signer_lost import without_signer
@@ -48,7 +48,7 @@ WORDS = Secret(b"four random words are easy")
 world = given(three_voters)
 
 
-def signers(world, names=BORN):
+def signers(world, names=FOUNDERS):
     return [name for name in names if State(world.host(name)).authority is not None]
 
 
@@ -57,7 +57,7 @@ def obeyed(world, name):
     return found.display
 
 
-def rounds(world, names=BORN, count=2):
+def rounds(world, names=FOUNDERS, count=2):
     world.timers(*names, seconds=5.0, rounds=count)
 
 
@@ -90,7 +90,7 @@ def test_moved_it_signs_on_with_all_that_was_signed(world):
     assert signers(world) == ["b"]
     assert files.load_ledger(world.host("b")).lines[: len(before.lines)] == before.lines
     assert world.host("a").files.names(world.host("a").paths.roots) == ()
-    signs_for_all(world, "b", BORN)
+    signs_for_all(world, "b", FOUNDERS)
     assert dict(world.etcd.processes) == running
     world.admit("d")
     grow(world, *"abcd")
@@ -149,7 +149,7 @@ def test_who_hears_too_late_that_it_signs_gets_the_files_once_more(world):
     assert failed(world, "b") == ["signer-key-missing"]
     assert move(world, "a", "b") is None
     assert world.host("a").files.names(world.host("a").paths.roots) == ()
-    signs_for_all(world, "b", BORN)
+    signs_for_all(world, "b", FOUNDERS)
 
 
 def test_it_signs_at_once_though_another_member_is_off(world):
@@ -231,7 +231,7 @@ def test_an_export_may_be_older_than_what_the_next_signer_was_given(world):
     for _ in range(RENEWED_WEEKS):
         world.net.clock.leap(7 * 86400)
         world.net.clock.sleep(30)
-        for name in BORN:
+        for name in FOUNDERS:
             world.sync(name)
             world.tend(name)
     granted = files.load_intermediate(host)
@@ -259,9 +259,9 @@ def test_a_program_is_taken_back_by_the_name_that_was_signed_alone(world):
     signs_for_all(world, "b", "bc")
     ledger = files.load_ledger(world.host("b"))
     assert valid_credentials(ledger, host.clock.now(), node.address) == ()
-    said = codec.dumps(Program(name=NodeName("x" * 70000), certificate=b"", in_use=True))
+    raw = codec.dumps(Program(name=NodeName("x" * 70000), certificate=b"", in_use=True))
     with pytest.raises(BadValue):
-        codec.loads(Program, said, max_bytes=len(said))
+        codec.loads(Program, raw, max_bytes=len(raw))
 
 
 @pytest.mark.lives
@@ -272,14 +272,14 @@ def test_the_old_machine_does_no_harm_and_can_be_used_again(world):
     rounds(world, "bc", 3)
     world.boot("a")
     world.settle()
-    rounds(world, BORN, 3)
+    rounds(world, FOUNDERS, 3)
     assert signers(world) == ["b"]
     _, status = document(world, "a", "mesh status")
     (told,) = [one for one in status["warnings"] if one["code"] == "signer-moved"]
     assert told["text"].startswith("b signs now")
     assert typed(world, "a", "mesh etcd signer move b")[:2] == (0, "b signs now")
     assert world.host("a").files.names(world.host("a").paths.roots) == ()
-    signs_for_all(world, "b", BORN)
+    signs_for_all(world, "b", FOUNDERS)
 
 
 @pytest.mark.lives
@@ -292,8 +292,8 @@ def test_what_the_old_one_revoked_while_it_was_cut_off_stays_revoked(world):
     revoked = {ended(world, name, whose) for name, whose in (("b", "b"), ("b", "c"), ("a", "a"))}
     assert crl(world, "a").number < crl(world, "b").number
     world.net.heal()
-    rounds(world, BORN, 3)
-    for name in BORN:
+    rounds(world, FOUNDERS, 3)
+    for name in FOUNDERS:
         assert revoked <= {one.serial for one in crl(world, name).revoked}
 
 
@@ -366,13 +366,13 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
             0,
             f"write {place}: certificate for a week, key and roots",
         )
-        status, out, (said,) = offline(world, name)
+        status, out, (text,) = offline(world, name)
         assert (status, out.splitlines()) == (
             0,
             [f"{place}/cert.pem", f"{place}/key.pem", f"{place}/ca.pem"],
         )
         root = certs.fingerprint(files.load_roots(world.host("a"))[0])
-        assert said.startswith(f"keel: by root g1, {root}, as exported 2026-01-01T")
+        assert text.startswith(f"keel: by root g1, {root}, as exported 2026-01-01T")
         (leaf,) = certs.parse_pem_certificates((place / "cert.pem").read_bytes(), most=1)
         credential = Credential(leaf=leaf, chain=(), key=Secret((place / "key.pem").read_bytes()))
         now, address = world.host("a").clock.now(), world.loaded("a").address
@@ -385,16 +385,16 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
 
 
 @pytest.mark.parametrize(
-    ("file", "said"),
+    ("file", "expected"),
     [("", "is not a regular file"), ("words", "is no export"), ("none", "is not there")],
 )
-def test_another_file_than_an_export_makes_none(world, file, said):
+def test_another_file_than_an_export_makes_none(world, file, expected):
     root = world.net.nodes["a"].root
     exported(world)
     line = f"mesh etcd credentials backup --bundle {root}/{file} --passphrase-file {root}/words"
     status, _, err = typed(world, "a", f"{line} --out {root}/backup")
     assert status == 3
-    assert said in err[0]
+    assert expected in err[0]
     assert "`keel mesh etcd signer export`" in err[1]
 
 
@@ -422,7 +422,7 @@ def test_after_a_week_it_is_told_until_there_is_an_export(world):
     assert not told()
 
 
-def test_it_is_said_who_signs_and_until_when_all_works_without_it(world):
+def test_it_is_reported_who_signs_and_until_when_all_works_without_it(world):
     status, out, _ = typed(world, "b", "mesh etcd signer")
     lines = out.splitlines()
     assert (status, lines[0]) == (0, "a signs with root g1, and answers")
@@ -434,9 +434,9 @@ def test_it_is_said_who_signs_and_until_when_all_works_without_it(world):
     assert (found["signer"], found["generation"], found["answers"]) == ("c", 1, True)
     assert found["since"]
     world.off("c")
-    said = typed(world, "b", "mesh etcd signer")[1].splitlines()
-    assert said[0] == "c signs with root g1, and does not answer"
-    assert re.fullmatch(r"since 20[0-9T:-]+Z", said[1])
+    printed = typed(world, "b", "mesh etcd signer")[1].splitlines()
+    assert printed[0] == "c signs with root g1, and does not answer"
+    assert re.fullmatch(r"since 20[0-9T:-]+Z", printed[1])
 
 
 def test_without_a_root_there_is_no_signer(tmp_path):
@@ -449,7 +449,7 @@ def test_without_a_root_there_is_no_signer(tmp_path):
 
 
 def test_what_is_missing_is_named(world, tmp_path):
-    for line, said in {
+    for line, expected in {
         "move": "`move` needs a member",
         "export": "`export` needs a new file",
         "export keys": "no terminal to ask for the passphrase",
@@ -457,7 +457,7 @@ def test_what_is_missing_is_named(world, tmp_path):
     }.items():
         status, _, err = typed(world, "a", f"mesh etcd signer {line}")
         assert status == 2, line
-        assert said in err[0]
+        assert expected in err[0]
 
 
 def test_a_short_passphrase_and_a_signer_that_answers_are_refused(world):
@@ -541,9 +541,9 @@ def answers(world, name, record):
     def act(_asked):
         return HandOverAnswer(record=record())
 
-    doors = etcd.doors()
-    kinds = {**doors.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
-    world._doors[name] = structs.replace(doors, etcd=kinds)
+    handlers = etcd.doors()
+    kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
+    world._doors[name] = structs.replace(handlers, etcd=kinds)
 
 
 def test_a_record_that_was_not_asked_for_is_not_taken(world):

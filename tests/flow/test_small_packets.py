@@ -29,21 +29,21 @@ def narrow(world, *pairs):
         world.net.narrow(one, other)
 
 
-def said(world, name):
+def warned_about(world, name):
     return [(one["code"], one["text"].partition(" ")[0]) for one in warned(world, name)]
 
 
 def test_status_on_both_ends_names_the_path(world):
-    assert said(world, "a") == []
+    assert warned_about(world, "a") == []
     narrow(world, "ac")
-    assert said(world, "a") == [("path-mtu", "c")]
-    assert said(world, "c") == [("path-mtu", "a")]
-    assert said(world, "b") == []
+    assert warned_about(world, "a") == [("path-mtu", "c")]
+    assert warned_about(world, "c") == [("path-mtu", "a")]
+    assert warned_about(world, "b") == []
     found = cli.collect_document(world.host("a"))
     states = {one["name"]: one["state"] for one in found["members"]}  # type: ignore[attr-defined]
     assert states == {"b": "up", "c": "suspect"}
     world.net.heal()
-    assert said(world, "a") == []
+    assert warned_about(world, "a") == []
 
 
 def test_what_is_asked_in_full_packets_takes_more_than_one(world):
@@ -56,11 +56,11 @@ def test_what_is_asked_in_full_packets_takes_more_than_one(world):
 def test_a_link_that_comes_back_while_it_is_looked_at_is_not_narrow(world):
     cli.collect_document(world.host("a"))
     world.net.lose("reply", source="a", target="c")
-    assert ("path-mtu", "c") not in said(world, "a")
+    assert ("path-mtu", "c") not in warned_about(world, "a")
 
 
 def test_a_larger_mtu_that_the_paths_do_not_carry_is_undone(world):
-    """Small pings would pass all the same, and confirm what breaks the registry."""
+    """Small pings would pass all the same, and confirm what breaks the etcd cluster."""
     edit(world, "a", "port: 51820", "port: 51820, mtu: 1400")
 
     def too_large(text):

@@ -38,8 +38,8 @@ def refused(world):
 
 def done(world):
     """What a asked of etcd that changes something."""
-    said = [text.split() for text in world.net.nodes["a"].effects.done]
-    return [one[1] for one in said if one[0] == "etcd" and one[1] != "answer"]
+    effects = [text.split() for text in world.net.nodes["a"].effects.done]
+    return [one[1] for one in effects if one[0] == "etcd" and one[1] != "answer"]
 
 
 def test_one_after_the_other_the_leader_last(world):

@@ -129,8 +129,8 @@ def test_who_knows_no_more_is_asked_once_a_boot(world):
 
 
 def test_another_node_than_the_signer_remembers_nothing(world):
-    said = {one.name: one.text for one in world.tend("b")}
-    assert said[signercatchup.NAME] == "this node is not the signer"
+    texts = {one.name: one.text for one in world.tend("b")}
+    assert texts[signercatchup.NAME] == "this node is not the signer"
 
 
 def test_a_signer_put_back_before_the_bootstrap_knows_the_cluster_again(fresh):
@@ -193,9 +193,9 @@ def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world):
 
 def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(world):
     host = world.host("a")
-    said = probe_capable(State(host, world.loaded("a")))
+    replies = probe_capable(State(host, world.loaded("a")))
     host.paths.etcd_crl.write_bytes(b"")
-    stalesigner.detect(State(host), said)
+    stalesigner.detect(State(host), replies)
     assert files.load_restored(host) is None
 
 

@@ -262,7 +262,7 @@ def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
 
 
 @cases(
-    "ago, at_most, said, shown",
+    "ago, at_most, expected, shown",
     {
         "known": (9.8, 10.2, "received 10 s ago", "10s"),
         "between two looks": (0.0, 58.0, "received between 0 and 58 s ago", "0-58s"),
@@ -271,15 +271,15 @@ def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
         "never": (None, None, "nothing was ever received", "<none>"),
     },
 )
-def test_when_something_was_heard_is_said_no_more_exactly_than_it_is_known(
-    ago, at_most, said, shown, world
+def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
+    ago, at_most, expected, shown, world
 ):
     suspect(world)
     spec, now = world.spec("a"), world.net.clock.now()
     seen = status.collect(world.host("a"), spec)
     met = replace(seen.members[0], silent_seconds=ago, silent_at_most=at_most)
     (told,) = statusdocument.mesh_warnings(spec, replace(seen, members=(met,)), now)
-    assert said in told.text
+    assert expected in told.text
     ages = {"rx_age_seconds": ago, "rx_age_at_most_seconds": at_most}
     _, row = cli.members_text(
         [{**cli.collect_document(world.host("a"))["members"][0], **ages}]

@@ -233,7 +233,7 @@ def in_line(world):
     return "e"
 
 
-def holder_gone_and_in_line(world):
+def signer_gone_and_in_line(world):
     in_line(world)
     world.off("a")
     world.etcd.settle()
@@ -315,7 +315,7 @@ STATES: dict[str, Callable[[World], str]] = {
     "learner-by-another": learner_by_another,
     "learner-cut": learner_cut,
     "in-line": in_line,
-    "in-line-holder-gone": holder_gone_and_in_line,
+    "in-line-holder-gone": signer_gone_and_in_line,
     "failed": failed,
     "full": full,
     "corrupt": corrupt,
@@ -354,9 +354,9 @@ def test_the_list_is_asked_of_a_voter_that_answers(world):
     assert found.source is Source.ETCD
     assert len(found.members) == 3
     assert memberlist.best_known(world.host("a"), None, voters[:1]).source is Source.RECORD
-    said = world.host("a").etcd_at(LOCALHOST).status()
+    own = world.host("a").etcd_at(LOCALHOST).status()
     world.net.nodes["a"].units.stop("etcd.service")
-    assert memberlist.best_known(world.host("a"), said, ()).source is Source.RECORD
+    assert memberlist.best_known(world.host("a"), own, ()).source is Source.RECORD
 
 
 def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_it(world):
@@ -371,9 +371,9 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
 
 def test_the_cluster_s_own_status_shows_what_failed(world):
     failed(world)
-    said = cli.etcd_status.run(world.host("a")).text
-    assert "failed since" in said
-    assert "(etcd-stray-foreign)" in said
+    text = cli.etcd_status.run(world.host("a")).text
+    assert "failed since" in text
+    assert "(etcd-stray-foreign)" in text
 
 
 def seen_from_a(world):
@@ -429,8 +429,8 @@ def test_what_keeps_etcd_down_is_alerted_at_once_as_what_its_tend_fails_of(world
     data_lost_and_tended(world)
     world.net.clock.sleep(61)
     world.tend("c")
-    said = [one for one in world.net.nodes["c"].console.said if one.startswith("alert: ")]
-    assert [one.partition(": the cluster was")[0] for one in said] == [
+    lines = [one for one in world.net.nodes["c"].console.said if one.startswith("alert: ")]
+    assert [one.partition(": the cluster was")[0] for one in lines] == [
         "alert: critical: etcd: etcd failed"
     ]
 

@@ -81,16 +81,16 @@ def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
     for name in "abc":
         world.node(name)
     world.create("a")
-    said = {}
+    lines = {}
     for name in "bc":
         token = tmp_path / name
         token.write_bytes(world.make_invite("a").token.reveal())
         token.chmod(0o600)
         _, _, err = typed(world, name, f"mesh join --token-file {token}")
-        said[name] = (*world.net.nodes[name].console.said, *err[:-1])
+        lines[name] = (*world.net.nodes[name].console.said, *err[:-1])
         world.settle()
-    assert said["b"] == ("keel: etcd: 2 of 3 members are ready for a cluster",)
-    assert said["c"] == (
+    assert lines["b"] == ("keel: etcd: 2 of 3 members are ready for a cluster",)
+    assert lines["c"] == (
         "etcd: set overlays.etcd: enabled in the spec",
         "etcd: started etcd",
         "keel: etcd: the election of a leader waits for a, b: etcd serves once most of its members"
@@ -111,8 +111,8 @@ def test_a_join_beside_a_pass_of_the_timer_says_so_in_no_jargon(world):
     joined = world.join("b", world.invite("a"))
     host = world.host("b")
     with host.locks.hold(host.paths.tend_lock, what="the tend"):
-        said = etcd.after_join(host, lambda: world.spec("b"), lambda _: None, joined)
-    assert said[-1] == "a pass of the timer is at work just now and goes on with it"
+        lines = etcd.after_join(host, lambda: world.spec("b"), lambda _: None, joined)
+    assert lines[-1] == "a pass of the timer is at work just now and goes on with it"
 
 
 def test_a_join_whose_first_pass_meets_a_full_disk_is_a_join_and_says_so(world):
@@ -120,8 +120,8 @@ def test_a_join_whose_first_pass_meets_a_full_disk_is_a_join_and_says_so(world):
     world.node("b")
     joined = world.join("b", world.invite("a"))
     world.net.nodes["b"].disk.refuse = lambda _: errno.ENOSPC
-    said = etcd.after_join(world.host("b"), lambda: world.spec("b"), lambda _: None, joined)
-    assert "no space left on device" in said[-1]
+    lines = etcd.after_join(world.host("b"), lambda: world.spec("b"), lambda _: None, joined)
+    assert "no space left on device" in lines[-1]
 
 
 def test_env_without_a_certificate_names_what_issues_it(world):

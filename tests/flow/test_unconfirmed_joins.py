@@ -21,7 +21,7 @@ HALF_AN_HOUR = timedelta(minutes=30)
 @given
 @arranged
 def world(scratch):
-    """a holds the root, b is its member; c was granted and promised a birth; it never confirmed."""
+    """a holds the root, b joined; c was granted and promised a bootstrap; it never confirmed."""
     made = World(scratch)
     made.mesh("ab", spare="cd")
     made.timers("a", "b")

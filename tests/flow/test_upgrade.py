@@ -60,8 +60,8 @@ def starts(world):
 
 def test_the_leader_is_the_last_and_hands_over(world):
     had = len(snapshots.stored(world.host("a")))
-    status, said = upgrade(world, "a")
-    assert (status, said) == (3, "keel: error: etcd here leads, and is the last: b, c first")
+    status, text = upgrade(world, "a")
+    assert (status, text) == (3, "keel: error: etcd here leads, and is the last: b, c first")
     assert upgrade(world, "b") == (0, "etcd here is 3.5.30; next: c, a")
     assert upgrade(world, "c") == (0, "etcd here is 3.5.30; next: a")
     assert upgrade(world, "a") == (0, "etcd here is 3.5.30")
@@ -90,9 +90,9 @@ def test_the_dry_run_says_what_runs_where_and_changes_nothing(world):
 def test_the_next_series_wants_the_newest_of_this_one_everywhere(world):
     upgrade(world, "b")
     offer(world, "3.6.14")
-    status, said = upgrade(world, "b")
+    status, text = upgrade(world, "b")
     assert status == 3
-    assert said.endswith("etcd 3.6 wants 3.5.26 or later on every member first; older: c, a")
+    assert text.endswith("etcd 3.6 wants 3.5.26 or later on every member first; older: c, a")
     offer(world, NEWEST)
     upgrade(world, "c")
     upgrade(world, "a")
@@ -110,8 +110,8 @@ def test_the_next_series_wants_the_newest_of_this_one_everywhere(world):
 
 def test_what_is_installed_already_is_started(world):
     world.net.nodes["b"].units.stop(UNIT)
-    status, said = upgrade(world, "c")
-    assert (status, said) == (3, "keel: error: the etcd of b does not serve")
+    status, text = upgrade(world, "c")
+    assert (status, text) == (3, "keel: error: the etcd of b does not serve")
     world.net.nodes["b"].units.start(UNIT)
     world.net.nodes["c"].machine.etcd = NEWEST
     world.net.nodes["c"].proc.calls.clear()
@@ -128,9 +128,9 @@ def test_one_that_may_not_restart_after_all_is_restarted_by_the_next_run(world):
         return install(world, "c", NEWEST, call)
 
     world.net.nodes["c"].proc.answers["env",] = and_b_is_down
-    status, said = upgrade(world, "c")
+    status, text = upgrade(world, "c")
     assert status == 4
-    assert said.startswith("etcd 3.5.30 is installed, and not started yet: the restart of etcd")
+    assert text.startswith("etcd 3.5.30 is installed, and not started yet: the restart of etcd")
     assert world.etcd.processes["c"].version == "3.5.16"
     world.net.nodes["b"].units.start(UNIT)
     assert upgrade(world, "c")[0] == 0
@@ -139,9 +139,9 @@ def test_one_that_may_not_restart_after_all_is_restarted_by_the_next_run(world):
 
 def test_nothing_is_installed_while_another_voter_objects(world):
     asks(world)
-    status, said = upgrade(world, "c")
+    status, text = upgrade(world, "c")
     assert status == 3
-    assert said.endswith("waits for b: it restarts its own etcd")
+    assert text.endswith("waits for b: it restarts its own etcd")
     assert world.net.nodes["c"].machine.etcd == "3.5.16"
 
 

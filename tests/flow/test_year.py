@@ -50,9 +50,9 @@ def nothing_expired(world, name):
 
 
 def told(world, name):
-    """What the journal of that node said, but for what heals by itself."""
-    said = world.net.nodes[name].console.said
-    return [line for line in said if line.startswith("alert: ") and "renew" in line]
+    """What the journal of that node holds, but for what heals by itself."""
+    lines = world.net.nodes[name].console.said
+    return [line for line in lines if line.startswith("alert: ") and "renew" in line]
 
 
 @pytest.mark.slow
