@@ -132,11 +132,7 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     assert waiting == localetcdplan.BARRED
     world.etcd.users = False
     world.timers(*FOUNDERS)
-    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
-        [],
-        [],
-        [],
-    ]
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
 def test_a_removal_blames_nobody_for_etcd_s_users(world):
@@ -177,11 +173,7 @@ def test_an_etcd_that_was_masked_stays_down_and_says_what_starts_it(world, runti
     assert warning_texts(world, "a", "etcd-voter-silent")
     unit.masked = unit.until_boot = False
     world.timers(*FOUNDERS)
-    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
-        [],
-        [],
-        [],
-    ]
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
 def test_an_etcd_that_ends_whenever_it_is_started_is_not_reported_to_wait_for_a_leader(world):
@@ -220,11 +212,7 @@ def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(worl
     world.etcd.guards["c"] = guard
     world.net.nodes["c"].units.restart(UNIT)
     world.timers(*FOUNDERS)
-    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
-        [],
-        [],
-        [],
-    ]
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
 def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
@@ -242,11 +230,7 @@ def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
     assert warning_texts(world, "c", "etcd-down") == []
     unit.runs = UnitRuns()
     world.timers(*FOUNDERS)
-    assert [status.collect_document(world.host(name))["warnings"] for name in FOUNDERS] == [
-        [],
-        [],
-        [],
-    ]
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
 def test_a_setting_that_has_no_effect_is_told(world):
