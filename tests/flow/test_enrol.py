@@ -233,7 +233,7 @@ def test_a_grant_that_a_member_brings_is_judged_and_one_that_is_held_stays(world
     held = files.load_intermediate(b)
     before = certs.serial_of(held[1].certificate)
     assert bring(world, "x", "b", for_b).intermediate == before
-    with raises(PeerError, "grant-chain"):
+    with raises(PeerError, "grant-not-for-me"):
         bring(world, "b", "c", for_b)
     assert not granted(world, "c")
 

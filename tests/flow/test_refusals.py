@@ -284,7 +284,7 @@ def test_an_inviter_behind_a_firewall_that_drops_what_comes_in_is_named_with_the
 
 def test_an_answer_that_the_pinned_inviter_did_not_sign_is_not_believed(world):
     other = signing_pair(Secret(bytes(32))).public
-    with raises(PeerError, "answer-form"):
+    with raises(PeerError, "answer-signature"):
         world.join("b", records.replace(world.tokens["b"], inviter=other))
     assert store.load(world.host("b")) is None
 

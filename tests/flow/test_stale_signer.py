@@ -1,6 +1,7 @@
 """Disks that were put back: the signer asks before it signs, a voter is not started."""
 
 import shutil
+from datetime import timedelta
 
 import pytest
 
@@ -202,7 +203,7 @@ def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(wo
 def test_a_signer_with_a_wrong_clock_still_takes_what_its_members_can_show(world):
     put_back(world, "a")
     world.settle()
-    world.net.nodes["a"].clock.offset = -50 * 365 * 24 * 3600.0
+    world.net.nodes["a"].clock.wrong_by = timedelta(days=-50 * 365)
     host, node, d = world.host("a"), world.loaded("a"), world.loaded("d")
     member = node.view.by_key(d.key)
     assert member is not None
