@@ -103,22 +103,20 @@ class StepResult(Struct, frozen=True, kw_only=True):
     """The result of one step of a tend. `open`: a transition is under way, so the next pass should
     come in seconds instead of minutes."""
 
-    name: str
+    name: str = ""  # filled in by the pass
     result: Result
     text: str
     waiting: tuple[Waiting, ...] = ()
     open: bool = False
 
 
-def nothing(name: str, text: str) -> StepResult:
-    return StepResult(name=name, result=Result.NOTHING, text=text)
+def nothing(text: str) -> StepResult:
+    return StepResult(result=Result.NOTHING, text=text)
 
 
-def done(name: str, text: str, *, is_open: bool = False) -> StepResult:
-    return StepResult(name=name, result=Result.DONE, text=text, open=is_open)
+def done(text: str, *, is_open: bool = False) -> StepResult:
+    return StepResult(result=Result.DONE, text=text, open=is_open)
 
 
-def waits(name: str, *waiting: Waiting, is_open: bool = False) -> StepResult:
-    return StepResult(
-        name=name, result=Result.WAITING, text=waiting[0].text, waiting=waiting, open=is_open
-    )
+def waits(*waiting: Waiting, is_open: bool = False) -> StepResult:
+    return StepResult(result=Result.WAITING, text=waiting[0].text, waiting=waiting, open=is_open)

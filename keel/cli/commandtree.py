@@ -69,11 +69,7 @@ ETCD = Group(
         ),
         BACKUP,
         _entry("restore", "etcdbackup.restore", "make the cluster's keys what a snapshot has"),
-        _entry(
-            "compare",
-            "etcdbackup.compare",
-            "the keys whose values differ on another member",
-        ),
+        _entry("compare", "etcdbackup.compare", "the keys whose values differ on another member"),
         _entry("reset", "etcdform.reset", "start a new cluster when most voters are gone for good"),
         _entry("form", "etcdform.form", "form the cluster by hand, or bring ready members into it"),
         _entry("rotate-ca", "etcdrotation.rotate_ca", "replace the root of etcd's certificates"),

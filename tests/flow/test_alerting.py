@@ -45,7 +45,7 @@ def tend(world, name="a"):
     """One pass, a minute and more after the last."""
     world.net.clock.sleep(notify.STATUS_INTERVAL_SECONDS + 1)
     world.sync(name)
-    found = world.tend_step(name, notify.NAME)
+    found = world.tend_step(name, "alerts")
     world.settle()
     return found
 
@@ -145,7 +145,7 @@ def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
     tend(world)
     for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
         world.net.clock.sleep(seconds)
-        assert (world.tend_step("a", notify.NAME).text != "looked a moment ago") is looks
+        assert (world.tend_step("a", "alerts").text != "looked a moment ago") is looks
 
 
 def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
@@ -154,7 +154,7 @@ def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
     break_start(world)
     for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, True), (5.0, False)):
         world.net.clock.sleep(seconds)
-        assert (world.tend_step("a", notify.NAME).text != "looked a moment ago") is looks
+        assert (world.tend_step("a", "alerts").text != "looked a moment ago") is looks
 
 
 def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeypatch):

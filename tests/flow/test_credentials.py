@@ -10,7 +10,7 @@ from cryptography import x509
 from keel.errors import DeadlinePassed, PeerError, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
-from keel.mesh.etcdca import credentialcommands, credentials, credentialsigning
+from keel.mesh.etcdca import credentialcommands, credentialsigning
 from keel.mesh.etcdca.credentialcommands import ListedProgram
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
@@ -84,7 +84,7 @@ def rule_of(act):
 def kept(world, at):
     """What the tend comes to about programs."""
     world.sync(at)
-    return world.tend_step(at, credentials.NAME)
+    return world.tend_step(at, "programs")
 
 
 def home(world):

@@ -11,7 +11,6 @@ import pytest
 from keel.cli import status
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import notify
 from keel.outcome import Result
 from keel.system.files import DurableFiles
 from tests.flow.arranged import begun
@@ -37,12 +36,12 @@ def make_idle(world: World, names: str) -> None:
 
 
 def tend_without_status(world):
-    assert world.tend_step("a", notify.NAME).text == "looked a moment ago"
+    assert world.tend_step("a", "alerts").text == "looked a moment ago"
 
 
 def tend_with_status(world):
     world.host("a").paths.alerts_checked.unlink()
-    assert world.tend_step("a", notify.NAME).text == "0 open, nothing new to tell"
+    assert world.tend_step("a", "alerts").text == "0 open, nothing new to tell"
 
 
 def full_status(world):

@@ -42,7 +42,7 @@ def told(world, *names):
 
 def test_a_mesh_whose_root_was_never_replaced_has_no_record(world):
     for name in "abc":
-        assert world.tend_step(name, signerrecord.NAME).result is Result.NOTHING
+        assert world.tend_step(name, "signer").result is Result.NOTHING
         assert not world.host(name).paths.signing.exists()
         assert SIGNING not in {one.kind for one in world.loaded(name).roster.entries.values()}
 

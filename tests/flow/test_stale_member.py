@@ -77,7 +77,7 @@ def test_a_count_that_a_node_may_not_tell_yet_is_told_once_it_may(world):
     world.net.nodes["b"].units.restart(UNIT)
     catchup.mark_behind(world.host("b"))
     world.net.clock.sleep(20)
-    assert {step.name for step in world.tend("b") if step.open} == {diskage.NAME}
+    assert {step.name for step in world.tend("b") if step.open} == {"lived"}
     mine = files.load_disk_age(world.host("b")).counter
     assert ask_remembered_age(world.host("b")) == mine - 1
     world.sync("b")

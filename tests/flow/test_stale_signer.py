@@ -131,7 +131,7 @@ def test_who_knows_no_more_is_asked_once_a_boot(world):
 
 def test_another_node_than_the_signer_remembers_nothing(world):
     texts = {one.name: one.text for one in world.tend("b")}
-    assert texts[signercatchup.NAME] == "this node is not the signer"
+    assert texts["memory"] == "this node is not the signer"
 
 
 def test_a_signer_put_back_before_the_bootstrap_knows_the_cluster_again(fresh):

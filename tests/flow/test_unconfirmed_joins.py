@@ -5,7 +5,6 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import PeerError
-from keel.mesh.etcdca import revocation
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to, live_grant
 from keel.mesh.etcdstate import files
@@ -53,7 +52,7 @@ def grants(world, name):
 
 @pytest.mark.parametrize("end", [expire, cancel])
 def test_what_an_unconfirmed_join_was_given_ends_with_its_claim(world, end):
-    assert world.tend_step("a", revocation.CLAIMS).result is Result.NOTHING
+    assert world.tend_step("a", "claims").result is Result.NOTHING
     assert (grants(world, "c"), crl(world).number) == ((1, True), 1)
     end(world)  # type: ignore[operator]
     world.timers("a")
@@ -98,6 +97,6 @@ def test_a_confirmed_join_keeps_what_it_was_given(world):
 def test_a_signer_of_a_wrong_clock_ends_no_claim(world):
     world.net.nodes["a"].clock.wrong_by = timedelta(hours=2)
     world.sync("a")
-    waits = world.tend_step("a", revocation.CLAIMS)
+    waits = world.tend_step("a", "claims")
     assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
     assert grants(world, "c") == (1, True)

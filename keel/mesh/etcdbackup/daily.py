@@ -18,8 +18,6 @@ from keel.publicrecord import StateRecord
 from keel.spec.model import Spec
 from keel.unitnames import BACKUP_UNIT
 
-NAME = "snapshot"
-
 
 class Failure(StateRecord, frozen=True, kw_only=True):
     """Why the last snapshot failed; kept until one succeeds."""
@@ -33,7 +31,7 @@ def snapshot_daily(state: State) -> StepResult:
     """Start the unit if a snapshot or a copy is due. Refused while the last try has failed."""
     host = state.host
     if state.cluster.stage is not Stage.FORMED:
-        return nothing(NAME, "no etcd runs here yet")
+        return nothing("no etcd runs here yet")
     wanted, copied = state.spec.backup, copies.load(host)
     newest, failed = snapshots.newest(host), host.load(Failure, host.paths.snapshot_failure)
     may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
@@ -47,8 +45,8 @@ def snapshot_daily(state: State) -> StepResult:
         raise Refused("snapshot-failed", text, failed.remedy)
     copies.refuse_failing(wanted, copied)
     if start:
-        return done(NAME, f"{BACKUP_UNIT} takes the day's, or copies it")
-    return nothing(NAME, f"the last is of {codec.format_time(newest)}" if newest else "none yet")
+        return done(f"{BACKUP_UNIT} takes the day's, or copies it")
+    return nothing(f"the last is of {codec.format_time(newest)}" if newest else "none yet")
 
 
 def is_turn(host: Host, node: Node) -> bool:

@@ -36,7 +36,6 @@ from keel.ports import Access, Host
 from keel.types import NodeName, Secret, SigningKey
 
 T = TypeVar("T")
-NAME = "programs"
 CERTIFICATE, KEY, TRUST, COMMAND = "cert.pem", "key.pem", "ca.pem", "command"
 MODE = 0o400
 COMMAND_SECONDS = 30.0
@@ -63,7 +62,7 @@ def maintain(state: State) -> StepResult:
     host = state.host
     names = host.files.names(host.paths.credentials)
     if not names:
-        return nothing(NAME, "no program has a certificate from this member")
+        return nothing("no program has a certificate from this member")
     errors: list[KeelError] = []
     waiting = []
     for name in names:
@@ -81,11 +80,11 @@ def maintain(state: State) -> StepResult:
     if errors:
         raise errors[0]
     if waiting:
-        return waits(NAME, *waiting)
+        return waits(*waiting)
     if pending:
         more = len(pending) > MAX_COMMANDS
-        return done(NAME, f"new files for {', '.join(pending)}", is_open=more)
-    return nothing(NAME, f"{', '.join(names)}: each has its files")
+        return done(f"new files for {', '.join(pending)}", is_open=more)
+    return nothing(f"{', '.join(names)}: each has its files")
 
 
 def reconcile(host: Host, node: Node, name: str) -> Waiting | None:

@@ -29,8 +29,6 @@ from keel.types import SigningKey
 
 ENROLL = "enroll"
 GRANT = "grant"
-RELAY = "relay"
-CREDENTIALS = "credentials"
 
 FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
 
@@ -40,18 +38,18 @@ def get_certificate(state: State) -> StepResult:
     host, node, what = state.host, state.node, "a certificate"
     if state.intermediate is not None and state.roots:
         forget_request(state, Wanted.ENROL, node.key)
-        return nothing(CREDENTIALS, "this node has its intermediate")
+        return nothing("this node has its intermediate")
     forming = State(host).authority is not None and reservationfile.load(host) is not None
     if forming and not is_published(host, node):
         why = "`keel mesh etcd form` was cut off: type it again"
-        return waits(CREDENTIALS, Waiting(what=what, waiting_for="the operator", why=why))
+        return waits(Waiting(what=what, waiting_for="the operator", why=why))
     pending = enrol(host, node, what)
     if pending is None:
         forget_request(State(host), Wanted.ENROL, node.key)
-        return done(CREDENTIALS, "the signer granted this node's intermediate certificate")
+        return done("the signer granted this node's intermediate certificate")
     if candidates(State(host, node)):
         pending = _queue_retry(host, Wanted.ENROL, node.key, pending)
-    return waits(CREDENTIALS, pending, is_open=retries_fast(State(host, node)))
+    return waits(pending, is_open=retries_fast(State(host, node)))
 
 
 def enrol(host: Host, node: Node, what: str) -> Waiting | None:
@@ -86,13 +84,13 @@ def relay(state: State) -> StepResult:
     """Fetch grants for the nodes that this member invited: the signer may not know them yet."""
     entries = [entry for entry in state.queue.entries if entry.what is Wanted.RELAY]
     if not entries:
-        return nothing(RELAY, "nobody's request is to be relayed")
+        return nothing("nobody's request is to be relayed")
     if not candidates(state):
-        return nothing(RELAY, why_no_signer(state))
+        return nothing(why_no_signer(state))
     results = [_relay_one(state.host, state.node, entry) for entry in entries]
     if pending := [result for result in results if isinstance(result, Waiting)]:
-        return waits(RELAY, *pending, is_open=retries_fast(State(state.host, state.node)))
-    return done(RELAY, "; ".join(map(str, results)))
+        return waits(*pending, is_open=retries_fast(State(state.host, state.node)))
+    return done("; ".join(map(str, results)))
 
 
 def queue_relay(host: Host, claim: Claim) -> None:

@@ -20,9 +20,6 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 
-RENEWAL = "renewal"
-SERVED = "served"
-CLIENT_PORT = "client-port"
 WHAT = "the renewal of this member's certificates"
 KEPT = 2  # the previous certificate stays, because another process may be about to read it
 HANDSHAKE_SECONDS = 8.0
@@ -33,13 +30,13 @@ def renew(state: State) -> StepResult:
     host, node = state.host, state.node
     view = _view_chain(state)
     if view is None:
-        return nothing(RENEWAL, "there is nothing to renew yet")
+        return nothing("there is nothing to renew yet")
     now = host.clock.now()
     intermediate = view.needs_intermediate(now)
     if not intermediate and not view.needs_leaves(now):
         due = min((term.due for term in view.terms if term.due), default=None)
         when = "never before its issuer ends" if due is None else codec.time_text(due)
-        return nothing(RENEWAL, f"the next certificate is due {when}")
+        return nothing(f"the next certificate is due {when}")
     if waiting := localetcd.until_clock_trusted(host, node, WHAT):
         return _wait_or_fail(view, waiting, now)
     if intermediate:
@@ -52,9 +49,9 @@ def renew(state: State) -> StepResult:
             localetcd.issue_leaves(host, node)
     if waiting is None:
         what = "the signer renewed its intermediate, and then " if intermediate else ""
-        return done(RENEWAL, f"{what}this node renewed its own certificates")
+        return done(f"{what}this node renewed its own certificates")
     if lost(State(host, node)) is not None:
-        return waits(RENEWAL, waiting)  # status has its own warning for a lost signer
+        return waits(waiting)  # status has its own warning for a lost signer
     return _wait_or_fail(_view_chain(State(host, node)) or view, waiting, now)
 
 
@@ -82,7 +79,7 @@ def _view_chain(state: State) -> ChainView | None:
 def _wait_or_fail(view: ChainView, waiting: Waiting, now: datetime) -> StepResult:
     late = [term.certificate.not_valid_after_utc for term in view.terms if term.is_late(now)]
     if not late:
-        return waits(RENEWAL, waiting)
+        return waits(waiting)
     ends = codec.format_time(min(late))
     raise Refused(
         "renewal-late",
@@ -97,16 +94,16 @@ def renew_client_port(state: State) -> StepResult:
     host = state.host
     signer = signer_member(state)
     if state.cluster.stage is not Stage.FORMED or signer is None:
-        return nothing(CLIENT_PORT, "no etcd of keel's serves here, or there is no signer")
+        return nothing("no etcd of keel's serves here, or there is no signer")
     if not signer.speaks(CREDENTIALS):
-        return nothing(CLIENT_PORT, f"{signer.display} runs a keel that does not sign it yet")
+        return nothing(f"{signer.display} runs a keel that does not sign it yet")
     if state.server is not None:
         leaf = state.server[1].leaf
         root = signing_issuer(state, leaf)
         term = Term(certificate=leaf, issuer=root, address=state.node.address)
         if root is not None and not term.is_due(host.clock.now()):
             ends = codec.format_time(leaf.not_valid_after_utc)
-            return nothing(CLIENT_PORT, f"the newest certificate ends {ends}")
+            return nothing(f"the newest certificate ends {ends}")
     with state.locked() as current:
         number, key = files.next_key(host, "server", algorithm(current))
     try:
@@ -114,21 +111,21 @@ def renew_client_port(state: State) -> StepResult:
     except Refused as error:
         result = Waiting(what=WHAT, waiting_for=signer.display, why=error.summary())
     if isinstance(result, Waiting):
-        return waits(CLIENT_PORT, result)
+        return waits(result)
     with state.locked():
         host.files.write(host.paths.server(number) / "cert.pem", certs.pem(result))
-    return done(CLIENT_PORT, f"{signer.display} signed the certificate of etcd's client port")
+    return done(f"{signer.display} signed the certificate of etcd's client port")
 
 
 def check_served(state: State) -> StepResult:
     """Check both of etcd's ports by a handshake. Only then are old keys removed."""
     host, leaves = state.host, state.leaves
     if leaves is None or state.cluster.stage is Stage.IDLE:
-        return nothing(SERVED, "no etcd of keel's runs here")
+        return nothing("no etcd of keel's runs here")
     try:
         served = host.etcd_at(state.node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
     except EtcdError:
-        return nothing(SERVED, "etcd answers no handshake now")
+        return nothing("etcd answers no handshake now")
     member, server = certs.der(leaves.member.leaf), state.server
     # An etcd that an older keel started serves the member's leaf on both ports until it restarts.
     of_client_port = {member} if server is None else {member, certs.der(server[1].leaf)}
@@ -140,8 +137,8 @@ def check_served(state: State) -> StepResult:
         )
     old = numbered.outdated(host, KEPT)
     if not old:
-        return nothing(SERVED, "etcd shows the newest certificate")
+        return nothing("etcd shows the newest certificate")
     with state.locked():
         for path in old:
             host.files.remove(path)
-    return done(SERVED, "etcd shows the newest certificate; older keys are gone")
+    return done("etcd shows the newest certificate; older keys are gone")

@@ -36,9 +36,6 @@ from keel.ports import Host
 from keel.types import SigningKey
 
 REVOKE = "revoke"
-NAME = "revocation"
-CRL_NAME = "crl"
-CLAIMS = "claims"
 KEEP_EXPIRED = timedelta(days=30)  # in the CRL, because members' clocks may be wrong
 REFRESH = CRL_LIFE / 3
 
@@ -204,15 +201,15 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
 def revoke_removed(state: State) -> StepResult:
     """On the signer: revoke removed members, and publish what the CRL lacks of the ledger."""
     if state.clock_is_off:
-        return waits(NAME, localetcdplan.until_clock("the revocation of who was removed"))
+        return waits(localetcdplan.until_clock("the revocation of who was removed"))
     crl = _complete_crl(state)
     if crl is not None and not _removed_with_grant(state):
-        return nothing(NAME, f"CRL {crl.number} has all that was revoked")
+        return nothing(f"CRL {crl.number} has all that was revoked")
     with state.locked() as current:
         for key in _removed_with_grant(current):
             revoke(state.host, current.node, key, Reason.CESSATION)
         number = publish(state.host, current.node)
-    return done(NAME, f"CRL {number} revokes who was removed", is_open=True)
+    return done(f"CRL {number} revokes who was removed", is_open=True)
 
 
 def _removed_with_grant(state: State) -> list[SigningKey]:
@@ -223,15 +220,15 @@ def revoke_unconfirmed(state: State) -> StepResult:
     """On the signer: revoke the grants of joins that were not confirmed in time."""
     host = state.host
     if not _unconfirmed_with_grant(state):
-        return nothing(CLAIMS, "no join that was granted to has lapsed")
+        return nothing("no join that was granted to has lapsed")
     if host.files.exists(host.paths.catching_up) or state.clock_is_off:
-        return waits(CLAIMS, localetcdplan.until_clock("the end of a claim"))
+        return waits(localetcdplan.until_clock("the end of a claim"))
     with state.locked() as current:
         for key in _unconfirmed_with_grant(current):
             # The reservation goes first: after a crash, only the grant leads back here.
             files.save_bootstrap_log(host, bootstraps.cancel(files.load_bootstrap_log(host), key))
             revoke(host, current.node, key, Reason.CESSATION)
-    return done(CLAIMS, "revoked what was granted to joins that were not confirmed")
+    return done("revoked what was granted to joins that were not confirmed")
 
 
 def _unconfirmed_with_grant(state: State) -> list[SigningKey]:
@@ -251,22 +248,22 @@ def refresh_crl(state: State) -> StepResult:
     """Store the newest known CRL. On the signer, also issue the next one when it is due."""
     host = state.host
     if not state.roots:
-        return nothing(CRL_NAME, "this node trusts no root yet")
+        return nothing("this node trusts no root yet")
     crl = _require_newest(state)
-    result = nothing(CRL_NAME, f"CRL {crl.number} is the newest known here")
+    result = nothing(f"CRL {crl.number} is the newest known here")
     if state.raw_crl != crl.der:
         with state.locked() as current:
             crl = _require_newest(current)
             files.save_crl(host, crl.der)
-        result = done(CRL_NAME, f"took CRL {crl.number}")
+        result = done(f"took CRL {crl.number}")
     root = state.authority
     if root is None or not _is_due(state, crl, root.certificate):
         return result
     if waiting := localetcd.until_clock_trusted(host, state.node, "the next CRL"):
-        return waits(CRL_NAME, waiting)
+        return waits(waiting)
     with state.locked() as current:
         number = issue(host, current.node)
-    return done(CRL_NAME, f"CRL {number} goes to every member", is_open=True)
+    return done(f"CRL {number} goes to every member", is_open=True)
 
 
 def _require_newest(state: State) -> Crl:

@@ -20,8 +20,6 @@ from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import Fingerprint
 
-NAME = "signer"
-
 
 def decide(
     host: Host,
@@ -115,8 +113,8 @@ def check(state: State) -> StepResult:
 
 def _unchanged(record: SigningRecord | None) -> StepResult:
     if record is None:
-        return nothing(NAME, "the first root signs, where it was made")
-    return nothing(NAME, f"root g{record.signs} signs by record {record.epoch}")
+        return nothing("the first root signs, where it was made")
+    return nothing(f"root g{record.signs} signs by record {record.epoch}")
 
 
 def follow(host: Host) -> StepResult:
@@ -142,7 +140,7 @@ def follow(host: Host) -> StepResult:
     if published:
         units.kick_sync(host)
     if published or newer is not None:
-        return done(NAME, f"root g{record.signs} signs by record {record.epoch}", is_open=True)
+        return done(f"root g{record.signs} signs by record {record.epoch}", is_open=True)
     return _unchanged(record)
 
 

@@ -39,7 +39,6 @@ from keel.ports.etcderrors import NAMELESS
 from keel.ports.etcdids import id_text
 from keel.types import EtcdMemberId, SigningKey
 
-NAME = "membership"
 SCALING = "the cluster's growth"
 MAX_STEPS = 8
 """Far more than one pass needs."""
@@ -87,16 +86,16 @@ def add_and_promote(state: State) -> StepResult:
     """The tend's step: one change at a time, each on a new snapshot, until one has to wait."""
     host = state.host
     if state.bootstrap_log.formed is None:
-        return nothing(NAME, "there is no cluster yet")
+        return nothing("there is no cluster yet")
     if state.clock_is_off:
-        return waits(NAME, until_clock(SCALING))
+        return waits(until_clock(SCALING))
     if store.change_is_pending(host):
-        return waits(NAME, until_change_confirmed(SCALING))
+        return waits(until_change_confirmed(SCALING))
     notes: list[str] = []
     while True:
         snapshot = take_snapshot(state)
         if isinstance(snapshot, Waiting):
-            return waits(NAME, snapshot)
+            return waits(snapshot)
         notes += _maintain(state, snapshot)
         now = host.clock.now()
         change = learnerplan.plan_change(snapshot.view, now)
@@ -109,10 +108,10 @@ def add_and_promote(state: State) -> StepResult:
     is_open = not isinstance(change, Waiting | None) or _learner_advances(snapshot.view, now)
     waiting = _save_queue(state, snapshot.view, result if isinstance(result, Waiting) else None)
     if notes:
-        return replace(done(NAME, "; ".join(notes), is_open=is_open), waiting=waiting)
+        return replace(done("; ".join(notes), is_open=is_open), waiting=waiting)
     if waiting:
-        return waits(NAME, *waiting, is_open=is_open)
-    return nothing(NAME, "everybody who can be is in the cluster")
+        return waits(*waiting, is_open=is_open)
+    return nothing("everybody who can be is in the cluster")
 
 
 def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:

@@ -38,7 +38,6 @@ from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host, Meanwhile
 from keel.types import EtcdMemberId, FormationId, SigningKey
 
-NAME = "birth"
 CLUSTER = "cluster"
 GIVE_UP = "give-up"
 
@@ -96,9 +95,9 @@ def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
     if state.bootstrap_log.formed is not None:
         return _result(())
     if clockcheck.clock_is_off(host):
-        return waits(NAME, until_clock(bootstrapplan.BOOTSTRAP), is_open=True)
+        return waits(until_clock(bootstrapplan.BOOTSTRAP), is_open=True)
     if store.change_is_pending(host):
-        return waits(NAME, until_change_confirmed(bootstrapplan.BOOTSTRAP), is_open=True)
+        return waits(until_change_confirmed(bootstrapplan.BOOTSTRAP), is_open=True)
     with store.locked(host):
         log = _update_log(host, node)
         new = None if log.formed else _not_begun(host, log, frozenset(node.view.removed))
@@ -129,21 +128,21 @@ def _advance(host: Host, node: Node) -> StepResult:
             log = files.load_bootstrap_log(host)
             log = bootstraps.note_given_up(log, decision.formation, node.key)
             files.save_bootstrap_log(host, log)
-        return done(NAME, "gave up a formation that could have no leader any more", is_open=True)
+        return done("gave up a formation that could have no leader any more", is_open=True)
     told: tuple[str, ...] = ()
     if record is not None:
         epoch = savereceived.parse_record(record).epoch
         lacking = [m for m in answers if not answers[m].sees_leader and answers[m].epoch < epoch]
         told = _announce(host, node, record, lacking)
     if isinstance(decision, Waiting) and not told:
-        return waits(NAME, decision, is_open=True)
+        return waits(decision, is_open=True)
     return _result(told)
 
 
 def _result(names: tuple[str, ...]) -> StepResult:
     if names:
-        return done(NAME, f"told {', '.join(sorted(names))}", is_open=True)
-    return nothing(NAME, "no bootstrap is due")
+        return done(f"told {', '.join(sorted(names))}", is_open=True)
+    return nothing("no bootstrap is due")
 
 
 def candidates(state: State, answers: Answers) -> list[Candidate]:

@@ -24,7 +24,6 @@ from keel.ports.etcderrors import Alarm, alarm_in
 from keel.spec.model import Spec
 from keel.types import LOCALHOST
 
-NAME = "space"
 WORTH_BYTES = 64 << 20
 """The tend defragments once this much is free, and at least half of the database."""
 DEFRAGMENT_SECONDS = 300.0
@@ -91,16 +90,16 @@ def defragment(host: Host, spec: Spec, node: Node) -> Freed:
 def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:
     """The tend's step: defragment this member if that is worth it and the other voters agree."""
     if own is None or not own.leader or own.learner or not _is_fragmented(own):
-        return nothing(NAME, "little of this member's database is free")
+        return nothing("little of this member's database is free")
     if own.leader == own.member_id:
         others = [db for db in _databases(host, node) if not db.leads]
         if any(_is_fragmented(db.status) for db in others):
-            return nothing(NAME, "it leads, and others are first")
+            return nothing("it leads, and others are first")
     _refuse_small_disk("this member", own, _free_bytes(host))
     waiting = restart.in_turn(host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST))
     if waiting is not None:
-        return waits(NAME, waiting)
-    return done(NAME, f"gave {(own.db_size_bytes - own.db_used_bytes) >> 20} MB back to the disk")
+        return waits(waiting)
+    return done(f"gave {(own.db_size_bytes - own.db_used_bytes) >> 20} MB back to the disk")
 
 
 def _is_fragmented(status: EtcdStatus) -> bool:

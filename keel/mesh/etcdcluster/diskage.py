@@ -23,7 +23,6 @@ from keel.outcome import StepResult, done, nothing
 from keel.ports import Deadline, Host
 from keel.unitnames import SYNC_UNIT
 
-NAME = "lived"
 COUNT_SECONDS = 3600.0
 ASK_SECONDS = 60.0
 PAUSE_SECONDS = 2.0
@@ -35,9 +34,9 @@ def count_disk_age(state: State) -> StepResult:
     start = startguard.last_invocation(host)
     counted = _counted_lately(host, start)
     if counted and _is_published(host, node):
-        return nothing(NAME, "counted within the hour")
+        return nothing("counted within the hour")
     if not localstatus.sees_leader(host):
-        return nothing(NAME, "etcd has no leader here")
+        return nothing("etcd has no leader here")
     with store.locked(host):
         age = files.load_disk_age(host)
         if not counted:
@@ -49,8 +48,8 @@ def count_disk_age(state: State) -> StepResult:
         node = selfrecord.refresh(host, state.spec, store.require(host), lived=age.counter)
     if not _is_published(host, node):
         text = f"counted {age.counter}; told once the others were asked what is new"
-        return done(NAME, text, is_open=True)
-    return nothing(NAME, f"counted {age.counter}")
+        return done(text, is_open=True)
+    return nothing(f"counted {age.counter}")
 
 
 def is_restored(host: Host, node: Node) -> bool:

@@ -31,7 +31,6 @@ from keel.unitnames import ETCD_UNIT
 PLACE = "place"
 A_PLACE = "a place in the cluster"
 REPLACE = "replace"
-NAME = "replacement"
 REPLACE_SECONDS = 90.0
 """The signer probes every member, then removes and adds one."""
 NEW_PLACE = "a new place in the cluster"
@@ -49,9 +48,9 @@ def ask_position(state: State) -> StepResult:
     idle = state.cluster.stage is Stage.IDLE
     if not idle or state.intermediate is None or signer is None:
         enrol.forget_request(state, Wanted.LEARNER, node.key)
-        return nothing(PLACE, "this node waits for no place")
+        return nothing("this node waits for no place")
     if signer.key == node.key:
-        return nothing(PLACE, "the signer keeps the line")
+        return nothing("the signer keeps the line")
     try:
         reply = rpc.call(host, node, signer, PLACE, AskPlace(), PlaceAnswer).body
     except PeerError as error:
@@ -59,11 +58,11 @@ def ask_position(state: State) -> StepResult:
     else:
         if not reply.cluster:
             enrol.forget_request(State(host), Wanted.LEARNER, node.key)
-            return nothing(PLACE, "there is no cluster yet")
+            return nothing("there is no cluster yet")
         position = f"place {reply.place} of {reply.of} in the line: " if reply.place else ""
         why = f"{position}{reply.why}"
     _enqueue(host, Wanted.LEARNER, node.key, why)
-    return waits(PLACE, Waiting(what=A_PLACE, waiting_for=signer.display, why=why))
+    return waits(Waiting(what=A_PLACE, waiting_for=signer.display, why=why))
 
 
 def queue_wait(host: Host, key: SigningKey, signer: str) -> Waiting | None:
@@ -108,22 +107,22 @@ def resume_replacement(state: State) -> StepResult:
     host, node = state.host, state.node
     request = etcdstate.entry_of(state.queue, Wanted.REPLACE, node.key)
     if request is None:
-        return nothing(NAME, "no new place was asked for")
+        return nothing("no new place was asked for")
     if localstatus.serves(host):
         # the signer may still be acting on a command that was interrupted here
         if host.clock.now() < request.since + timedelta(seconds=REPLACE_SECONDS):
-            return nothing(NAME, "the signer may be giving this member a new place just now")
+            return nothing("the signer may be giving this member a new place just now")
         enrol.forget_request(State(host), Wanted.REPLACE, node.key)
-        return done(NAME, "this member's etcd serves again; no new place is needed")
+        return done("this member's etcd serves again; no new place is needed")
     try:
         outcome = _fetch_record(host, node)
     except PeerError as error:
         signer = signer_member(State(host, node))
         name = signer.display if signer else "the signer"
-        return waits(NAME, Waiting(what=NEW_PLACE, waiting_for=name, why=error.text))
+        return waits(Waiting(what=NEW_PLACE, waiting_for=name, why=error.text))
     if isinstance(outcome, Waiting):
-        return waits(NAME, outcome, is_open=True)
-    return done(NAME, outcome.value, is_open=True)
+        return waits(outcome, is_open=True)
+    return done(outcome.value, is_open=True)
 
 
 def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:

@@ -37,7 +37,6 @@ from keel.ports.etcd import DataState, EtcdMember
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unitnames import ETCD_UNIT
 
-NAME = "expulsion"
 SETTLE_SECONDS = 20.0
 """How long a removal waits for etcd, which may have to elect another leader."""
 PAUSE_SECONDS = 2.0
@@ -161,20 +160,20 @@ def take_out_removed(state: State) -> StepResult:
         answers = probe_capable(State(host, node))
         members = _read_members(host, node, answers)
         if isinstance(members, Waiting):
-            return waits(NAME, members, is_open=_removed_lately(host, node))
+            return waits(members, is_open=_removed_lately(host, node))
         due, waiting = quorumpolicy.plan(members)
         if not due:
             break
         first, what = due[0], quorumpolicy.end_of(due[0].name)
         result = memberlist.remove(host, first.id, endpoints(answers), what)
         if isinstance(result, Waiting):
-            return waits(NAME, result, *waiting, is_open=True)
+            return waits(result, *waiting, is_open=True)
         notes.append(f"{first.name} was removed from the mesh")
     if waiting:
-        return waits(NAME, *waiting, is_open=_removed_lately(host, node))
+        return waits(*waiting, is_open=_removed_lately(host, node))
     if notes:
-        return done(NAME, "; ".join(notes), is_open=True)
-    return nothing(NAME, "nobody who was removed is listed")
+        return done("; ".join(notes), is_open=True)
+    return nothing("nobody who was removed is listed")
 
 
 def _may_list_removed(host: Host, node: Node) -> bool:

@@ -189,9 +189,9 @@ def resume(state: State) -> StepResult:
         return resetrecord.follow(state)
     _swap_data(host, begun)
     if not _serves(host):
-        return done(resetrecord.NAME, "the new cluster's data has its place", is_open=True)
+        return done("the new cluster's data has its place", is_open=True)
     _finish(host, begun)
-    return done(resetrecord.NAME, "the cluster began anew with this member")
+    return done("the cluster began anew with this member")
 
 
 def save_only(host: Host, *, dry_run: bool = False) -> Salvaged | Plan:
@@ -278,8 +278,8 @@ def _ask_signer(host: Host, node: Node, formation: FormationId) -> bytes:
     if signer.key == node.key:
         return resetrecord.grant(host, node, signer, formation)
     host.console.waiting(f"asking {signer.display} to sign")
-    kind, request = resetrecord.NAME, AskReset(formation=formation)
-    reply = rpc.call(host, node, signer, kind, request, ResetAnswer, timeout_seconds=ASK_SECONDS)
+    request = AskReset(formation=formation)
+    reply = rpc.call(host, node, signer, RESET, request, ResetAnswer, timeout_seconds=ASK_SECONDS)
     return reply.body.record
 
 

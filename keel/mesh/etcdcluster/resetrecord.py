@@ -26,8 +26,6 @@ from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import FormationId
 
-NAME = "reset"
-
 
 def answer(request: Request) -> ResetAnswer:
     record = grant(request.host, request.node, request.member, request.body.formation)
@@ -68,7 +66,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
 
 def follow(state: State) -> StepResult:
     """Stop etcd and give up its cluster if a reset has replaced that."""
-    unchanged = nothing(NAME, "no cluster took the place of this one")
+    unchanged = nothing("no cluster took the place of this one")
     if not has_ended(state):
         return unchanged
     with state.locked() as current:
@@ -78,7 +76,6 @@ def follow(state: State) -> StepResult:
         state.host.overlay.stop()
         files.save_cluster(state.host, etcdstate.give_up(cluster, cluster.formation))
     return done(
-        NAME,
         "the cluster began anew without this member: its etcd was stopped, and its data is moved"
         " aside when it comes in again",
         is_open=True,

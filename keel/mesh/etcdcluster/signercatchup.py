@@ -25,7 +25,6 @@ from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 
-NAME = "memory"
 WHAT = "every signature of the signer"
 NEEDS_MAJORITY = (
     "it is new, or its disk was put back: more than half of the others first say what was signed"
@@ -48,7 +47,7 @@ def catch_up(state: State) -> StepResult:
     host, node = state.host, state.node
     if not _is_behind(state):
         _report_unproven(host, node)
-        return nothing(NAME, "nobody knows more than this signer")
+        return nothing("nobody knows more than this signer")
     others = capable_others(node)
     evidence = rpc.poll(host, node, others, Tell(), stalesigner.TELL, TellAnswer)
     # a signer with an imported copy of the CA has itself received things that the copy lacks
@@ -63,13 +62,13 @@ def catch_up(state: State) -> StepResult:
         if silent and len(silent) * 2 >= len(others):
             names = list_names(silent)
             waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
-            return waits(NAME, waiting, is_open=True)
+            return waits(waiting, is_open=True)
         if unready is not None:
-            return waits(NAME, unready, is_open=True)
+            return waits(unready, is_open=True)
         number = _resume_signing(host, node, note)
     answers = rpc.bodies(ask(host, node, others))
     stalesigner.ignore_claims(host, stalesigner.claimants(State(host), answers))
-    return done(NAME, f"this disk was put back; what was signed since is known again: CRL {number}")
+    return done(f"this disk was put back; what was signed since is known again: CRL {number}")
 
 
 def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:

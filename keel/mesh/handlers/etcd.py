@@ -33,7 +33,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import RESTART, ROTATION, TYPED
+from keel.mesh.membership.records import RESET, RESTART, ROTATION, TYPED
 from keel.mesh.membership.truststore import may_ask
 from keel.mesh.monitoring.commandlog import TypedAnswer
 from keel.mesh.node import selfrecord, store, units
@@ -76,7 +76,7 @@ def kinds() -> Mapping[str, Handler]:
         memberplace.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
         TYPED: Handler(Ask, _typed),
-        resetrecord.NAME: Handler(AskReset, resetrecord.answer, SLOW),
+        RESET: Handler(AskReset, resetrecord.answer, SLOW),
     }
 
 

@@ -26,7 +26,6 @@ from keel.ports import Host
 from keel.spec.model import AlertChannel, CommandChannel, MailChannel, Spec, WebhookChannel
 from keel.unitnames import ALERT_UNIT
 
-NAME = "alerts"
 STATUS_INTERVAL_SECONDS = 60.0
 """The least time between two full statuses: each pings all members, and passes may come fast."""
 QUIET_INTERVAL_SECONDS = 240.0
@@ -39,7 +38,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     """Take a full status; update alerts, journal and metrics; start the unit that delivers."""
     host, channels = state.host, channel_names(state.spec)
     if _is_status_recent(host, failures):
-        return nothing(NAME, "looked a moment ago")
+        return nothing("looked a moment ago")
     now = host.clock.now()
     warnings, gauges = _take_status(state, failures, now)
     with store.locked(host):
@@ -66,8 +65,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         text = f"{channels[first.channel]} takes no alerts since {codec.time_text(first.since)}"
         raise Refused("alert-not-told", f"{text}: {first.text}", REMEDY)
     if notices:
-        return done(NAME, "; ".join(notice.text for notice in notices))
-    return nothing(NAME, f"{len(alerts.open)} open, nothing new to tell")
+        return done("; ".join(notice.text for notice in notices))
+    return nothing(f"{len(alerts.open)} open, nothing new to tell")
 
 
 def _is_status_recent(host: Host, failures: Failures) -> bool:

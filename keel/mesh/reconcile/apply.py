@@ -4,7 +4,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from keel.errors import Refused
-from keel.mesh.etcdca import renew
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import localetcd, localetcdplan, startguard
 from keel.mesh.etcdstate import Stage, files
@@ -13,7 +12,7 @@ from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import netsettings, selfrecord, specfile, store, units
 from keel.mesh.node.pendingchange import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
-from keel.mesh.reconcile import diff
+from keel.mesh.reconcile import diff, tend
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
@@ -43,7 +42,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
     wireguard = replace(spec.network.wireguard, interface=interface)
     spec = replace(spec, network=replace(spec.network, wireguard=wireguard))
     failures = files.load_failures(host).entries
-    renewals = [f.text for f in failures if f.subject in (renew.RENEWAL, renew.SERVED)]
+    renewals = [f.text for f in failures if f.subject in tend.RENEWAL_STEPS]
     ends = {kind: cert.not_valid_after_utc for kind, cert in etcdstatus.certificates(State(host))}
     ends.pop(etcdstatus.ROOT, None)  # no pass renews a root; status warns of its end
     return (

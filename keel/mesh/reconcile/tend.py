@@ -21,7 +21,6 @@ from keel.mesh.etcdcluster import (
     memberplace,
     memberremoval,
     reset,
-    resetrecord,
     signercatchup,
 )
 from keel.mesh.etcdconf import localetcd, localstatus
@@ -76,20 +75,20 @@ class Pass:
             if error.rule != "holder-restored" and not moved:
                 self._record(name, error)
                 return StepResult(name=name, result=Result.FAILED, text=error.summary())
-            result = nothing(name, error.summary())
+            result = nothing(error.summary())
         if any(failure.subject == name for failure in self.failures.entries):
             self._record(name, None)
         if result.result is Result.DONE:
             self._read_again()
             vars(self).pop("local_status", None)
-        return result
+        return replace(result, name=name)
 
     def _call(self, name: str) -> StepResult:
         if self._changes != self.host.files.changes or self._expiry.passed(self.host.clock):
             self._read_again()
         try:
             if name in SIGNER_STEPS and self.state.authority is None:
-                return nothing(name, "this node is not the signer")
+                return nothing("this node is not the signer")
             return _stop_removed(self.state) if name == REMOVED else STEPS[name](self)
         except KeelError:
             raise
@@ -127,10 +126,12 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         node = this.state.node
         results: tuple[StepResult, ...]
         if node.is_removed:
-            results = (this.run(REMOVED), this.run(notify.NAME))
+            results = (this.run(REMOVED), this.run("alerts"))
         elif not selfrecord.is_capable(host, this.state.spec):
-            unable = nothing("etcd", "this node cannot run etcd")
-            results = (unable, this.run(enrol.RELAY), this.run(notify.NAME))
+            unable = StepResult(
+                name="etcd", result=Result.NOTHING, text="this node cannot run etcd"
+            )
+            results = (unable, this.run("relay"), this.run("alerts"))
         else:
             results = _run_all(this)
         lastpass.note_tend(host)
@@ -176,15 +177,15 @@ def _reconcile_etcd(this: Pass) -> StepResult:
     elif state.cluster.stage is etcdstate.Stage.FORMED:
         plan = localetcd.plan(state, local)
         if not plan.steps and not plan.waiting:
-            return nothing("etcd", STAGES[state.cluster.stage])
+            return nothing(STAGES[state.cluster.stage])
     before = files.load_cluster(host)
     plan = localetcd.reconcile(host, state.node, local)
     after = files.load_cluster(host)
     if plan.waiting:
-        return waits("etcd", *plan.waiting)
+        return waits(*plan.waiting)
     if before != after:  # the earlier steps have not seen this: another round follows
-        return done("etcd", STAGES[after.stage], is_open=True)
-    return nothing("etcd", STAGES[after.stage])
+        return done(STAGES[after.stage], is_open=True)
+    return nothing(STAGES[after.stage])
 
 
 def _stop_removed(state: State) -> StepResult:
@@ -219,35 +220,35 @@ def _is_open(host: Host, node: Node) -> bool:
 
 
 STEPS: dict[str, Callable[[Pass], StepResult]] = {
-    signerrecord.NAME: lambda this: signerrecord.check(this.state),
-    signercatchup.NAME: lambda this: signercatchup.catch_up(this.state),
-    enrol.CREDENTIALS: lambda this: enrol.get_certificate(this.state),
-    revocation.CLAIMS: lambda this: revocation.revoke_unconfirmed(this.state),
-    renew.RENEWAL: lambda this: renew.renew(this.state),
-    renew.CLIENT_PORT: lambda this: renew.renew_client_port(this.state),
-    revocation.NAME: lambda this: revocation.revoke_removed(this.state),
-    revocation.CRL_NAME: lambda this: revocation.refresh_crl(this.state),
-    resetrecord.NAME: lambda this: reset.resume(this.state),
-    bootstrap.NAME: lambda this: bootstrap.bootstrap(this.state, lambda: this.run("etcd")),
+    "signer": lambda this: signerrecord.check(this.state),
+    "memory": lambda this: signercatchup.catch_up(this.state),
+    "credentials": lambda this: enrol.get_certificate(this.state),
+    "claims": lambda this: revocation.revoke_unconfirmed(this.state),
+    "renewal": lambda this: renew.renew(this.state),
+    "client-port": lambda this: renew.renew_client_port(this.state),
+    "revocation": lambda this: revocation.revoke_removed(this.state),
+    "crl": lambda this: revocation.refresh_crl(this.state),
+    "reset": lambda this: reset.resume(this.state),
+    "birth": lambda this: bootstrap.bootstrap(this.state, lambda: this.run("etcd")),
     "etcd": _reconcile_etcd,
-    member.NAME: lambda this: member.follow(this.state),
-    signer.NAME: lambda this: signer.advance(this.state),
-    renew.SERVED: lambda this: renew.check_served(this.state),
-    enrol.RELAY: lambda this: enrol.relay(this.state),
-    credentials.NAME: lambda this: credentials.maintain(this.state),
-    memberremoval.NAME: lambda this: memberremoval.take_out_removed(this.state),
-    addlearners.NAME: lambda this: addlearners.add_and_promote(this.state),
-    memberplace.NAME: lambda this: memberplace.resume_replacement(this.state),
-    memberplace.PLACE: lambda this: memberplace.ask_position(this.state),
-    defragmentation.NAME: lambda this: defragmentation.defragment_own(
+    "roots": lambda this: member.follow(this.state),
+    "rotation": lambda this: signer.advance(this.state),
+    "served": lambda this: renew.check_served(this.state),
+    "relay": lambda this: enrol.relay(this.state),
+    "programs": lambda this: credentials.maintain(this.state),
+    "expulsion": lambda this: memberremoval.take_out_removed(this.state),
+    "membership": lambda this: addlearners.add_and_promote(this.state),
+    "replacement": lambda this: memberplace.resume_replacement(this.state),
+    "place": lambda this: memberplace.ask_position(this.state),
+    "space": lambda this: defragmentation.defragment_own(
         this.host, this.state.node, this.local_status.status
     ),
-    diskage.NAME: lambda this: diskage.count_disk_age(this.state),
-    daily.NAME: lambda this: daily.snapshot_daily(this.state),
-    notify.NAME: lambda this: notify.raise_alerts(this.state, this.failures),
+    "lived": lambda this: diskage.count_disk_age(this.state),
+    "snapshot": lambda this: daily.snapshot_daily(this.state),
+    "alerts": lambda this: notify.raise_alerts(this.state, this.failures),
 }
-"""The steps of a pass in their order: a later one may depend on an earlier one."""
+"""The steps of a pass in their order: a later one may depend on an earlier one. Their names stand
+in JSON and in failures.json."""
 
-SIGNER_STEPS = frozenset(
-    {signercatchup.NAME, revocation.CLAIMS, revocation.NAME, bootstrap.NAME, addlearners.NAME}
-)
+SIGNER_STEPS = frozenset({"memory", "claims", "revocation", "birth", "membership"})
+RENEWAL_STEPS = frozenset({"renewal", "served"})

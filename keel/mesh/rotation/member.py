@@ -26,7 +26,6 @@ from keel.mesh.rotation import laststatus
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
 
-NAME = "roots"
 WHAT = "the rotation of etcd's root"
 OTHER_ROOTS = "its running etcd has loaded other roots"
 
@@ -34,22 +33,22 @@ OTHER_ROOTS = "its running etcd has loaded other roots"
 def follow(state: State) -> StepResult:
     host, node, record = state.host, state.node, state.signing_record
     if record is None or state.cluster.stage is not Stage.FORMED:
-        return nothing(NAME, "etcd has one root, or does not run here")
+        return nothing("etcd has one root, or does not run here")
     # etcd may have restarted with older files since. If it is down, another step sees to that.
     finished = progress(host) == RotationAnswer(epoch=record.epoch)
     if finished and _root_mismatch(host, node.address, record) != OTHER_ROOTS:
-        return nothing(NAME, f"etcd runs by record {record.epoch}")
+        return nothing(f"etcd runs by record {record.epoch}")
     record = files.load_signing_record(host) or record
     waiting = _step(host, node, record)
     why = f"it waits for {waiting.waiting_for}: {waiting.why}" if waiting else None
     report = RotationAnswer(epoch=record.epoch, why=why)
     store.save_hint(host, host.paths.rotation, report)
     if waiting:
-        return waits(NAME, waiting, is_open=True)
+        return waits(waiting, is_open=True)
     signer = signer_member(State(host, node))
     if signer is not None and signer.key != node.key:
         rpc.poll(host, node, [signer], Ask(), ROTATION, RotationAnswer)  # wakes its tend
-    return done(NAME, f"etcd runs by record {record.epoch}")
+    return done(f"etcd runs by record {record.epoch}")
 
 
 def _root_mismatch(host: Host, address: IPv6Address, record: SigningRecord) -> str | None:

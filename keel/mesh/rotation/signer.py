@@ -31,7 +31,6 @@ from keel.mesh.rotation.phases import Action, Phase, RotationStatus
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 
-NAME = "rotation"
 FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
 GOES_ON = "it goes on by itself; `keel mesh etcd rotate-ca --follow` shows how"
 NEXT = {
@@ -88,23 +87,23 @@ def advance(state: State) -> StepResult:
     host = state.host
     if state.authority is None:
         host.files.remove(host.paths.rotation_seen)  # this node may have been the signer before
-        return nothing(NAME, "this node is not the signer")
+        return nothing("this node is not the signer")
     if state.signing_record is None or not _is_open(host, state.signing_record):
-        return nothing(NAME, Phase.IDLE.value)
+        return nothing(Phase.IDLE.value)
     status = fetch_status(host, state.node)
     record = status.record
     if record is not None:
         laststatus.save(host, status, record.time)
     if record is None or status.phase in (Phase.IDLE, Phase.SWITCHED):
-        return nothing(NAME, status.phase.value)
+        return nothing(status.phase.value)
     if status.action is None:
-        return waits(NAME, *status.waiting, is_open=host.clock.now() - record.time < FAST_RETRY_FOR)
+        return waits(*status.waiting, is_open=host.clock.now() - record.time < FAST_RETRY_FOR)
     with state.locked() as current:
         if current.signing_record != record:
-            return done(NAME, "something else was decided meanwhile", is_open=True)
+            return done("something else was decided meanwhile", is_open=True)
         text = _act(host, current.node, record, status.action)
     signerrecord.follow(host)
-    return done(NAME, text, is_open=status.action is not Action.DESTROY)
+    return done(text, is_open=status.action is not Action.DESTROY)
 
 
 def start(
