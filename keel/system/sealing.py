@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import BinaryIO
 
 import nacl.exceptions
-from nacl import bindings, public
+from nacl import bindings
 
 from keel.errors import BadSignature
-from keel.mesh.membership.keypairs import seal
+from keel.mesh.membership.keypairs import seal, unseal
 from keel.types import Secret, WgKey
 
 MAGIC = b"keel sealed 1\n"
@@ -39,8 +39,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> None:
     head = source.read(len(MAGIC) + SEALED_BYTES + HEADER_BYTES)
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     try:
-        box = public.SealedBox(public.PrivateKey(private.reveal()))
-        key = box.decrypt(head[len(MAGIC) : len(MAGIC) + SEALED_BYTES])
+        key = unseal(private, head[len(MAGIC) : len(MAGIC) + SEALED_BYTES])
         header = head[len(MAGIC) + SEALED_BYTES :]
         bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
         for piece, last in _pieces(source, PIECE + OVERHEAD_BYTES):

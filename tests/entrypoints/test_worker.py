@@ -67,7 +67,7 @@ def with_etcd_down(world):
 
 def before_the_leader_is_noted(world):
     host = world.host("b")
-    files.save_cluster(host, replace(files.load_cluster(host), stage=Stage.STARTING))
+    host.save(host.paths.etcd_cluster, replace(files.load_cluster(host), stage=Stage.STARTING))
 
 
 @pytest.mark.parametrize("arrange", [with_etcd_down, before_the_leader_is_noted])

@@ -159,7 +159,7 @@ def test_a_leader_that_was_seen_without_a_record_to_go_by_makes_no_note_and_no_b
     world = three_formed(tmp_path)
     host = world.host("a")
     host.files.remove(host.paths.etcd_record)
-    files.save_bootstrap_log(host, BootstrapLog())
+    host.save(host.paths.bootstrap_log, BootstrapLog())
     world.tend("a")
     assert files.load_bootstrap_log(host) == BootstrapLog()
 
@@ -206,7 +206,7 @@ def test_a_formation_with_a_leader_is_not_given_up(tmp_path, stage, etcd):
     world = three_formed(tmp_path)
     host = world.host("b")
     cluster = replace(files.load_cluster(host), stage=stage)
-    files.save_cluster(host, cluster)
+    host.save(host.paths.etcd_cluster, cluster)
     etcd(world)
     assert localstatus.sees_leader(host) is (etcd is runs_since_a_moment)
     assert cluster.formation is not None

@@ -162,7 +162,7 @@ def test_formed_again_before_a_pass_noted_the_leader_it_waits_for_nobody_who_is_
     world.tends("abc")  # the client ports' certificates
     host = world.host("a")
     starting = replace(files.load_cluster(host), stage=Stage.STARTING)
-    files.save_cluster(host, starting)
+    host.save(host.paths.etcd_cluster, starting)
     noted = "etcd runs here as a member of the cluster"
     assert world.form("a") == Done(value=Plan(), changed=(noted,))
     assert world.form("a") == Done(value=Plan(), changed=())

@@ -162,11 +162,11 @@ def write_again(host):
     host.files.write(host.paths.settings, codec.dumps(settings))
     for invite in load_invites(host):
         save_invite(host, invite)
-    files.save_cluster(host, files.load_cluster(host))
+    host.save(host.paths.etcd_cluster, files.load_cluster(host))
     host.save(host.paths.disk_age, files.load_disk_age(host))
     files.save_queue(host, files.load_queue(host))
     host.save(host.paths.learner_log, files.load_learner_log(host))
-    files.save_bootstrap_log(host, files.load_bootstrap_log(host))
+    host.save(host.paths.bootstrap_log, files.load_bootstrap_log(host))
     ledger = files.load_ledger(host)
     host.files.remove(host.paths.ledger)
     for line in ledger.lines:

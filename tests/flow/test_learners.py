@@ -291,7 +291,7 @@ def test_a_learner_that_was_off_for_hours_gets_a_record_that_lives(world):
 def test_a_signer_that_lost_its_log_signs_nothing(world):
     host = world.host("a")
     log = files.load_bootstrap_log(host)
-    files.save_bootstrap_log(host, replace(log, formed=FormationId("ff" * 8)))
+    host.save(host.paths.bootstrap_log, replace(log, formed=FormationId("ff" * 8)))
     steps = tend.tend(host)
     failed = {step.name: step.text for step in steps if step.result is Result.FAILED}
     assert "not in the signer's log" in failed["membership"]

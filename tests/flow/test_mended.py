@@ -130,7 +130,7 @@ def test_etcd_begins_nothing_where_neither_record_nor_marker_tells_of_it(world):
 def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(world):
     host = world.host("c")
     cluster = files.load_cluster(host)
-    files.save_cluster(host, replace(cluster, stage=Stage.STARTING))
+    host.save(host.paths.etcd_cluster, replace(cluster, stage=Stage.STARTING))
     host.paths.etcd_marker.write_bytes(b"{")
     assert damage.run_with_repair(host, lambda: files.load_marker(host)) is None
 

@@ -53,7 +53,7 @@ def test_an_older_log_of_the_signer_gives_no_second_bootstrap_while_the_cluster_
     for name in "bc":
         off(world, name)
     host = world.host("a")
-    files.save_bootstrap_log(host, OLDER_LOGS[when](files.load_bootstrap_log(host)))
+    host.save(host.paths.bootstrap_log, OLDER_LOGS[when](files.load_bootstrap_log(host)))
     if cluster_too:
         host.files.remove(host.paths.etcd_cluster)
         stopped(world, "a")
@@ -75,7 +75,7 @@ def test_a_log_that_lost_its_cluster_while_nobody_answered_knows_it_again(world)
     for name in "bc":
         off(world, name)
     host = world.host("a")
-    files.save_bootstrap_log(host, BootstrapLog())
+    host.save(host.paths.bootstrap_log, BootstrapLog())
     world.tend("a")
     for name in "bc":
         world.boot(name)
@@ -107,7 +107,7 @@ def test_a_cluster_json_of_the_place_before_is_named_and_a_new_place_is_the_cure
     host.files.remove(host.paths.etcd_data)
     world.net.clock.sleep(20)
     _replaced(world, "c")
-    files.save_cluster(host, before)
+    host.save(host.paths.etcd_cluster, before)
     stopped(world, "c")
     world.timers(*FOUNDERS, seconds=20.0)
     failed = codes(world, "c")
@@ -140,7 +140,7 @@ def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, how):
     if how == "gone":
         host.files.remove(host.paths.etcd_record)
     else:
-        files.save_record(host, first)
+        host.files.write(host.paths.etcd_record, first)
     world.timers(*"abcd", seconds=20.0, rounds=2)
     assert files.load_record(host) == files.load_record(world.host("a"))
 
@@ -152,7 +152,7 @@ def test_a_formation_that_was_confirmed_while_the_signer_was_off_is_the_one_that
     fresh.join("c", token)
     host = fresh.host("a")
     (formation,) = files.load_bootstrap_log(host).formations
-    files.save_bootstrap_log(host, reserved_only(files.load_bootstrap_log(host)))
+    host.save(host.paths.bootstrap_log, reserved_only(files.load_bootstrap_log(host)))
     fresh.kicks.clear()
     fresh.net.clock.sleep(4000)
     fresh.join("d", other)

@@ -440,7 +440,7 @@ def test_a_learner_that_lost_its_data_before_it_heard_of_a_leader_is_told_the_cu
             break
         world.timers("a", "d", seconds=5.0)
     cluster = files.load_cluster(d.host)
-    files.save_cluster(d.host, replace(cluster, stage=Stage.STARTING))
+    d.host.save(d.host.paths.etcd_cluster, replace(cluster, stage=Stage.STARTING))
     lose(world, "d")
     world.refused.clear()
     world.tend("d")

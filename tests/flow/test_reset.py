@@ -291,7 +291,7 @@ def test_a_signer_that_was_put_back_learns_of_it(tmp_path):
     before = files.load_bootstrap_log(host)
     reset(world, "c", "d", at="b")
     now = files.load_bootstrap_log(host)
-    files.save_bootstrap_log(host, before)
+    host.save(host.paths.bootstrap_log, before)
     for name in "cd":
         world.boot(name)
     world.timers(*"abcd", seconds=10.0, rounds=6)
@@ -384,7 +384,7 @@ def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
     reset(world, "b", "c")
     host = world.host("a")
     newer = replace(files.load_cluster(host), formation=FormationId("1" * 16), epoch=1 << 20)
-    files.save_cluster(host, newer)
+    host.save(host.paths.etcd_cluster, newer)
     assert resetrecord.follow(State(host, world.loaded("a"))).result is Result.NOTHING
     assert files.load_cluster(host) == newer
 

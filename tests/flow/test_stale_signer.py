@@ -167,7 +167,7 @@ def test_a_removal_is_enough_where_the_crl_reached_nobody(fresh):
 
 def test_what_members_say_is_believed_only_under_this_root(world):
     host, node = world.host("a"), world.loaded("a")
-    files.save_restored(host, Restored(since=host.clock.now()))
+    host.save(host.paths.signer_restored, Restored(since=host.clock.now()))
     before = files.load_ledger(host), crl(world, "a")
     member = node.view.by_key(world.loaded("b").key)
     assert member is not None

@@ -363,7 +363,7 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
     formed(world)
     host = world.host("b")
     starting = replace(files.load_cluster(host), stage=etcdstate.Stage.STARTING)
-    files.save_cluster(host, starting)
+    host.save(host.paths.etcd_cluster, starting)
     assert cli.collect_document(host)["etcd"]["phase"] == "voter"  # type: ignore[index]
     world.net.nodes["b"].units.stop("etcd.service")
     assert cli.collect_document(host)["etcd"]["phase"] == "forming"  # type: ignore[index]

@@ -231,7 +231,7 @@ class World:
             sessions=(),
             prefix=subject.prefix,
         )
-        store.save_pending_change(host, armed)
+        host.save(host.paths.pending_change, armed)
 
     def confirm(self, name: str) -> Done[Removed | None]:
         return networkchange.confirm(self.host(name), self.held(name))

@@ -16,6 +16,7 @@ from keel import codec
 from keel.errors import BadValue, DeadlinePassed, ProcFailed, Refused, StateCorrupt
 from keel.mesh.etcdbackup import retention, snapshots
 from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
+from keel.mesh.node import store
 from keel.outcome import Done, Incomplete
 from keel.ports import Host
 from keel.publicrecord import StateRecord
@@ -168,6 +169,5 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
 
 
 def _begin_new_file(host: Host, file: Path) -> None:
-    if host.files.exists(file):
-        raise Refused("file-taken", f"{file} is there already", "name a new file")
+    store.refuse_existing(host, file)
     host.begin((True, "write", str(file), "a new file, root's alone"))

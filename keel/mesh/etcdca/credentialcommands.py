@@ -20,13 +20,13 @@ from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.addressing import address_of
-from keel.mesh.membership.members import name_of
 from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.types import LOCALHOST, Fingerprint, Secret
 
+NEW_DIRECTORY = "name a new directory; if a command that was cut off wrote this one, it is whole"
 OFFLINE_LIFE = timedelta(days=7)  # short, because no ledger lists the certificate
 
 
@@ -55,7 +55,7 @@ def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
     for entry in others:
         program = programs.get(entry.member, {}).get(entry.name)
         row = ListedProgram(
-            member=name_of(node.roster, entry.member),
+            member=node.name_of(entry.member),
             name=entry.name,
             not_after=entry.not_after,
             serial=entry.serial,
@@ -110,7 +110,7 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
                 f"{name} is a program's on this member, which has its own key",
                 "choose another name for what is used elsewhere",
             )
-        refuse_existing(host, to)
+        store.refuse_existing(host, to, NEW_DIRECTORY)
         if waiting := localetcd.until_clock_trusted(host, node, credentials.describe(name)):
             raise _not_now(waiting)
         what = "a new directory with certificate, key and roots, root's alone"
@@ -163,15 +163,6 @@ def stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path
     for file, raw in contents.items():
         host.files.write(staged / file, raw)
     return staged
-
-
-def refuse_existing(host: Host, to: Path) -> None:
-    if host.files.exists(to):
-        raise Refused(
-            "file-taken",
-            f"{to} is there already",
-            "name a new directory; if a command that was cut off wrote this one, it is whole",
-        )
 
 
 def revoke(host: Host, node: Node, name: str) -> Waiting | None:
@@ -240,7 +231,7 @@ def issue_offline(
 ) -> Offline:
     """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase.
     This works on any machine, without the mesh."""
-    refuse_existing(host, to)
+    store.refuse_existing(host, to, NEW_DIRECTORY)
     host.begin((True, "write", str(to), "certificate for a week, key and roots"))
     clockcheck.refuse_wrong_clock(host)
     export = signerexport.decrypt(host, source, ask())

@@ -13,7 +13,6 @@ from keel.mesh.etcdca import credentials
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import name_of
 from keel.mesh.membership.records import Direction, SigningRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -36,7 +35,7 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
         # In a rollback, certificates from before the rotation do not count as new.
         newest = lines[-1].generation
         newer = {line.credential for line in lines if newest == line.generation == target}
-        member, program, remedy = node.view.by_key(key), reports.get(key, {}).get(name), ""
+        program, remedy = reports.get(key, {}).get(name), ""
         if program is not None and program.in_use and program.certificate in newer:
             continue
         if program is not None and program.owner is not None:
@@ -52,8 +51,7 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
             remedy = f"{COMMAND} {name} --acknowledge {shown}"
         else:
             why, remedy = f"it has none of root g{target} yet", f"{COMMAND} {name} --out DIR"
-        whom = name_of(node.roster, key) if member is None else member.display
-        what = credentials.describe(name)
+        what, whom = credentials.describe(name), node.name_of(key)
         waiting.append(Waiting(what=what, waiting_for=whom, why=why, remedy=remedy))
     return tuple(waiting)
 

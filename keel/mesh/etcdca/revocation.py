@@ -85,7 +85,7 @@ def publish(host: Host, node: Node) -> int:
     crl = _complete_crl(State(host, node))
     if crl is None:
         return issue(host, node)
-    files.save_crl(host, crl.der)
+    host.files.write(host.paths.etcd_crl, crl.der)
     return crl.number
 
 
@@ -110,7 +110,7 @@ def issue(
         mesh=node.mesh, ed25519=node.key, generation=generation, number=number, der=der
     )
     store.merge_into(host, node, (node.seal(CRL, record),))
-    files.save_crl(host, der)
+    host.files.write(host.paths.etcd_crl, der)
     units.kick_sync(host)
     return number
 
@@ -226,7 +226,9 @@ def revoke_unconfirmed(state: State) -> StepResult:
     with state.locked() as current:
         for key in _unconfirmed_with_grant(current):
             # The reservation goes first: after a crash, only the grant leads back here.
-            files.save_bootstrap_log(host, bootstraps.cancel(files.load_bootstrap_log(host), key))
+            host.save(
+                host.paths.bootstrap_log, bootstraps.cancel(files.load_bootstrap_log(host), key)
+            )
             revoke(host, current.node, key, Reason.CESSATION)
     return done("revoked what was granted to joins that were not confirmed")
 
@@ -254,7 +256,7 @@ def refresh_crl(state: State) -> StepResult:
     if state.raw_crl != crl.der:
         with state.locked() as current:
             crl = _require_newest(current)
-            files.save_crl(host, crl.der)
+            host.files.write(host.paths.etcd_crl, crl.der)
         result = done(f"took CRL {crl.number}")
     root = state.authority
     if root is None or not _is_due(state, crl, root.certificate):

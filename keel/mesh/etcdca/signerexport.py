@@ -18,7 +18,6 @@ from keel.mesh.etcdca import healthprobe, signerrecord, signerstate, signing, st
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import members
 from keel.mesh.membership.keypairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.store import Node
@@ -40,9 +39,7 @@ class Exported(Struct, frozen=True, kw_only=True):
 def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> None:
     """Write the signer's files, encrypted, to a new file. `ask` prompts for the passphrase."""
     authority = signing.require_authority(host)
-    taken = Refused("file-taken", f"{file} is there already", "name a new file")
-    if host.files.exists(file):
-        raise taken
+    store.refuse_existing(host, file)
     host.begin((True, "write", str(file), "the root's key and the ledger, encrypted"))
     passphrase = ask()
     if len(passphrase.reveal()) < MIN_PASSPHRASE:
@@ -55,8 +52,9 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     with store.locked(host):
         state = signerstate.collect(host, node)
     sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
-    if host.files.exists(file):  # made during the prompt; not `create`, for FAT has no hard links
-        raise taken
+    store.refuse_existing(
+        host, file
+    )  # again after the prompt; `create` needs links, and FAT has none
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
     exported = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
     host.save(host.paths.signer_exported, exported)
@@ -89,9 +87,11 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     with State(host).locked() as current:
         raw = signerrecord.draft_takeover(host, current.node, state)
         now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
-        files.save_restored(host, Restored(since=now, heard=(previous,)))  # not to be waited for
+        host.save(
+            host.paths.signer_restored, Restored(since=now, heard=(previous,))
+        )  # not to be waited for
         signerstate.stage(host, structs.replace(state, time=now))
-        files.save_signing_envelope(host, raw)
+        host.files.write(host.paths.signing, raw)
     _announce(host)
     return gone
 
@@ -115,8 +115,7 @@ def _require_signer_gone(host: Host, node: Node) -> str:
         )
     if key == node.key:
         raise Refused("signer-here", "this node signs already", "nothing is to be done")
-    member = node.view.by_key(key)
-    name = members.name_of(node.roster, key) if member is None else member.display
+    member, name = node.view.by_key(key), node.name_of(key)
     if member is not None:
         host.console.waiting(f"asking {name} whether it still signs")
         answers = broadcast.ping(host, node, (member,))

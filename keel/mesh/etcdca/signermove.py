@@ -160,7 +160,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
             merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
             if signerrecord.find_newer(State(host, merged)) != raw:
                 raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
-            files.save_signing_envelope(host, raw)
+            host.files.write(host.paths.signing, raw)
             store.merge_locked(host, node, (raw,))
         return raw
     raise Refused(

@@ -35,7 +35,7 @@ def decide(
     if authority is None or authority.certificate not in roots:
         raise Internal(f"root g{signs} is not to sign here")
     raw = draft(host, node, authority, roots=roots, direction=direction, programs=programs)
-    files.save_signing_envelope(host, raw)
+    host.files.write(host.paths.signing, raw)
 
 
 def draft(
@@ -122,7 +122,7 @@ def follow(host: Host) -> StepResult:
     with store.locked_node(host) as node:
         newer = find_newer(State(host, node))
         if newer is not None:
-            files.save_signing_envelope(host, newer)
+            host.files.write(host.paths.signing, newer)
         record = files.load_signing_record(host)
         if record is None or record.ed25519 != node.key:
             signerstate.discard_expired(host)
@@ -206,5 +206,5 @@ def _update_statement(host: Host, node: Node, record: SigningRecord) -> bytes:
     statement = files.load_statement_envelope(host)
     if statement is None or dsse.reopen(SignerRecord, statement).epoch < record.epoch:
         statement = signing.sign_statement(node, root, record.epoch, signer.generations(record))
-        files.save_statement_envelope(host, statement)
+        host.files.write(host.paths.signer_statement, statement)
     return statement

@@ -89,7 +89,7 @@ def install(host: Host) -> None:
     if state is None:
         return
     if files.load_restored(host) is None:  # `signer replace` writes its own
-        files.save_restored(host, Restored(since=host.clock.now(), giver=state.signer))
+        host.save(host.paths.signer_restored, Restored(since=host.clock.now(), giver=state.signer))
     for file in state.files:  # the keys come last: with them this node can sign
         target = host.paths.etcd / file.name
         host.files.make_dir(target.parent)

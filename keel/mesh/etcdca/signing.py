@@ -1,18 +1,17 @@
-"""The signer's work: makes roots, grants intermediates, signs statements and cluster records."""
+"""The signer's work: makes roots, grants intermediates, signs its statement."""
 
 from collections.abc import Container, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
 
 from keel.errors import BadSignature, BadValue, PkiRejected, Refused
-from keel.mesh import etcdmsg, etcdpki
-from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, Enrolment, Grant, seal_by_root
+from keel.mesh import etcdpki
+from keel.mesh.etcdmsg import KIND_ENROLMENT, Enrolment, Grant, seal_by_root
 from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN, decode_envelope
-from keel.mesh.etcdpki import Request, bundle, certs, check_request, crls
+from keel.mesh.etcdpki import Request, certs, check_request, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority, Generation
 from keel.mesh.etcdpki.ledger import Event, Ledger, granted_to, line_of, live_grant, owner_of
-from keel.mesh.etcdstate import RecordState, files, signer
-from keel.mesh.etcdstate.bootstraps import BootstrapAttempt
+from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import claimed_members
@@ -20,7 +19,7 @@ from keel.mesh.membership import dsse, records
 from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import EtcdMemberId, MeshId, SigningKey
+from keel.types import MeshId, SigningKey
 
 MAX_UNEXPIRED = 16  # intermediates per member, so that none can flood the ledger and the CRL
 
@@ -32,10 +31,12 @@ def make_root(host: Host, node: Node) -> None:
     make_generation(host, node, 1)
     authority = require_authority(host)
     if files.load_crl(host) is None:
-        files.save_crl(host, crls.new_crl(authority, (), number=1, now=host.clock.now()))
+        host.files.write(
+            host.paths.etcd_crl, crls.new_crl(authority, (), number=1, now=host.clock.now())
+        )
     if files.load_statement_envelope(host) is None:
         named = records.Generation(number=1, root=certs.fingerprint(authority.certificate))
-        files.save_statement_envelope(host, sign_statement(node, authority, 1, (named,)))
+        host.files.write(host.paths.signer_statement, sign_statement(node, authority, 1, (named,)))
 
 
 def publish_first_root(host: Host) -> Node:
@@ -129,7 +130,7 @@ def grant(host: Host, node: Node, raw: bytes) -> Grant:
         address=address,
         ed25519=key,
         intermediate=line.intermediate,
-        roots=_trusted_ders(host, authority),
+        roots=trusted_ders(host, authority),
         crl=files.load_crl(host) or b"",
         holder=files.load_statement_envelope(host) or b"",
     )
@@ -197,37 +198,7 @@ def check_enrolment(
     return enrolment, request
 
 
-def sign_record(
-    host: Host,
-    node: Node,
-    formation: BootstrapAttempt,
-    *,
-    epoch: int,
-    state: RecordState,
-    members: tuple[IPv6Address, ...] | None = None,
-    replaces: EtcdMemberId | None = None,
-) -> bytes:
-    """Sign a cluster record. `members` defaults to those of the bootstrap."""
-    authority = require_signer(host)
-    roots = bundle.from_der(_trusted_ders(host, authority))
-    crl = crls.read_crl(files.load_crl(host) or b"", roots)
-    record = etcdmsg.new_record(
-        formation,
-        mesh=node.mesh,
-        epoch=epoch,
-        nonce=formation.nonce,
-        state=state,
-        members=members or tuple(member.address for member in formation.members),
-        root=certs.fingerprint(authority.certificate),
-        crl_number=crl.number,
-        holder=files.load_statement_envelope(host) or b"",
-        now=host.clock.now().replace(microsecond=0),
-        replaces=replaces,
-    )
-    return seal_by_root(KIND_CLUSTER, record, authority)
-
-
-def _trusted_ders(host: Host, authority: Authority) -> tuple[bytes, ...]:
+def trusted_ders(host: Host, authority: Authority) -> tuple[bytes, ...]:
     record = files.load_signing_record(host)
     return (certs.der(authority.certificate),) if record is None else record.roots
 

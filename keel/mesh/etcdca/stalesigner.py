@@ -59,7 +59,7 @@ def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Membe
 def suspend_signing(host: Host) -> None:
     """Stop signing until the members were asked. Hold the lock."""
     if files.load_restored(host) is None:
-        files.save_restored(host, Restored(since=host.clock.now()))
+        host.save(host.paths.signer_restored, Restored(since=host.clock.now()))
 
 
 def load_claims(host: Host) -> dict[SigningKey, float]:

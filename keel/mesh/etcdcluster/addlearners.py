@@ -33,6 +33,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import clockcheck, removed, selfrecord, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.ports.etcderrors import NAMELESS
@@ -173,12 +174,7 @@ def refuse_replacing(host: Host, *, serves: bool) -> None:
             "this member's etcd serves; there is nothing to replace",
             "look at `keel mesh etcd status`",
         )
-    if store.change_is_pending(host):
-        raise Refused(
-            "replace-window",
-            "a change to the network waits for its confirmation",
-            "confirm it or wait until it is undone, then run this again",
-        )
+    commitconfirm.refuse_pending(host, "replace-window")
 
 
 def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> ReplaceAnswer:

@@ -23,6 +23,8 @@ from keel.mesh.etcdcluster.bootstrapplan import (
 )
 from keel.mesh.etcdconf.localetcdplan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, TakeRecordAnswer, savereceived
+from keel.mesh.etcdmsg.signedrecords import KIND_CLUSTER, new_record, seal_by_root
+from keel.mesh.etcdpki import bundle, certs, crls
 from keel.mesh.etcdpki.ledger import first_granted, live_grant
 from keel.mesh.etcdstate import RecordState, Stage, bootstraps, files
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapLog, BootstrapMember
@@ -68,7 +70,9 @@ def confirm_join(host: Host, key: SigningKey) -> None:
     """A joiner has confirmed its join: the tend may start the attempt reserved for it."""
     if State(host).authority is not None:
         with store.locked(host):
-            files.save_bootstrap_log(host, bootstraps.confirm(files.load_bootstrap_log(host), key))
+            host.save(
+                host.paths.bootstrap_log, bootstraps.confirm(files.load_bootstrap_log(host), key)
+            )
     units.kick_tend(host)
 
 
@@ -127,7 +131,7 @@ def _advance(host: Host, node: Node) -> StepResult:
         with store.locked(host):
             log = files.load_bootstrap_log(host)
             log = bootstraps.note_given_up(log, decision.formation, node.key)
-            files.save_bootstrap_log(host, log)
+            host.save(host.paths.bootstrap_log, log)
         return done("gave up a formation that could have no leader any more", is_open=True)
     told: tuple[str, ...] = ()
     if record is not None:
@@ -194,7 +198,7 @@ def _update_log(host: Host, node: Node) -> BootstrapLog:
     state = State(host)
     log = bootstraps.confirm(state.bootstrap_log, *(member.key for member in node.view.members))
     if log != state.bootstrap_log:
-        files.save_bootstrap_log(host, log)
+        host.save(host.paths.bootstrap_log, log)
     cluster, record = state.cluster, savereceived.current_record(state)
     if log.formed or cluster.stage is not Stage.FORMED or record is None:
         return log
@@ -219,14 +223,14 @@ def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
         confirmed=True,
     )
     log = bootstraps.note_leader(log, formed)
-    files.save_bootstrap_log(host, log)
+    host.save(host.paths.bootstrap_log, log)
     return log
 
 
 def _reserve(host: Host, view: BootstrapView, start: StartBootstrap) -> BootstrapLog:
     formation, nonce = FormationId(host.random.bytes(8).hex()), host.nonce()
     log = bootstrapplan.reserve(view, start, formation=formation, nonce=nonce, now=host.clock.now())
-    files.save_bootstrap_log(host, log)
+    host.save(host.paths.bootstrap_log, log)
     return log
 
 
@@ -259,10 +263,23 @@ def sign(
     """Sign a record under the next epoch; by default of the formed cluster's first members."""
     log = replace(files.load_bootstrap_log(host), epoch=files.load_bootstrap_log(host).epoch + 1)
     attempt = bootstraps.attempt_of(log, formation or log.formed)
-    files.save_bootstrap_log(host, log)
-    return signing.sign_record(
-        host, node, attempt, epoch=log.epoch, state=state, members=members, replaces=replaces
+    host.save(host.paths.bootstrap_log, log)
+    authority = signing.require_signer(host)
+    roots = bundle.from_der(signing.trusted_ders(host, authority))
+    record = new_record(
+        attempt,
+        mesh=node.mesh,
+        epoch=log.epoch,
+        nonce=attempt.nonce,
+        state=state,
+        members=members or tuple(member.address for member in attempt.members),
+        root=certs.fingerprint(authority.certificate),
+        crl_number=crls.read_crl(files.load_crl(host) or b"", roots).number,
+        holder=files.load_statement_envelope(host) or b"",
+        now=host.clock.now().replace(microsecond=0),
+        replaces=replaces,
     )
+    return seal_by_root(KIND_CLUSTER, record, authority)
 
 
 def _record_for(host: Host, node: Node, attempt: BootstrapAttempt) -> bytes:

@@ -74,7 +74,7 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
     if node.address in memberlist.addresses(listed):
         savereceived.store_record(host, node, raw)
     else:
-        files.save_record(host, raw)  # or the next pass would sign again
+        host.files.write(host.paths.etcd_record, raw)  # or the next pass would sign again
     return raw, lacking
 
 

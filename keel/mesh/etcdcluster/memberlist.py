@@ -20,7 +20,7 @@ from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, name_of
+from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
 from keel.ports import Host
@@ -173,7 +173,7 @@ def identify(node: Node, listed: Iterable[EtcdMember], health: Health) -> tuple[
     def identified(member: EtcdMember) -> ClusterMember:
         address = member.address or IPv6Address(0)
         live, reported = node.view.by_address(address), health.get(address)
-        name = name_of(node.roster, removed[address]) if address in removed else member.name
+        name = node.name_of(removed[address]) if address in removed else member.name
         return ClusterMember(
             id=EtcdMemberId(member.id),
             name=live.display if live else name or id_text(EtcdMemberId(member.id)),

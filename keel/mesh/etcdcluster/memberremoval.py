@@ -25,7 +25,7 @@ from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import RecordState, Stage
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, name_of
+from keel.mesh.membership.members import Member
 from keel.mesh.membership.recordbuilder import Right, right_to_remove
 from keel.mesh.membership.records import Admission, Genesis, Removal, SelfRecord, Vote
 from keel.mesh.node import store, units
@@ -225,7 +225,7 @@ def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiti
         if not (waiting := take_out_removed(State(host, node)).waiting):
             was_listed = node.roster.founding.address_of(key) in _recorded(State(host))
             return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
-    what = quorumpolicy.end_of(name_of(node.roster, key))
+    what = quorumpolicy.end_of(node.name_of(key))
     return next((wait for wait in waiting if wait.what == what), waiting[0])
 
 
@@ -289,7 +289,7 @@ def _read_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMemb
     listed = memberlist.read_list(host, endpoints(answers))
     if isinstance(listed, NoQuorum):
         gone = quorumpolicy.removed_addresses(node.roster, node.view)
-        names = [name_of(node.roster, gone[at]) for at in _recorded(State(host)) if at in gone]
+        names = [node.name_of(gone[at]) for at in _recorded(State(host)) if at in gone]
         what = quorumpolicy.end_of(", ".join(names) or "a removed member")
         return Waiting(what=what, waiting_for="the cluster's leader", why=listed.why)
     return memberlist.identify(node, listed.members, memberlist.health_of(host, node, answers))

@@ -237,8 +237,8 @@ def _swap_data(host: Host, signed: Reset) -> None:
             host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
         if host.files.exists(host.paths.etcd_next_data):
             host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
-        files.save_record(host, signed.record)
-        files.save_cluster(host, new_cluster)
+        host.files.write(host.paths.etcd_record, signed.record)
+        host.save(host.paths.etcd_cluster, new_cluster)
 
 
 def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:

@@ -52,7 +52,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             alone = (bootstraps.BootstrapMember(address=survivor.address, key=survivor.key),)
             nonce, now = host.nonce(), host.clock.now()
             attempt = bootstrapplan.new_attempt(node.mesh, formation, nonce, alone, now=now)
-            files.save_bootstrap_log(host, bootstraps.note_leader(log, attempt))
+            host.save(host.paths.bootstrap_log, bootstraps.note_leader(log, attempt))
             host.save(host.paths.learner_log, LearnerLog())
         record = bootstrap.sign(host, node, RecordState.EXISTING)
         if newest(State(host, node), formation) is None:
@@ -74,7 +74,9 @@ def follow(state: State) -> StepResult:
         if cluster.formation is None or not has_ended(current):
             return unchanged
         state.host.overlay.stop()
-        files.save_cluster(state.host, etcdstate.give_up(cluster, cluster.formation))
+        state.host.save(
+            state.host.paths.etcd_cluster, etcdstate.give_up(cluster, cluster.formation)
+        )
     return done(
         "the cluster began anew without this member: its etcd was stopped, and its data is moved"
         " aside when it comes in again",

@@ -6,8 +6,6 @@ at once neither restarts; the one with the lower ID tries again first.
 
 from collections.abc import Callable
 
-from msgspec import Struct
-
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handlertypes import Request
@@ -16,7 +14,7 @@ from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART
-from keel.mesh.node import store
+from keel.mesh.node import lastpass
 from keel.mesh.node.store import Node, others
 from keel.outcome import Plan, Waiting
 from keel.ports import Deadline, Host, attempts
@@ -37,12 +35,6 @@ TURN_SECONDS = 15.0
 """Enough for two other voters to restart."""
 BACKOFF_SECONDS = 1.0
 NOT_SERVING = "its own etcd does not serve"
-
-
-class RestartRequest(Struct, frozen=True, kw_only=True):
-    """/run/keel/restart.json: since when, by the monotonic clock, this node asks."""
-
-    since: float
 
 
 def restart(host: Host, node: Node) -> Waiting | None:
@@ -73,7 +65,7 @@ def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
         if own is None:  # it is no part of a quorum
             return _until_served(host, act)
         since = host.clock.monotonic()
-        store.save_hint(host, host.paths.restart, RestartRequest(since=since))
+        lastpass.stamp(host, host.paths.restart)
         objection = _ask_voters(host, node, own)
         if objection is None and host.clock.monotonic() - since < PERMISSION_SECONDS:
             return _until_served(host, act)
@@ -99,8 +91,7 @@ def preview(host: Host, node: Node) -> Plan:
 def answer(request: Request) -> RestartAnswer:
     """Whether the sender may restart its etcd now."""
     host = request.host
-    asking = store.load_hint(host, RestartRequest, host.paths.restart)
-    if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
+    if lastpass.age(host, host.paths.restart) < REQUEST_SECONDS:
         return RestartAnswer(why="it restarts its own etcd")
     return RestartAnswer(why=None if localstatus.serves(host) else NOT_SERVING)
 

@@ -140,7 +140,7 @@ def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer
             epoch=max(note.epoch, record.epoch if record is not None else 0),
             heard=tuple(sorted({*note.heard, member.key} - {node.key})),
         )
-    files.save_restored(host, note)
+    host.save(host.paths.signer_restored, note)
     return note
 
 
@@ -173,14 +173,14 @@ def _merge_crl(host: Host, raw: bytes | None) -> int:
     except PkiRejected:
         return 0
     if received.number > own_number:
-        files.save_crl(host, received.der)
+        host.files.write(host.paths.etcd_crl, received.der)
     return received.number
 
 
 def _resume_signing(host: Host, node: Node, note: Restored) -> int:
     """Raise epoch and CRL number above all evidence. The note goes last, in case of a kill."""
     log = files.load_bootstrap_log(host)
-    files.save_bootstrap_log(host, replace(log, epoch=max(log.epoch, note.epoch) + 1))
+    host.save(host.paths.bootstrap_log, replace(log, epoch=max(log.epoch, note.epoch) + 1))
     revocation.recover_revocations(host, node)
     number = revocation.issue(host, node, above=note.crl_number, restored=True)
     host.files.remove(host.paths.signer_restored)

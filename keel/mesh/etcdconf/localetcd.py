@@ -118,7 +118,7 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
         case Action.START_ETCD:
             host.overlay.start()
         case Action.MARK_FORMED:
-            files.save_cluster(host, etcdstate.mark_formed(files.load_cluster(host)))
+            host.save(host.paths.etcd_cluster, etcdstate.mark_formed(files.load_cluster(host)))
 
 
 def issue_leaves(host: Host, node: Node) -> None:

@@ -266,17 +266,18 @@ def _until_quorum(view: MemberView) -> Waiting:
 
 
 def _step(action: Action, why: str) -> Step:
-    return Step(action=action.value, subject=_SUBJECTS[action], why=why)
+    return Step(action=action.value, subject=TARGETS[action][0], why=why)
 
 
-_SUBJECTS = {
-    Action.REMOVE_STRAY: "/var/lib/etcd/default",
-    Action.ISSUE_LEAF: "/var/lib/keel/etcd/leaf",
-    Action.ENABLE_SPEC: "overlays.etcd",
-    Action.SET_DATA_ASIDE: "/var/lib/keel-etcd/data",
-    Action.MARK_DATA: "/var/lib/keel-etcd/marker.json",
-    Action.WRITE_DROP_IN: "etcd.service.d/50-keel.conf",
-    Action.INSTALL_FILES: "/etc/etcd/keel",
-    Action.START_ETCD: ETCD_UNIT,
-    Action.MARK_FORMED: "cluster.json",
+TARGETS: Mapping[str, tuple[str, str, str]] = {
+    Action.REMOVE_STRAY: ("/var/lib/etcd/default", "etcd.stray", "none"),
+    Action.ISSUE_LEAF: ("/var/lib/keel/etcd/leaf", "etcd.leaves", "this node's own"),
+    Action.ENABLE_SPEC: ("overlays.etcd", "overlays.etcd", "enabled"),
+    Action.SET_DATA_ASIDE: ("/var/lib/keel-etcd/data", "etcd.data", "moved aside"),
+    Action.MARK_DATA: ("/var/lib/keel-etcd/marker.json", "etcd.marker", "as keel knows it"),
+    Action.WRITE_DROP_IN: ("etcd.service.d/50-keel.conf", "etcd.unit", "with keel's drop-in"),
+    Action.INSTALL_FILES: ("/etc/etcd/keel", "etcd.files", "as keel knows them"),
+    Action.START_ETCD: (ETCD_UNIT, ETCD_UNIT, "runs"),
+    Action.MARK_FORMED: ("cluster.json", "etcd.cluster", "noted as formed"),
 }
+"""Each step's subject in a plan, and its name and wanted value in `keel diff`."""

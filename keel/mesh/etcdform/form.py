@@ -19,6 +19,7 @@ from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import formplan, measure, preflight
 from keel.mesh.etcdform.formplan import Action, FormView, Peer
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant, formmessages
+from keel.mesh.etcdmsg.formmessages import RESERVE, EnrolledAnswer, Reserve, ReserveAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Stage, files, reservationfile, signer
@@ -113,21 +114,14 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
 
 
 def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str, Member]) -> None:
-    """formmessages.Reserve one member after another; the first refusal releases all."""
+    """Reserve one member after another; the first refusal releases all."""
     asked: list[Member] = []
     for name in names:
         host.console.waiting(f"reserving {name}")
         try:
             if name in by_name:
                 asked.append(by_name[name])  # also when only its answer is lost
-                rpc.call(
-                    host,
-                    node,
-                    by_name[name],
-                    formmessages.RESERVE,
-                    formmessages.Reserve(),
-                    formmessages.ReserveAnswer,
-                )
+                rpc.call(host, node, by_name[name], RESERVE, Reserve(), ReserveAnswer)
             else:
                 with store.locked(host):
                     reservationfile.reserve(host, specfile.load(host), node, node.key)
@@ -146,15 +140,8 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
 def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bool) -> None:
     """A member that misses this is free after ten minutes. This node's own reservation stays while
     its root is provisional."""
-    asked = dict.fromkeys(reserved, formmessages.Reserve(release=True))
-    rpc.call_all(
-        host,
-        node,
-        asked,
-        formmessages.RESERVE,
-        formmessages.ReserveAnswer,
-        timeout_seconds=PROBE_SECONDS,
-    )
+    asked = dict.fromkeys(reserved, Reserve(release=True))
+    rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
     if finished or State(host).authority is None:
         with store.locked(host):
             reservationfile.release(host, node.key)
@@ -176,15 +163,9 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
     """Fetch each member's request and send back its grant. Returns the failures by name."""
     if not members:
         return {}
-    node = store.require(host)
+    node, asked = store.require(host), dict.fromkeys(members, Ask())
     host.console.waiting(f"enrolling {', '.join(member.display for member in members)}")
-    replies = rpc.call_all(
-        host,
-        node,
-        dict.fromkeys(members, Ask()),
-        formmessages.ENROLMENT,
-        formmessages.EnrolmentAnswer,
-    )
+    replies = rpc.call_all(host, node, asked, formmessages.ENROLMENT, formmessages.EnrolmentAnswer)
     failed = {m.display: reply for m, reply in replies.items() if isinstance(reply, KeelError)}
     grants: dict[Member, TakeGrant] = {}
     for member, request in rpc.bodies(replies).items():
@@ -194,12 +175,8 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
                 grants[member] = TakeGrant(grant=signing.grant(host, current, request.enrolment))
         except KeelError as error:
             failed[member.display] = error
-    for member, answer in rpc.call_all(
-        host, node, grants, formmessages.ENROLLED, formmessages.EnrolledAnswer
-    ).items():
-        if isinstance(answer, KeelError):
-            failed[member.display] = answer
-    return failed
+    answers = rpc.call_all(host, node, grants, formmessages.ENROLLED, EnrolledAnswer)
+    return failed | {m.display: got for m, got in answers.items() if isinstance(got, KeelError)}
 
 
 def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str, Member]]:
@@ -251,7 +228,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
     reservation, unexpired = reservationfile.load(host), reservationfile.in_force(host)
     provisional = reservation is not None and reservation.by == node.key
     shared = any(peer.answer and peer.answer.root == root for peer in peers)
-    log, stage = state.bootstrap_log, state.cluster.stage
+    log, stage, signs = state.bootstrap_log, state.cluster.stage, signer.signer_of(state)
     # etcd may have a leader that no tend has noted yet
     formed = stage is Stage.FORMED or (stage is Stage.STARTING and localstatus.sees_leader(host))
     listed = memberlist.MemberList()
@@ -273,14 +250,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         peers=peers,
         listed=frozenset(memberlist.addresses(listed.members)),
         without=without,
-        other_signer=_name_of_other(node, signer.signer_of(state)),
-        reserved_for=_name_of_other(node, unexpired.by) if unexpired else None,
+        other_signer=node.name_of(signs) if signs and signs != node.key else None,
+        reserved_for=node.name_of(unexpired.by) if unexpired and not provisional else None,
         lost=signer.lost_refusal(state),
     )
-
-
-def _name_of_other(node: Node, key: SigningKey | None) -> str | None:
-    if key is None or key == node.key:
-        return None
-    member = node.view.by_key(key)
-    return member.display if member else "a node that is gone"

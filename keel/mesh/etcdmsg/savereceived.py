@@ -50,8 +50,8 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
         host.files.write(host.paths.etcd_trust, bundle.encode_bundle(checked.roots))
     crl = State(host).crl  # verified under the roots just written
     if crl is None or crl.number < checked.crl_number:
-        files.save_crl(host, grant.crl)
-    files.save_statement_envelope(host, grant.holder)
+        host.files.write(host.paths.etcd_crl, grant.crl)
+    host.files.write(host.paths.signer_statement, grant.holder)
     host.files.write(
         host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate)
     )  # last: without it, all is redone
@@ -65,18 +65,18 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     checked = _check(state, cluster, raw)
     if checked.again:
         if state.raw_record != raw:  # an older copy was restored
-            files.save_record(host, raw)
+            host.files.write(host.paths.etcd_record, raw)
         return checked
     marker, replacing = files.ask_marker(host), wants_replacement(host, node.key)
     formed = cluster.stage is Stage.FORMED
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
     if checked.statement.epoch > signer.signer_epoch(state):
-        files.save_statement_envelope(host, checked.record.holder)
-    files.save_record(host, raw)
+        host.files.write(host.paths.signer_statement, checked.record.holder)
+    host.files.write(host.paths.etcd_record, raw)
     # A member ID that has served is given up only at the operator's request.
     replaced = checked.record.replaces if replacing or not formed else None
-    files.save_cluster(host, apply_record(cluster, raw, replaced, marker))
+    host.save(host.paths.etcd_cluster, apply_record(cluster, raw, replaced, marker))
     return checked
 
 
@@ -134,7 +134,7 @@ def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
         cluster = files.load_cluster(host)
         if cluster.formation == formation:
             host.worker(WorkerRequest.HALT)
-        files.save_cluster(host, etcdstate.give_up(cluster, formation))
+        host.save(host.paths.etcd_cluster, etcdstate.give_up(cluster, formation))
     statement = etcdmsg.GivenUp(
         mesh=node.mesh,
         formation=formation,

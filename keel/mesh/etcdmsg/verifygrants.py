@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import datetime, timedelta
+from datetime import datetime
 from ipaddress import IPv6Address
 from typing import TypeVar
 
@@ -17,6 +17,7 @@ from keel.mesh.etcdpki.certs import PublicKeyHash, mesh_of, parse_certificate, v
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, ResetRecord, SignerRecord
+from keel.mesh.node import clockskew
 from keel.ports.etcdids import bootstrap_cluster_id
 from keel.types import Fingerprint, MeshId
 
@@ -24,7 +25,6 @@ T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
 
 
 PREFIXES = {KIND_ENROLMENT: "enrolment", HOLDER: "holder", RESET: "reset", KIND_CLUSTER: "record"}
-MAX_SKEW = timedelta(seconds=300)
 
 ASK_SIGNER = "nothing is changed; let the signer send it again: `keel mesh etcd tend` there"
 ASK_AGAIN = "nothing is changed; run `keel mesh etcd tend` on its sender, with the same keel"
@@ -163,7 +163,7 @@ def _check_cluster_id(record: ClusterRecord, cluster: Cluster) -> None:
 
 
 def _check_dates(record: ClusterRecord, now: datetime) -> None:
-    if record.issued > now + MAX_SKEW:
+    if record.issued > now + clockskew.LIMIT:
         raise Refused(
             "record-from-future",
             f"the cluster record is of {codec.format_time(record.issued)},"

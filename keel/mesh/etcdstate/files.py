@@ -68,17 +68,9 @@ def load_cluster(host: Host) -> Cluster:
     return cluster or Cluster()
 
 
-def save_cluster(host: Host, cluster: Cluster) -> None:
-    host.save(host.paths.etcd_cluster, cluster)
-
-
 def load_record(host: Host) -> bytes | None:
     """The envelope of the newest cluster record."""
     return _load_envelope(host, host.paths.etcd_record)
-
-
-def save_record(host: Host, raw: bytes) -> None:
-    host.files.write(host.paths.etcd_record, raw)
 
 
 def load_roots(host: Host) -> tuple[x509.Certificate, ...]:
@@ -109,10 +101,6 @@ def read_crl(host: Host) -> bytes | None:
     return host.files.read(host.paths.etcd_crl, max_bytes=crls.MAX_CRL_BYTES)
 
 
-def save_crl(host: Host, der: bytes) -> None:
-    host.files.write(host.paths.etcd_crl, der)
-
-
 def load_statement_envelope(host: Host) -> bytes | None:
     """The envelope of the statement that names the signer."""
     return _load_envelope(host, host.paths.signer_statement)
@@ -122,10 +110,6 @@ def load_statement(host: Host) -> SignerRecord | None:
     return _parse(host, host.paths.signer_statement, partial(dsse.reopen, SignerRecord))
 
 
-def save_statement_envelope(host: Host, raw: bytes) -> None:
-    host.files.write(host.paths.signer_statement, raw)
-
-
 def load_signing_envelope(host: Host) -> bytes | None:
     return _load_envelope(host, host.paths.signing)
 
@@ -133,10 +117,6 @@ def load_signing_envelope(host: Host) -> bytes | None:
 def load_signing_record(host: Host) -> SigningRecord | None:
     """None until the root is replaced or the signer moves."""
     return _parse(host, host.paths.signing, partial(dsse.reopen, SigningRecord))
-
-
-def save_signing_envelope(host: Host, raw: bytes) -> None:
-    host.files.write(host.paths.signing, raw)
 
 
 def request_key(host: Host) -> tuple[int, Secret]:
@@ -232,16 +212,8 @@ def load_bootstrap_log(host: Host) -> BootstrapLog:
     return host.load(BootstrapLog, host.paths.bootstrap_log) or BootstrapLog()
 
 
-def save_bootstrap_log(host: Host, log: BootstrapLog) -> None:
-    host.save(host.paths.bootstrap_log, log)
-
-
 def load_restored(host: Host) -> Restored | None:
     return host.load(Restored, host.paths.signer_restored)
-
-
-def save_restored(host: Host, restored: Restored) -> None:
-    host.save(host.paths.signer_restored, restored)
 
 
 def load_queue(host: Host) -> Queue:

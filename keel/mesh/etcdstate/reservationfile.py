@@ -7,8 +7,9 @@ from keel.mesh.etcdstate import Reservation, Stage, files
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.truststore import may_ask
-from keel.mesh.node import clockcheck, selfrecord, store
+from keel.mesh.node import clockcheck, selfrecord
 from keel.mesh.node.store import Node
+from keel.mesh.wireguard import commitconfirm
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import SigningKey
@@ -38,12 +39,7 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
             "the node that forms is no trust root of this capable member",
             "`keel mesh trust add --root` on that member, naming the node that forms",
         )
-    if store.change_is_pending(host):
-        raise Refused(
-            "reserve-window",
-            "a change to the network waits for its confirmation there",
-            "wait until it is confirmed or undone, then form again",
-        )
+    commitconfirm.refuse_pending(host, "reserve-window")
     state = State(host, node)
     if state.cluster.stage is not Stage.IDLE:
         raise Refused(
@@ -57,11 +53,9 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
         )
     existing, now = in_force(host), host.clock.now()
     if existing is not None and existing.by != by:
-        other = node.view.by_key(existing.by)
         raise Refused(
             "reserve-taken",
-            f"it is reserved for {other.display if other else 'a node that is gone'}, who forms the"
-            " cluster",
+            f"it is reserved for {node.name_of(existing.by)}, who forms the cluster",
             "nothing: that one goes on; if it was cut off, form again in ten minutes",
         )
     reservation = Reservation(by=by, since=now, until=now + RESERVED_FOR)

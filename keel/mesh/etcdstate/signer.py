@@ -6,7 +6,6 @@ from keel.errors import Refused
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import Generation, SignerRecord, SigningRecord
 from keel.mesh.node.store import Node
@@ -85,7 +84,7 @@ def is_published(host: Host, node: Node) -> bool:
 
 
 def _removed_text(node: Node, key: SigningKey) -> str:
-    return f"the signer, {members.name_of(node.roster, key)}, was removed"
+    return f"the signer, {node.name_of(key)}, was removed"
 
 
 def _claimants(node: Node) -> tuple[SigningKey, ...]:

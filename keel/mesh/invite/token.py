@@ -120,12 +120,11 @@ def parse_token(text: str) -> Token:
         raise Refused("token-prefix", f"a token starts with {PREFIX}", _COPY)
     if not compact.startswith(PREFIX):
         raise _other_version()
-    if not re.fullmatch(r"[A-Za-z0-9_-]*", compact.removeprefix(PREFIX)):
+    body = compact.removeprefix(PREFIX)
+    if not re.fullmatch(r"[A-Za-z0-9_-]*", body):
         raise Refused("token-characters", "the token holds characters that no token has", _COPY)
     try:
-        raw = base64.urlsafe_b64decode(
-            compact.removeprefix(PREFIX) + "=" * (-len(compact.removeprefix(PREFIX)) % 4)
-        )
+        raw = base64.urlsafe_b64decode(body + "=" * (-len(body) % 4))
     except binascii.Error as error:  # a length that base64 never has
         raise _damaged() from error
     fields, check = raw[:-_CHECK_BYTES], raw[-_CHECK_BYTES:]

@@ -199,8 +199,7 @@ def _result(node: Node, removing: PeerRemoval) -> Removed:
 
 def _admitter_name(node: Node, subject: SigningKey) -> str:
     member = node.view.by_key(subject)
-    admitter = node.view.by_key(member.remover) if member and member.remover else None
-    return admitter.display if admitter else ""
+    return node.name_of(member.remover) if member and member.remover else ""
 
 
 def _already_removed(node: Node, text: str) -> Removed | None:

@@ -18,7 +18,7 @@ from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import signer_member, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, name_of
+from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import signerview
 from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node, others
@@ -224,7 +224,7 @@ def _match_members(node: Node, known: MemberList, roles: Roles) -> Iterator[List
         member = node.view.by_address(entry.address) if entry.address else None
         name = entry.name or str(entry.address or etcdids.id_text(entry.id))
         if entry.address in removed:
-            name = name_of(node.roster, removed[entry.address])
+            name = node.name_of(removed[entry.address])
         yield ListedMember(
             id=entry.id,
             name=member.display if member else name,

@@ -19,7 +19,7 @@ from keel.mesh.monitoring import alertstate, metrics, status, statusdocument
 from keel.mesh.monitoring.alertstate import JOURNAL, Event, Notice
 from keel.mesh.monitoring.alertwatch import Gauge, load_alerts, write_textfile
 from keel.mesh.monitoring.warningcatalog import Severity, Warning, of_failure, warn
-from keel.mesh.node import store
+from keel.mesh.node import lastpass, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.ports import Host
@@ -54,7 +54,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     if any(alertstate.due(alerts, key, now) for key in channels):
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
-    store.save_hint(host, host.paths.alerts_checked, f"{host.clock.monotonic():.0f}".encode())
+    lastpass.stamp(host, host.paths.alerts_checked)
     # last: a textfile that cannot be written must stop no alert
     write_textfile(host, now, {warning.code for warning in warnings}, gauges)
     if unit_failed:
@@ -70,9 +70,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
 
 
 def _is_status_recent(host: Host, failures: Failures) -> bool:
-    raw = host.files.read(host.paths.alerts_checked)
-    age = host.clock.monotonic() - float(raw) if raw and raw.isdigit() else -1.0
-    if not 0 <= age < QUIET_INTERVAL_SECONDS:
+    age = lastpass.age(host, host.paths.alerts_checked)
+    if age >= QUIET_INTERVAL_SECONDS:
         return False
     return not (load_alerts(host).open or failures.entries) or age < STATUS_INTERVAL_SECONDS
 

@@ -14,7 +14,6 @@ from keel.mesh.etcdmsg import Tell, TellAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import members
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
 from keel.types import SigningKey
@@ -49,7 +48,7 @@ def describe_signer(host: Host, node: Node) -> SignerView:
     export = signerexport.last_export(host)
     ends, ends_of = _first_expiry(state, capable) or (None, None)
     return SignerView(
-        signer=members.name_of(node.roster, key),
+        signer=node.name_of(key),
         here=here,
         member=member is not None,
         answers=here or bool(broadcast.answered(answers)),
@@ -71,7 +70,7 @@ def find_lost(state: State, in_cluster: Collection[SigningKey]) -> LostSigner | 
     key = signer.lost(state)
     if key is None or not in_cluster:
         return None
-    name = members.name_of(state.node.roster, key)
+    name = state.node.name_of(key)
     return LostSigner(name=name, first_expiry=_first_expiry(state, in_cluster))
 
 

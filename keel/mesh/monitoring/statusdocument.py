@@ -18,7 +18,7 @@ from keel.mesh.monitoring.warningcatalog import Warning, warn
 from keel.mesh.node.pendingchange import PendingChange
 from keel.ports import CHANNEL_PORT, etcdids
 from keel.spec.model import Spec
-from keel.types import Capability, SigningKey
+from keel.types import Capability
 
 CLOCK_LIMIT = timedelta(seconds=60)
 """The channel refuses at 300 s; the operator should know long before."""
@@ -160,7 +160,7 @@ def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> t
 
 def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
     """Faults of this node's network come first: they make every other member look silent."""
-    warnings = _interface(spec, mesh)
+    warnings, name = _interface(spec, mesh), mesh.node.name_of
     remedy = ""
     if warnings:
         remedy = "mend this node's own WireGuard interface first: `keel mesh up`; then look again"
@@ -178,17 +178,12 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
         warnings += _member_warnings(report, now, remedy)
     warnings += _blocks(mesh)
     for clash in mesh.node.view.warnings:
-        warnings.append(warn(clash.code, subject=_name(mesh, clash.subject), detail=clash.text))
+        warnings.append(warn(clash.code, subject=name(clash.subject), detail=clash.text))
     for key, time in mesh.tend_silent_since.items():
-        warnings.append(warn("tend-silent", subject=_name(mesh, key), detail=codec.time_text(time)))
+        warnings.append(warn("tend-silent", subject=name(key), detail=codec.time_text(time)))
     for unit, why in mesh.units.wrong.items():
         warnings.append(warn("unit-idle", subject=unit, detail=why))
     return [*warnings, *mesh.local_warnings]
-
-
-def _name(mesh: MeshReport, key: SigningKey) -> str:
-    member = mesh.node.view.by_key(key)
-    return member.display if member else key[:8]
 
 
 def _interface(spec: Spec, mesh: MeshReport) -> list[Warning]:

@@ -1,4 +1,7 @@
-"""When the last tend ended, and why the last sync failed. Both are kept in /run."""
+"""Time stamps in /run, such as that of the last tend, and why the last sync failed."""
+
+import math
+from pathlib import Path
 
 from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
@@ -14,28 +17,33 @@ class Stamp(StateRecord, frozen=True, kw_only=True):
 
 def note_tend(host: Host) -> None:
     """Record a tend, or a moment from which the next is awaited."""
-    store.save_hint(host, host.paths.tended, Stamp(monotonic=host.clock.monotonic()))
+    stamp(host, host.paths.tended)
 
 
 def note_boot(host: Host) -> None:
     """A boot counts as a tend, since a container's monotonic clock does not start at zero."""
-    if _stamp(host) is None:
+    if age(host, host.paths.tended) == math.inf:
         note_tend(host)
 
 
 def silent_seconds(host: Host) -> int | None:
     """The time since the last tend, if the next is overdue."""
-    age = seconds_since_tend(host)
-    return int(age) if age >= SILENT_SECONDS else None
+    seconds = seconds_since_tend(host)
+    return int(seconds) if seconds >= SILENT_SECONDS else None
 
 
 def seconds_since_tend(host: Host) -> float:
-    return host.clock.monotonic() - (_stamp(host) or 0.0)
+    return min(age(host, host.paths.tended), host.clock.monotonic())
 
 
-def _stamp(host: Host) -> float | None:
-    stamp = store.load_hint(host, Stamp, host.paths.tended)
-    return None if stamp is None or stamp.monotonic > host.clock.monotonic() else stamp.monotonic
+def stamp(host: Host, path: Path) -> None:
+    store.save_hint(host, path, Stamp(monotonic=host.clock.monotonic()))
+
+
+def age(host: Host, path: Path) -> float:
+    """A stamp's age in seconds; infinite if it is missing, damaged or of another boot."""
+    last, now = store.load_hint(host, Stamp, path), host.clock.monotonic()
+    return math.inf if last is None or last.monotonic > now else now - last.monotonic
 
 
 def note_failed_sync(host: Host, error: KeelError) -> None:

@@ -79,7 +79,12 @@ class Node(Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        return self.me.display if self.me else members.name_of(self.roster, self.key)
+        return self.name_of(self.key)
+
+    def name_of(self, key: SigningKey) -> str:
+        """The name to show for a member, also after it was removed."""
+        member = self.view.by_key(key)
+        return member.display if member else members.name_of(self.roster, key)
 
     @property
     def is_removed(self) -> bool:
@@ -294,10 +299,6 @@ def load_pending_change(host: Host) -> PendingChange | None:
     return host.load(PendingChange, host.paths.pending_change)
 
 
-def save_pending_change(host: Host, pending: PendingChange) -> None:
-    host.save(host.paths.pending_change, pending)
-
-
 def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
     return Identity(
         signing=keypairs.signing_pair(_load_key(host, signing)),
@@ -346,3 +347,8 @@ def others(node: Node) -> tuple[Member, ...]:
     """The live members, without this node and those that it blocks."""
     excluded = node.blocked | {node.key}
     return tuple(member for member in node.view.members if member.key not in excluded)
+
+
+def refuse_existing(host: Host, path: Path, remedy: str = "name a new file") -> None:
+    if host.files.exists(path):
+        raise Refused("file-taken", f"{path} is there already", remedy)

@@ -20,7 +20,6 @@ from keel.outcome import Plan, Step
 from keel.ports import CHANNEL_PORT, UnitState, WgDevice
 from keel.spec.model import Spec, TcpBound
 from keel.types import Capability, Endpoint
-from keel.unitnames import ETCD_UNIT
 
 ABSENT = "-"
 CERTIFICATES = "etcd.certificates"
@@ -116,21 +115,8 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
 
 def etcd_differences(plan: Plan) -> Iterator[Difference]:
     for step in plan.steps:
-        name, wanted = _ETCD[localetcdplan.Action(step.action)]
+        _, name, wanted = localetcdplan.TARGETS[step.action]
         yield Difference(name=name, now=step.why, wanted=wanted)
-
-
-_ETCD: Mapping[localetcdplan.Action, tuple[str, str]] = {
-    localetcdplan.Action.REMOVE_STRAY: ("etcd.stray", "none"),
-    localetcdplan.Action.ISSUE_LEAF: ("etcd.leaves", "this node's own"),
-    localetcdplan.Action.ENABLE_SPEC: ("overlays.etcd", "enabled"),
-    localetcdplan.Action.SET_DATA_ASIDE: ("etcd.data", "moved aside"),
-    localetcdplan.Action.MARK_DATA: ("etcd.marker", "as keel knows it"),
-    localetcdplan.Action.WRITE_DROP_IN: ("etcd.unit", "with keel's drop-in"),
-    localetcdplan.Action.INSTALL_FILES: ("etcd.files", "as keel knows them"),
-    localetcdplan.Action.START_ETCD: (ETCD_UNIT, "runs"),
-    localetcdplan.Action.MARK_FORMED: ("etcd.cluster", "noted as formed"),
-}
 
 
 def certificate_differences(

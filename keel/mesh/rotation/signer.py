@@ -28,6 +28,7 @@ from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.rotation import laststatus, member, phases
 from keel.mesh.rotation.phases import Action, Phase, RotationStatus
+from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 
@@ -148,12 +149,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
             "etcd runs nowhere in this mesh yet",
             "nothing: the root is as old as the mesh, and lasts ten years",
         )
-    if store.change_is_pending(host):
-        raise Refused(
-            "rotation-window",
-            "a change to the network waits for its confirmation",
-            "`keel network confirm` or `keel network undo`, then the same command again",
-        )
+    commitconfirm.refuse_pending(host, "rotation-window")
     listed = _etcd_members(host, node)
     # An older keel, even without etcd, takes a record with an RSA signature for a damaged one.
     affected = node.view.members if algorithm is Algorithm.RSA4096 else listed

@@ -32,12 +32,12 @@ LAST_PING_SECONDS = pendingchange.WINDOW_SECONDS - rpc.PING_SECONDS
 """A ping that began later might be answered after the timer has undone the change."""
 
 
-def refuse_pending(host: Host) -> None:
+def refuse_pending(host: Host, rule: str = "window-open") -> None:
     pending = store.load_pending_change(host)
     if pending is not None:
         what, ends = pendingchange.describe(pending), codec.time_text(pending.ends)
         raise Refused(
-            "window-open",
+            rule,
             f"{what} waits for its confirmation until {ends}",
             "confirm it with `keel network confirm` or take it back with `keel network undo`, then"
             " run this again",
@@ -94,7 +94,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
             netsettings.save(host, pending.resetting.before)
         host.units.unschedule(UNDO_UNIT)
         host.units.schedule(UNDO_UNIT, seconds=pendingchange.WINDOW_SECONDS)
-        store.save_pending_change(host, pending)
+        host.save(host.paths.pending_change, pending)
         try:
             apply_state(host, spec)
         except KeelError:
