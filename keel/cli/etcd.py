@@ -2,8 +2,6 @@
 
 import shlex
 
-from msgspec.structs import asdict
-
 from keel.cli.commandtypes import Report, argument, changes, flag, reads, report
 from keel.errors import LockHeld
 from keel.mesh import etcdstate
@@ -81,10 +79,9 @@ def defrag(host: Host) -> Report:
     is not healthy. Where one had reached its quota, old revisions are compacted first, and the
     alarm is taken back at the end. The tend does it as well when half of a large database is
     free."""
-    freed = defragmentation.defragment(host, specfile.load(host), store.require(host))
-    before, after = freed.before_bytes / (1 << 20), freed.after_bytes / (1 << 20)
-    text = f"etcd's databases have {after:.1f} MB now, and had {before:.1f} MB"
-    return report("keel.defrag/1", text, **asdict(freed))
+    before, after = defragmentation.defragment(host, specfile.load(host), store.require(host))
+    text = f"etcd's databases have {after / 2**20:.1f} MB now, and had {before / 2**20:.1f} MB"
+    return report("keel.defrag/1", text, before_bytes=before, after_bytes=after)
 
 
 @changes(

@@ -9,12 +9,12 @@ from keel.cli import prompt, render
 from keel.cli.commandtypes import Report, absolute, argument, changes, flag, report
 from keel.errors import UsageError
 from keel.mesh.etcdca import credentialcommands, credentialgate, credentials as programs
+from keel.mesh.etcdpki import certs
 from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.types import parse_name
 
-COMMAND = "keel mesh etcd credentials"
 ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
 
 
@@ -62,19 +62,17 @@ def credentials(
     it when it is removed. With --bundle it needs no cluster."""
     chosen = [bool(owner), bool(out or bundle), bool(acknowledge), revoke]
     if sum(chosen) > 1:
-        raise UsageError(
-            "choose one of --owner, --out, --acknowledge and --revoke", command=COMMAND
-        )
+        raise UsageError("choose one of --owner, --out, --acknowledge and --revoke")
     if run is not None and not owner:
-        raise UsageError("--run goes with --owner", command=COMMAND)
+        raise UsageError("--run goes with --owner")
     if not any(chosen):
         return _list(host, name)
     if name is None:
-        raise UsageError("name the program", command=COMMAND)
+        raise UsageError("name the program")
     try:
         name = parse_name(name)
     except ValueError as error:
-        raise UsageError(str(error), command=COMMAND) from error
+        raise UsageError(str(error)) from error
     if bundle:
         return _from_bundle(host, name, bundle, passphrase_file, out or absolute(name))
     node, answer = store.require(host), partial(report, "keel.credential/1")
@@ -111,19 +109,19 @@ def _list(host: Host, name: str | None) -> Report:
 
 
 def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
-    ask = partial(prompt.read_passphrase, passphrase, command=COMMAND, twice=False)
-    issued = credentialcommands.issue_offline(host, name, bundle, ask, to)
-    exported, ends = codec.time_text(issued.exported), codec.format_time(issued.not_after)
-    paths, root = _files(to), f"g{issued.generation}, {issued.root}"
+    ask = partial(prompt.read_passphrase, passphrase, twice=False)
+    leaf, root, time = credentialcommands.issue_offline(host, name, bundle, ask, to)
+    exported, ends = codec.time_text(time), codec.format_time(leaf.not_valid_after_utc)
+    paths, number, fingerprint = _files(to), certs.generation_of(root), certs.fingerprint(root)
     return report(
         "keel.credential/1",
         "\n".join(paths.values()),
         name=name,
         not_after=ends,
-        root=issued.root,
+        root=fingerprint,
         exported=exported,
         **paths,
-        notes=(f"by root {root}, as exported {exported}; valid until {ends}",),
+        notes=(f"by root g{number}, {fingerprint}, as exported {exported}; valid until {ends}",),
     )
 
 

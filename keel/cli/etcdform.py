@@ -38,7 +38,7 @@ def form(
     that are not in it get in line as learners. Refuses, with nothing changed, whenever a member
     could lose by it. Run again it goes on where it stopped."""
     if replace_learner is not None and without:
-        raise UsageError("--replace-learner takes no --without", command="keel mesh etcd form")
+        raise UsageError("--replace-learner takes no --without")
     if replace_learner is not None:
         change = addlearners.replace_learner(
             host, store.require(host), replace_learner, dry_run=dry_run
@@ -103,7 +103,7 @@ def reset(
     learners; their old data is moved aside. --dry-run compares what the members hold. Refused while
     any member has a leader. Run again after any interruption it goes on."""
     if only_snapshot and dead:
-        raise UsageError("--only-snapshot asks nobody else", command="keel mesh etcd reset")
+        raise UsageError("--only-snapshot asks nobody else")
     if only_snapshot:
         saved = reset_flow.save_only(host, dry_run=dry_run)
         if isinstance(saved, Plan):

@@ -55,7 +55,7 @@ def rotate_ca(
     signs, and at last the old one goes, when you say so. etcd serves all the while: its members
     restart one at a time. Until the old root goes, `rollback` leads back."""
     if algorithm is not None and step not in (None, START):
-        raise UsageError(f"--algorithm goes with `{START}`", command=COMMAND)
+        raise UsageError(f"--algorithm goes with `{START}`")
     node, kind = store.require(host), None if algorithm is None else certs.Algorithm(algorithm)
     if step == START:
         signer.start(host, node, algorithm=kind, two_voters=two_voters, dry_run=dry_run)

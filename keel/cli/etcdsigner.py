@@ -15,7 +15,6 @@ from keel.mesh.monitoring import signerview
 from keel.mesh.node import store
 from keel.ports import Host
 
-COMMAND = "keel mesh etcd signer"
 ACTS = ("export", "move", "replace")
 
 
@@ -79,7 +78,7 @@ def _show(host: Host) -> Report:
 
 
 def _export(host: Host, file: Path, passphrase: str | None) -> Report:
-    ask = partial(prompt.read_passphrase, passphrase, command=COMMAND, twice=True)
+    ask = partial(prompt.read_passphrase, passphrase, twice=True)
     signerexport.export(host, store.require(host), file, ask)
     note = "keep it anywhere but on the members, and the passphrase elsewhere"
     return report("keel.signer-export/1", str(file), path=str(file), notes=(note,))
@@ -96,7 +95,7 @@ def _move(host: Host, name: str) -> Report:
 
 
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
-    ask = partial(prompt.read_passphrase, passphrase, command=COMMAND, twice=False)
+    ask = partial(prompt.read_passphrase, passphrase, twice=False)
     gone = signerexport.replace(host, store.require(host), source, None if source.is_dir() else ask)
     return _report_signer("this node", f"if {gone} is gone for good, `keel mesh remove {gone}`")
 
@@ -108,5 +107,5 @@ def _report_signer(name: str, hint: str = "") -> Report:
 
 def _require(act: str, what: str | None, wanted: str) -> str:
     if not what:
-        raise UsageError(f"`{act}` needs {wanted}", command=COMMAND)
+        raise UsageError(f"`{act}` needs {wanted}")
     return what

@@ -14,7 +14,6 @@ from keel.mesh.lifecycle import inviter
 from keel.mesh.node import specfile, store
 from keel.ports import Deadline, Host
 
-COMMAND = "keel mesh invite"
 DEFAULT_LIFE = "24h"
 UNITS = {"s": 1, "m": 60, "h": 3600}
 
@@ -43,9 +42,7 @@ def invite(
     """Prints one token on stdout, for one node and at most 24 hours. Whoever has it can join: pass
     it on as you would a password."""
     if life is not None and (list or cancel is not None):
-        raise UsageError(
-            "--life is for a new invite; --list and --cancel make none", command=COMMAND
-        )
+        raise UsageError("--life is for a new invite; --list and --cancel make none")
     if list:
         yield _list(host)
     elif cancel is not None:
@@ -100,5 +97,5 @@ def _row(state: invitestate.InviteState, now: datetime) -> dict[str, str]:
 def parse_life(text: str) -> timedelta:
     match = re.fullmatch(r"([0-9]{1,6})([smh])", text)
     if not match:
-        raise UsageError("--life: a time is a number and s, m or h, as in 30m", command=COMMAND)
+        raise UsageError("--life: a time is a number and s, m or h, as in 30m")
     return timedelta(seconds=int(match[1]) * UNITS[match[2]])

@@ -97,7 +97,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     first."""
     consent = quorumpolicy.Override(**consents) if any(consents.values()) else None
     spec = specfile.load(host)
-    name = leave_flow.own_name(host)
+    name = leave_flow.check_may_leave(host).name  # first, so that nobody is asked in vain
     typed = None if host.dry_run else prompt.ask_name(name, confirm, yes=yes)
     done = leave_flow.leave(host, spec, typed=typed, consent=consent)
     left = done.value
@@ -148,20 +148,19 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
     """Looks at this node's clock: what the members said of the time, the highest time that this
     node has seen, and NTP. While they contradict it nothing is issued, renewed, formed or revoked
     here."""
-    changed: tuple[str, ...] = ()
-    if accept_clock:
-        done = clockcheck.accept_clock(host)
-        check, changed = done.value, done.changed
-    else:
-        check = clockcheck.inspect_clock(host)
-    skew, now = check.judged, codec.time_text(check.now)
-    highest = None if check.highest is None else codec.time_text(check.highest)
+    store.require(host)
+    accepted = clockcheck.accept_clock(host) if accept_clock else None
+    changed = [f"clock {codec.time_text(accepted)} accepted"] if accepted else []
+    skew, seen = clockcheck.judge_clock(host), clockcheck.load_highest_time(host)
+    why, remedy = clockcheck.explain_clock(host, skew)
+    now, synchronized = codec.time_text(host.clock.now()), host.machine.clock_synchronized()
+    highest = codec.time_text(seen.time) if seen else None
     lines = (
         *changed,
-        f"clock: {check.why or 'nothing contradicts it'}",
+        f"clock: {why or 'nothing contradicts it'}",
         f"it says {now}; the highest time seen is {highest or '<none>'}",
         f"members heard since boot: {skew.heard}, {skew.differ} of them differ",
-        f"synchronized by NTP: {'yes' if check.synchronized else 'no'}",
+        f"synchronized by NTP: {'yes' if synchronized else 'no'}",
     )
     clock = {
         "right": not skew.off,
@@ -169,11 +168,11 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
         "highest": highest,
         "heard": skew.heard,
         "differ": skew.differ,
-        "synchronized": check.synchronized,
-        "why": check.why or None,
-        "remedy": check.remedy or None,
+        "synchronized": synchronized,
+        "why": why or None,
+        "remedy": remedy or None,
     }
-    notes = [f"hint: {check.remedy}"] if check.remedy else ()
+    notes = [f"hint: {remedy}"] if remedy else ()
     return report("keel.doctor/1", "\n".join(lines), clock=clock, changed=changed, notes=notes)
 
 

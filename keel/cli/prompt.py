@@ -28,29 +28,26 @@ def read_token(source: str | None) -> token.Token:
     if source is None:
         return _ask_token()
     parser.refuse_token(source)
-    with _open(source, command="keel mesh join") as file:
+    with _open(source) as file:
         return token.parse_token(file.read(MAX_FILE_BYTES))
 
 
-def read_passphrase(source: str | None, *, command: str, twice: bool) -> Secret:
+def read_passphrase(source: str | None, *, twice: bool) -> Secret:
     """The first line of a file or of stdin (-); without a source it is asked for."""
     if source is not None:
-        with _open(source, command=command) as file:
-            return _first_line(file, command=command, new=twice)
+        with _open(source) as file:
+            return _first_line(file, new=twice)
     if not sys.stdin.isatty():
-        raise UsageError(
-            "no terminal to ask for the passphrase; use --passphrase-file FILE or -",
-            command=command,
-        )
+        raise UsageError("no terminal to ask for the passphrase; use --passphrase-file FILE or -")
     with _no_echo():
         typed = _ask_line("passphrase (not shown): ")
         if twice and _ask_line("the same again: ") != typed:
-            raise UsageError("the two are not the same", command=command)
+            raise UsageError("the two are not the same")
     return Secret(typed.rstrip("\n").encode())
 
 
 @contextmanager
-def _open(source: str, *, command: str) -> Iterator[TextIO]:
+def _open(source: str) -> Iterator[TextIO]:
     """A file, or stdin for -."""
     if source == "-":
         yield sys.stdin
@@ -59,17 +56,16 @@ def _open(source: str, *, command: str) -> Iterator[TextIO]:
         with Path(source).open(encoding="utf-8", errors="replace") as file:
             yield file
     except OSError as error:
-        raise UsageError(f"{source}: {error.strerror}", command=command) from error
+        raise UsageError(f"{source}: {error.strerror}") from error
 
 
-def _first_line(file: TextIO, *, command: str, new: bool) -> Secret:
+def _first_line(file: TextIO, *, new: bool) -> Secret:
     """A new passphrase must be one that can be typed again. An old one is taken as it is: it may
     have encrypted something."""
     line = file.readline(MAX_FILE_BYTES).rstrip("\n")
     if new and any(char in "\0\ufffd" or unicodedata.category(char) in _INVISIBLE for char in line):
         raise UsageError(
-            "the passphrase has invisible marks or other bytes: save it as UTF-8 without BOM",
-            command=command,
+            "the passphrase has invisible marks or other bytes: save it as UTF-8 without BOM"
         )
     return Secret(line.encode(errors="surrogateescape"))
 
@@ -77,9 +73,7 @@ def _first_line(file: TextIO, *, command: str, new: bool) -> Secret:
 def _ask_token() -> token.Token:
     """Read lines until they make a token: mail programs break lines and add empty ones."""
     if not sys.stdin.isatty():
-        raise UsageError(
-            "no terminal to ask for the token; use --token-file FILE or -", command="keel mesh join"
-        )
+        raise UsageError("no terminal to ask for the token; use --token-file FILE or -")
     text = ""
     prompt = "token (not shown): "
     with _no_echo():

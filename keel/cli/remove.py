@@ -141,10 +141,7 @@ ROOT = argument("--root", "NODE", "a member: name or address", dest="member", re
 def trust_list(host: Host) -> Report:
     """Shows every other member: operator for a root that was added here, joined for the inviter,
     blocked for one that this node alone has done with, none otherwise."""
-    rows = [
-        {"name": name, "address": address, "root": origin}
-        for name, address, origin in trust.listing(host)
-    ]
+    rows = trust.listing(host)
     notes = () if rows else ("this node has no other members",)
     text = render.table(("NAME", "ADDRESS", "ROOT"), rows)
     return report("keel.trust/1", text, members=rows, notes=notes)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from keel.cli import completion, parser, render
 from keel.cli.commandtree import TREE
 from keel.cli.commandtypes import RESUME, Group, Report
-from keel.errors import Exit, KeelError, NotRoot, OutputLost
+from keel.errors import Exit, KeelError, NotRoot, OutputLost, UsageError
 from keel.outcome import Plan, Planned
 from keel.ports import Host
 
@@ -63,6 +63,8 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
         ended = status
     except KeelError as error:
         ended = error.exit
+        if isinstance(error, UsageError):  # it is this command's help that explains
+            raise UsageError(error.summary(), command=call.path) from error
         raise
     finally:
         host.console.end()  # before an error is printed

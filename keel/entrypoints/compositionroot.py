@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TextIO
 
 from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
-from keel.mesh.etcdstate.numbered import newest_leaves
+from keel.mesh.etcdstate.numbered import newest_complete
 from keel.paths import Paths
 from keel.ports import Host
 from keel.system.channelclient import HttpChannel
@@ -56,7 +56,7 @@ def compose(
 
     def client_files() -> ClientFiles:
         """The newest complete pair of leaves."""
-        number = newest_leaves(host)
+        number = newest_complete(host, "leaf")
         return ClientFiles(
             client=paths.client_credential(number),
             member=paths.member_credential(number),

@@ -13,7 +13,6 @@ from keel.errors import EtcdError
 
 class GrpcCode(IntEnum):
     UNKNOWN = 2
-    INVALID = 3
     DEADLINE = 4
     NOT_FOUND = 5
     EXHAUSTED = 8

@@ -6,6 +6,7 @@ import select
 import socket
 import threading
 from collections.abc import Mapping
+from functools import partial
 from ipaddress import IPv6Address
 
 from keel.errors import PeerError
@@ -39,36 +40,7 @@ class HttpChannel:
     ) -> bytes:
         """The body of any HTTP answer; PeerError `unreachable`, `timeout`, or `too-large` for one
         beyond the bound."""
-        return self._post(address, path, body, Deadline.after(self._clock, timeout_seconds))
-
-    def post_all(
-        self,
-        requests: Mapping[IPv6Address, bytes],
-        path: str,
-        *,
-        timeout_seconds: float,
-        meanwhile: Meanwhile | None = None,
-    ) -> Mapping[IPv6Address, bytes | Exception]:
-        """Post to many in parallel, under one deadline; a failure is returned in place of the
-        answer. `meanwhile` runs in the calling thread."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-
-        def ask(address: IPv6Address) -> bytes | Exception:
-            try:
-                return self._post(address, path, requests[address], deadline)
-            except PeerError as error:
-                return error
-
-        return in_parallel(ask, requests, meanwhile=meanwhile)
-
-    def close(self) -> None:
-        """Close every kept connection (an address may have changed); a later post opens new."""
-        with self._lock:
-            for peer in self._peers.values():
-                peer.close()
-            self._peers.clear()
-
-    def _post(self, address: IPv6Address, path: str, body: bytes, deadline: Deadline) -> bytes:
         with self._lock:
             peer = self._peers.setdefault(address, _Peer())
         if not peer.lock.acquire(timeout=deadline.remaining(self._clock)):
@@ -92,6 +64,33 @@ class HttpChannel:
         finally:
             peer.used = self._clock.monotonic()
             peer.lock.release()
+
+    def post_all(
+        self,
+        requests: Mapping[IPv6Address, bytes],
+        path: str,
+        *,
+        timeout_seconds: float,
+        meanwhile: Meanwhile | None = None,
+    ) -> Mapping[IPv6Address, bytes | PeerError]:
+        """Post to many in parallel, under one deadline; a failure is returned in place of the
+        answer. `meanwhile` runs in the calling thread."""
+        left = partial(Deadline.after(self._clock, timeout_seconds).remaining, self._clock)
+
+        def ask(address: IPv6Address) -> bytes | PeerError:
+            try:
+                return self.post(address, path, requests[address], timeout_seconds=left())
+            except PeerError as error:
+                return error
+
+        return in_parallel(ask, requests, meanwhile=meanwhile)
+
+    def close(self) -> None:
+        """Close every kept connection (an address may have changed); a later post opens new."""
+        with self._lock:
+            for peer in self._peers.values():
+                peer.close()
+            self._peers.clear()
 
     def _exchange(
         self, address: IPv6Address, peer: _Peer, path: str, body: bytes, deadline: Deadline

@@ -83,7 +83,7 @@ class DurableFiles:
     def make_dir(self, path: Path, *, mode: int = 0o700, owner: str | None = None) -> None:
         """With parents of the same mode; a directory that is there gets this mode and owner."""
         with disk_errors(path):
-            for missing in _missing(path):
+            for missing in itertools.filterfalse(os.path.lexists, (*path.parents[::-1], path)):
                 self._disk.mkdir(missing, mode=mode)
                 self._disk.sync_dir(missing.parent)
             if owner is not None or stat.S_IMODE(path.lstat().st_mode) != mode:
@@ -189,13 +189,6 @@ def _is_alive(pid: int) -> bool:
     except PermissionError:
         pass
     return True
-
-
-def _missing(path: Path) -> list[Path]:
-    """The directories to make, outermost first."""
-    chain = [path, *path.parents]
-    missing = list(itertools.takewhile(lambda each: not os.path.lexists(each), chain))
-    return missing[::-1]
 
 
 def _read(path: Path, max_bytes: int) -> bytes:

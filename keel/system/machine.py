@@ -60,7 +60,7 @@ class LinuxMachine:
     def __init__(self, proc: Processes, clock: Clock, *, root: Path = Path("/")) -> None:
         self._proc = proc
         self._clock = clock
-        self._root = root
+        self._sysctl = root / "proc/sys/net/ipv4"
 
     def hostname(self) -> str:
         return socket.gethostname().partition(".")[0].lower()
@@ -173,18 +173,15 @@ class LinuxMachine:
             return None
 
     def _tcp_setting(self) -> TcpSetting | None:
-        return next((each for each in TCP_SETTINGS if self._file(each).exists()), None)
-
-    def _file(self, setting: TcpSetting) -> Path:
-        return self._root / "proc/sys/net/ipv4" / setting.name
+        return next((each for each in TCP_SETTINGS if (self._sysctl / each.name).exists()), None)
 
     def _value(self, setting: TcpSetting) -> int:
-        return int(self._file(setting).read_text())
+        return int((self._sysctl / setting.name).read_text())
 
     def _write(self, setting: TcpSetting, value: int) -> None:
         """Fails silently on a container's read-only /proc/sys; the caller reads the value back."""
         with contextlib.suppress(OSError):
-            self._file(setting).write_text(f"{value}\n")
+            (self._sysctl / setting.name).write_text(f"{value}\n")
 
 
 def underlay_addresses(

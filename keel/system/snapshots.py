@@ -53,9 +53,7 @@ class SnapshotDisk:
     ) -> None:
         """Create `target` from `source` and sync it; remove it after any failure."""
         with files.disk_errors(target):
-            descriptor = os.open(
-                target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600
-            )
+            descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             with os.fdopen(descriptor, "wb") as out, source.open("rb") as original:
                 convert(original, out)

@@ -43,15 +43,15 @@ class WireGuardTools:
 
     def _device(self, interface: str, link: LinkFacts) -> WgDevice:
         done = self._proc.run(["wg", "show", interface, "dump"])
-        dump = parse_dump(done.stdout.decode("utf-8", "replace"))
+        key, port, peers = parse_dump(done.stdout.decode("utf-8", "replace"))
         return WgDevice(
             name=interface,
-            key=dump.key,
-            port=dump.port,
+            key=key,
+            port=port,
             backend=_BACKENDS[link.kind],
             mtu=link.mtu,
             addresses=tuple(each.ip for each in link.addresses),
-            peers=dump.peers,
+            peers=peers,
         )
 
     def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
@@ -84,13 +84,13 @@ class WireGuardTools:
         current = link.addresses if link is not None else ()
         for other in current:
             if other.ip == address and other != wanted:
-                self._address("del", other, interface)
+                self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
         if wanted not in current:
             self._proc.run(["ip", "-6", "address", "add", str(wanted), "dev", interface, "nodad"])
         self._proc.run(["ip", "-6", "route", "replace", str(prefix), "dev", interface])
         for other in current:
             if other.ip != address:
-                self._address("del", other, interface)
+                self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         """Add or change one peer; an endpoint of None leaves a learned one alone."""
@@ -172,9 +172,6 @@ class WireGuardTools:
             if deadline.passed(self._clock):
                 raise DeadlinePassed(f"raising {interface}", _unit(interface))
             self._clock.sleep(POLL_SECONDS)
-
-    def _address(self, verb: str, address: IPv6Interface, interface: str) -> None:
-        self._proc.run(["ip", "-6", "address", verb, str(address), "dev", interface])
 
 
 def _unit(interface: str) -> str:

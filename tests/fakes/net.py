@@ -333,8 +333,8 @@ class FakeChannel:
         *,
         timeout_seconds: float,
         meanwhile: Meanwhile | None = None,
-    ) -> Mapping[IPv6Address, bytes | Exception]:
-        results: dict[IPv6Address, bytes | Exception] = {}
+    ) -> Mapping[IPv6Address, bytes | PeerError]:
+        results: dict[IPv6Address, bytes | PeerError] = {}
         sent: dict[IPv6Address, tuple[bytes | PeerError, float]] = {}
         longest = 0.0
         for address, body in requests.items():

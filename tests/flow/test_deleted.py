@@ -38,7 +38,7 @@ def test_what_is_deleted_while_etcd_runs_is_had_again(world, name, file):
     path.unlink()
     world.tend(name)
     assert path.read_bytes() == held
-    assert [one.path for one in setaside.list_damaged(node.host)] == [str(path)]
+    assert [lost for lost, _ in setaside.list_damaged(node.host)] == [str(path)]
     assert files.load_cluster(node.host).stage is Stage.FORMED
     assert files.load_queue(node.host).entries == ()
 

@@ -72,7 +72,7 @@ def test_an_emptied_file_is_had_again_and_never_makes_a_fresh_node(world, name):
         now = world.loaded(name)
         assert (now.mesh, now.key, now.trust) == (before.mesh, before.key, before.trust)
         seen.add(what)
-        told |= {kind(node.root, Path(one.path)) for one in setaside.list_damaged(node.host)}
+        told |= {kind(node.root, Path(lost)) for lost, _ in setaside.list_damaged(node.host)}
         assert told <= seen
         shutil.rmtree(node.paths.damaged, ignore_errors=True)
     assert len(seen) >= 20

@@ -4,10 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.codec import BadValue
 from keel.errors import KeelError, LockHeld, PeerError, Refused
-from keel.mesh.channel import rpc
-from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer
 from keel.mesh.invite import messages
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invitestate import Phase, derive
@@ -15,11 +12,9 @@ from keel.mesh.invite.token import parse_token
 from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import lastpass, store
-from keel.mesh.node.store import others
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
 from keel.ports import Deadline
-from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.kill import tolerate
 from tests.flow.world import World
@@ -320,37 +315,6 @@ def test_peers_of_an_interface_that_is_gone_are_left_for_when_it_is_back(world):
     tunnel.update_peers(world.host("a"), world.spec("a"), world.loaded("a"))
     world.up("a")
     assert len(world.peers("a")) >= 2
-
-
-class Broken:
-    """A channel on which every exchange fails in one way of its own."""
-
-    def __init__(self, failure):
-        self._failure = failure
-
-    def post_all(self, requests, path, **_):
-        return dict.fromkeys(requests, self._failure)
-
-
-@cases(
-    "failure, found",
-    {
-        "its pool": (OSError("too many open files"), PeerError),
-        "an answer refused unread": (BadValue("answer", "too large"), BadValue),
-    },
-)
-def test_a_failure_of_the_channel_itself_is_an_answer_that_did_not_come(world, failure, found):
-    host = replace(world.host("a"), channel=Broken(failure))
-    node = world.loaded("a")
-    peers = others(node)
-    answers = rpc.call_all(
-        host,
-        node,
-        dict.fromkeys(peers, Hello(digest="0" * 32)),
-        HELLO,
-        HelloAnswer,
-    )
-    assert [type(one) for one in answers.values()] == [found, found]
 
 
 DURING = {

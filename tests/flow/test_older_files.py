@@ -190,7 +190,7 @@ def test_an_intermediate_that_was_renewed_since_is_renewed_again(world, name, le
     host = world.host(name)
     host.files.remove(host.paths.intermediate(2))
     if leaves_too:
-        for number in range(2, numbered.newest_leaves(host) + 1):
+        for number in range(2, numbered.newest_complete(host, "leaf") + 1):
             host.files.remove(host.paths.leaf(number))
     installed = host.overlay.laid(MEMBER_FILE)
     world.net.partition("a", "bc")

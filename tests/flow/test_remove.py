@@ -192,7 +192,7 @@ def test_a_block_twice_changes_nothing(world):
 
 def test_trust_lifts_a_block_and_trust_list_shows_both(world):
     def listed():
-        return {name: how for name, _, how in trust.listing(world.host("b"))}["c"]
+        return {row["name"]: row["root"] for row in trust.listing(world.host("b"))}["c"]
 
     removed(world, "b", "c")
     assert listed() == "blocked"

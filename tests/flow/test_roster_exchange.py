@@ -217,7 +217,7 @@ def test_the_founder_may_leave_and_the_mesh_goes_on(world):
 
 def test_trust_is_told_to_all_and_dropped_again(world):
     def origin():
-        return {name: of for name, _, of in trust.listing(world.host("b"))}
+        return {row["name"]: row["root"] for row in trust.listing(world.host("b"))}
 
     assert origin() == {"a": "joined", "c": "none"}
     world.trust("b", "c")

@@ -7,7 +7,7 @@ from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
-from keel.mesh.rotation import laststatus, member, signer
+from keel.mesh.rotation import member, signer
 from keel.mesh.rotation.phases import Action, Phase
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
@@ -144,8 +144,8 @@ def test_the_way_back_goes_on_with_the_next_signer(world):
 def test_the_signer_before_tells_no_more_how_far_it_is(world):
     start(world)
     advance(world)
-    assert laststatus.load(world.host("a")) is not None
+    assert member.load_summary(world.host("a")) is not None
     world.sync("b")
     move(world, "a", "b")
     world.tend("a")
-    assert laststatus.load(world.host("a")) is None
+    assert member.load_summary(world.host("a")) is None

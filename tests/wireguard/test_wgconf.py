@@ -93,7 +93,7 @@ def test_a_dump_is_parsed_and_the_private_key_is_not_in_it():
 
 
 def test_an_interface_without_a_key_has_none():
-    assert parse_dump("(none)\t(none)\t0\toff\n") == Dump(key=None, port=0, peers=())
+    assert parse_dump("(none)\t(none)\t0\toff\n") == (None, 0, ())
 
 
 NO_PEER = "(none)\t(none)\t0\toff\n"

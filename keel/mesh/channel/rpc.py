@@ -8,7 +8,6 @@ from keel.errors import KeelError, PeerError
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, ROSTER, ROSTER_PATH
 from keel.mesh.channel.messages import Answered, Message
-from keel.mesh.membership import dsse
 from keel.mesh.membership.members import Member
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
@@ -81,15 +80,11 @@ def bodies(replies: Mapping[Member, Answered[T] | KeelError]) -> dict[Member, T]
 
 
 def _open(
-    raw: bytes | Exception, answer: type[T], request: bytes, member: Member
+    raw: bytes | PeerError, answer: type[T], request: bytes, member: Member
 ) -> Answered[T] | KeelError:
     name = member.display
     if isinstance(raw, PeerError):  # it names an address, and the operator knows names
         return PeerError(name, raw.reason, raw.text, signed_at=raw.signed_at, shut=raw.shut)
-    if isinstance(raw, KeelError):
-        return raw
-    if isinstance(raw, Exception):
-        return PeerError(name, "unreachable", f"no answer: {raw}")
     try:
         return messages.open_reply(raw, answer, request=request, member=name)
     except KeelError as error:
@@ -106,4 +101,4 @@ def _seal(host: Host, node: Node, member: Member, kind: str, body: object) -> by
         nonce=host.nonce(),
         body=codec.to_json(body),
     )
-    return dsse.encode(dsse.seal(messages.MESSAGE_KIND, message, node.identity.signing))
+    return node.seal(messages.MESSAGE_KIND, message)

@@ -85,7 +85,9 @@ def copy(
             host.console.waiting(f"copying {file.name} to {_label(target)}")
             problem = _send(host, target, file, f"{node}-{newest:%A}{file.suffix}".lower())
             now, place = host.clock.now(), _label(target)
-            _record(host, Copied(place=place, taken=newest, tried=now, problem=problem))
+            kept, this = load(host), Copied(place=place, taken=newest, tried=now, problem=problem)
+            others = tuple(last for last in kept.places if last.place != place)
+            host.save(host.paths.snapshot_copies, replace(kept, places=(*others, this)))
             if problem:
                 failed.append(f"{place}: {problem}")
             else:
@@ -137,12 +139,6 @@ def _send(host: Host, target: SnapshotCopy, file: Path, name: str) -> str:
     except DeadlinePassed:
         return f"it was not done in {COPY_SECONDS / 60:.0f} minutes"
     return ""
-
-
-def _record(host: Host, copied: Copied) -> None:
-    kept = load(host)
-    others = tuple(last for last in kept.places if last.place != copied.place)
-    host.save(host.paths.snapshot_copies, replace(kept, places=(*others, copied)))
 
 
 def make_key(host: Host, file: Path) -> WgKey:

@@ -45,15 +45,15 @@ def inspect_data(host: Host) -> LogAnswer:
         # a running etcd holds its database's lock, for which etcdutl would wait for ever
         _working_copy(host, host.paths.etcd_data / _DATABASE) as copy,
     ):
-        database = snapshots.inspect(host, copy)
+        revision, records = snapshots.inspect(host, copy)
     stat = host.proc.run(("stat", "--format=%Y", str(host.paths.etcd_log / last)))
     return LogAnswer(
         term=log.recoverable.term,
         index=log.recoverable.index,
         member=log.member,
         voters=tuple(sorted(log.voters)),
-        revision=database.revision,
-        records=database.records,
+        revision=revision,
+        records=records,
         written=datetime.fromtimestamp(int(stat.stdout), tz=UTC),
     )
 

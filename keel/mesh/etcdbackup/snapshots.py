@@ -12,12 +12,11 @@ from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from msgspec import Struct
-
-from keel.errors import EtcdError, Refused, StateCorrupt
+from keel.errors import EtcdError, Refused
 from keel.mesh.etcdbackup import retention
 from keel.mesh.etcdbackup.retention import Snapshot
 from keel.mesh.etcdconf import localstatus
+from keel.mesh.node import store
 from keel.ports import Deadline, Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import Alarm, Cause, cause_of
@@ -77,8 +76,9 @@ def take(
         if status.member_id in localstatus.corrupt_ids(host, status):
             remedy = "`keel mesh etcd backup now` on another member takes the others'"
             raise Refused("snapshot-corrupt", "etcd's data on this member is corrupt", remedy)
-        old, size = _deletable(host, status), status.db_size_bytes
-        first = retention.make_room(old, size, _free_bytes(host))
+        old, size, folder = _deletable(host, status), status.db_size_bytes, host.paths.snapshots
+        free = host.machine.free_bytes(folder if host.files.exists(folder) else folder.parent)
+        first = retention.make_room(old, size, free)
         new = Snapshot(taken=host.clock.now(), size_bytes=size)
         kept = (new, *(snapshot for snapshot in old if snapshot not in first))
         later = retention.surplus(kept, wanted) if wanted else ()
@@ -108,8 +108,8 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
     host.proc.run(argv, timeout_seconds=deadline.remaining(host.clock))
     if not host.snapshots.seal(partial):
         raise _damaged(partial, "its checksum is not that of its bytes")
-    content = inspect(host, partial, timeout_seconds=deadline.remaining(host.clock))
-    revision = max(content.revision, before.revision)
+    revision, _ = inspect(host, partial, timeout_seconds=deadline.remaining(host.clock))
+    revision = max(revision, before.revision)
     note = SnapshotNote(
         cluster_id=EtcdClusterId(status.cluster_id),
         revision=revision,
@@ -146,7 +146,7 @@ def adopt(
     host.snapshots.finish(partial)
     note = SnapshotNote(
         cluster_id=cluster,
-        revision=inspect(host, partial).revision,
+        revision=inspect(host, partial)[0],
         keys=keys,
         etcd_version=host.machine.etcd_version() or "",
     )
@@ -169,25 +169,14 @@ def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
     return tuple(old for old in stored(host) if path(host, old.taken).name != restoring)
 
 
-def _free_bytes(host: Host) -> int:
-    folder = host.paths.snapshots
-    return host.machine.free_bytes(folder if host.files.exists(folder) else folder.parent)
-
-
-class Inspected(Struct, frozen=True, kw_only=True):
-    """`revision`: that of the newest record. etcd's own is higher after a compacted deletion."""
-
-    revision: int
-    records: int
-
-
-def inspect(host: Host, file: Path, *, timeout_seconds: float = SAVE_SECONDS) -> Inspected:
-    """Have etcdutl read the whole file; Refused when it is damaged."""
+def inspect(host: Host, file: Path, *, timeout_seconds: float = SAVE_SECONDS) -> tuple[int, int]:
+    """Have etcdutl read the whole file; Refused when it is damaged. Returns the newest record's
+    revision (etcd's own is higher after a compacted deletion), and the number of records."""
     argv = ("etcdutl", "snapshot", "status", "--write-out=json", str(file))
     output = host.proc.run(argv, timeout_seconds=timeout_seconds).stdout
     try:
         status = json.loads(output)
-        return Inspected(revision=int(status["revision"]), records=int(status["totalKey"]))
+        return int(status["revision"]), int(status["totalKey"])
     except (ValueError, KeyError, TypeError) as error:
         raise _damaged(file, "etcdutl does not say its revision") from error
 
@@ -221,10 +210,7 @@ def _sweep(host: Host) -> None:
 
 def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
     """None also for a damaged note: the snapshot itself may be good."""
-    try:
-        return host.load(SnapshotNote, path(host, taken, NOTE))
-    except StateCorrupt:
-        return None
+    return store.load_hint(host, SnapshotNote, path(host, taken, NOTE))
 
 
 def locked(host: Host, what: str, wait_seconds: float) -> AbstractContextManager[None]:

@@ -24,7 +24,7 @@ from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import LOCALHOST, Fingerprint, Secret
+from keel.types import LOCALHOST, Secret
 
 NEW_DIRECTORY = "name a new directory; if a command that was cut off wrote this one, it is whole"
 OFFLINE_LIFE = timedelta(days=7)  # short, because no ledger lists the certificate
@@ -219,18 +219,11 @@ def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
     )
 
 
-class Offline(Struct, frozen=True, kw_only=True):
-    not_after: datetime
-    generation: int
-    root: Fingerprint
-    exported: datetime
-
-
 def issue_offline(
     host: Host, name: str, source: Path, ask: Callable[[], Secret], to: Path
-) -> Offline:
+) -> tuple[x509.Certificate, x509.Certificate, datetime]:
     """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase.
-    This works on any machine, without the mesh."""
+    This works on any machine, without the mesh. Returns leaf, root and the export's time."""
     store.refuse_existing(host, to, NEW_DIRECTORY)
     host.begin((True, "write", str(to), "certificate for a week, key and roots"))
     clockcheck.refuse_wrong_clock(host)
@@ -250,12 +243,7 @@ def issue_offline(
     )
     contents = credentials.render_files(trusted, leaf, key)
     host.files.rename(stage_directory(host, to, contents), to)
-    return Offline(
-        not_after=leaf.not_valid_after_utc,
-        generation=certs.generation_of(root.certificate),
-        root=certs.fingerprint(root.certificate),
-        exported=export.time,
-    )
+    return leaf, root.certificate, export.time
 
 
 def _choose_root(

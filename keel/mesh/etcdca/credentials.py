@@ -8,12 +8,11 @@ command runs as root, so it is stored in /etc/keel, where the channel cannot wri
 import hashlib
 import os
 from collections.abc import Container, Iterable, Mapping
-from datetime import datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 from typing import TypeVar, cast
 
 from cryptography import x509
-from msgspec import Struct
 from msgspec.structs import replace
 
 from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
@@ -41,20 +40,6 @@ MODE = 0o400
 COMMAND_SECONDS = 30.0
 MAX_COMMANDS = 3  # per pass, so that hanging commands leave time for the other steps
 RENEW_AFTER = timedelta(days=30)  # of a year, so the signer may be away for eleven months
-
-
-class ProgramCertificate(Struct, frozen=True, kw_only=True):
-    name: str
-    not_after: datetime
-    elsewhere: bool  # exported, so only the operator renews it
-
-
-def list_certificates(host: Host) -> tuple[ProgramCertificate, ...]:
-    return tuple(
-        ProgramCertificate(name=name, not_after=leaf.not_valid_after_utc, elsewhere=not note.owner)
-        for name, note in files.load_credentials(host).items()
-        if not note.revoked and (leaf := note.leaf) is not None
-    )
 
 
 def maintain(state: State) -> StepResult:

@@ -280,8 +280,7 @@ def _require_newest(state: State) -> Crl:
 
 
 def _is_due(state: State, crl: Crl, root: x509.Certificate) -> bool:
-    records = [entry.body for entry in state.node.roster.entries.values()]
-    if crl.number > max((r.number for r in records if isinstance(r, CrlRecord)), default=1):
+    if crl.number > max((body.number for body in state.node.roster.bodies(CrlRecord)), default=1):
         return True  # it is only on this disk, as the last release leaves it until its next pass
     now = state.host.clock.now()
     # A fast clock dated it, unless the root is not valid yet either: then ours is slow.

@@ -90,7 +90,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
         host.save(
             host.paths.signer_restored, Restored(since=now, heard=(previous,))
         )  # not to be waited for
-        signerstate.stage(host, structs.replace(state, time=now))
+        host.save(host.paths.signer_state, structs.replace(state, time=now))
         host.files.write(host.paths.signing, raw)
     _announce(host)
     return gone

@@ -110,7 +110,7 @@ def handle_hand_over(request: Request) -> HandOverAnswer:
         signerrecord.follow(host)  # the draft must build on the newest record
     with store.locked(host):
         raw = signerrecord.draft_takeover(host, store.require(host), state)
-        signerstate.stage(host, state)
+        host.save(host.paths.signer_state, state)
     return HandOverAnswer(record=raw)
 
 

@@ -79,10 +79,6 @@ def authorities(state: SignerState) -> tuple[certs.Authority, ...]:
     return tuple(filter(None, roots))
 
 
-def stage(host: Host, state: SignerState) -> None:
-    host.save(host.paths.signer_state, state)
-
-
 def install(host: Host) -> None:
     """Put the staged files, if any, in place. Hold the lock."""
     state = _load_staged(host)

@@ -64,11 +64,8 @@ def suspend_signing(host: Host) -> None:
 
 def load_claims(host: Host) -> dict[SigningKey, float]:
     """The members whose claims are ignored now, and since when."""
-    hint, now = (
-        store.load_hint(host, UnprovenClaims, host.paths.unproven_claims),
-        host.clock.monotonic(),
-    )
-    since = hint.since if hint else {}
+    hint = store.load_hint(host, UnprovenClaims, host.paths.unproven_claims)
+    since, now = hint.since if hint else {}, host.clock.monotonic()
     return {key: then for key, then in since.items() if 0 <= now - then < IGNORED_SECONDS}
 
 

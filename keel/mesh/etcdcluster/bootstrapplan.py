@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from keel.mesh.etcdstate import bootstraps
+from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, BootstrapMember
 from keel.outcome import Waiting
 from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import FormationId, MeshId, Nonce, SigningKey
@@ -21,18 +22,16 @@ class Candidate(Struct, frozen=True, kw_only=True):
     """A capable member with a valid grant that is in no cluster."""
 
     name: str
-    member: bootstraps.BootstrapMember
+    member: BootstrapMember
     answers: bool  # it answered this pass's probe
 
 
 class BootstrapView(Struct, frozen=True, kw_only=True):
     mesh: MeshId
-    signer: bootstraps.BootstrapMember
+    signer: BootstrapMember
     log: bootstraps.BootstrapLog
     candidates: tuple[Candidate, ...]  # the earliest granted first
-    joiner: bootstraps.BootstrapMember | None = (
-        None  # being admitted right now; counts as granted last
-    )
+    joiner: BootstrapMember | None = None  # being admitted right now; counts as granted last
     signer_ready: bool = True
     sees_leader: bool = False  # any member's etcd does
     change_pending: bool = False
@@ -41,7 +40,7 @@ class BootstrapView(Struct, frozen=True, kw_only=True):
 
 
 class StartBootstrap(Struct, frozen=True, kw_only=True):
-    members: tuple[bootstraps.BootstrapMember, ...]
+    members: tuple[BootstrapMember, ...]
 
 
 class AbandonBootstrap(Struct, frozen=True, kw_only=True):
@@ -100,7 +99,7 @@ def new_attempt(
     mesh: MeshId,
     formation: FormationId,
     nonce: Nonce,
-    members: tuple[bootstraps.BootstrapMember, ...],
+    members: tuple[BootstrapMember, ...],
     *,
     now: datetime,
 ) -> bootstraps.BootstrapAttempt:
@@ -147,12 +146,12 @@ def _choose(view: BootstrapView) -> Decision:
     if view.joiner is not None:
         ready = [node for node in ready if node.member.key != view.joiner.key]
         ready.append(Candidate(name="the one who joins", member=view.joiner, answers=True))
-    if 1 + len(ready) < bootstraps.BOOTSTRAP_SIZE:
+    if 1 + len(ready) < BOOTSTRAP_SIZE:
         return NoBootstrap(
-            why=f"{1 + len(ready)} of {bootstraps.BOOTSTRAP_SIZE} members are ready for a cluster"
+            why=f"{1 + len(ready)} of {BOOTSTRAP_SIZE} members are ready for a cluster"
         )
-    chosen = [node for node in ready if node.answers][: bootstraps.BOOTSTRAP_SIZE - 1]
-    if 1 + len(chosen) < bootstraps.BOOTSTRAP_SIZE:
+    chosen = [node for node in ready if node.answers][: BOOTSTRAP_SIZE - 1]
+    if 1 + len(chosen) < BOOTSTRAP_SIZE:
         silent = ", ".join(node.name for node in ready if not node.answers)
         return _waiting(silent, "a bootstrap takes those who answer now")
     return StartBootstrap(members=(view.signer, *(node.member for node in chosen)))

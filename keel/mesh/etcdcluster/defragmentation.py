@@ -38,19 +38,17 @@ class Database(Struct, frozen=True, kw_only=True):
     status: EtcdStatus
 
     @property
+    def size(self) -> int:
+        return self.status.db_size_bytes
+
+    @property
     def leads(self) -> bool:
         return self.status.leader == self.status.member_id
 
 
-class Freed(Struct, frozen=True, kw_only=True):
-    """The sizes of all members' databases together."""
-
-    before_bytes: int
-    after_bytes: int
-
-
-def defragment(host: Host, spec: Spec, node: Node) -> Freed:
-    """Defragment every member, and disarm a quota alarm once there is room."""
+def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
+    """Defragment every member, and disarm a quota alarm once there is room. Returns the total size
+    of the databases before and after."""
     before = require_healthy(host, node)
     _refuse_small_disks(host, node, before)
     leader = before[-1].address
@@ -70,21 +68,17 @@ def defragment(host: Host, spec: Spec, node: Node) -> Freed:
         _defragment(host, db.address, leader)
         host.console.say(f"{db.name} is done")
     after = require_healthy(host, node)
-    largest = max(after, key=lambda db: db.status.db_size_bytes)
-    if full and largest.status.db_size_bytes >= spec.etcd.quota_mb << 20:
+    largest = max(after, key=lambda db: db.size)
+    if full and largest.size >= spec.etcd.quota_mb << 20:
         raise Refused(
             "space-still-full",
-            f"the database of {largest.name} has {largest.status.db_size_bytes >> 20} MB all the"
-            " same",
+            f"the database of {largest.name} has {largest.size >> 20} MB all the same",
             "delete keys that nobody needs, or raise etcd.quota_mb in every member's spec; then run"
             " this again",
         )
     for member in full:
         host.etcd_at(leader).disarm(member, Alarm.FULL)
-    return Freed(
-        before_bytes=sum(db.status.db_size_bytes for db in before),
-        after_bytes=sum(db.status.db_size_bytes for db in after),
-    )
+    return sum(db.size for db in before), sum(db.size for db in after)
 
 
 def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:

@@ -31,7 +31,7 @@ PAUSE_SECONDS = 2.0
 def count_disk_age(state: State) -> StepResult:
     """The tend's step. It counts only while etcd serves, that is, after the guard has compared."""
     host, node = state.host, state.node
-    start = startguard.last_invocation(host)
+    start = loaded.invocation if (loaded := startguard.loaded_settings(host)) else ""
     counted = _counted_lately(host, start)
     if counted and _is_published(host, node):
         return nothing("counted within the hour")
@@ -66,15 +66,11 @@ def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
         probe, seconds = Probe(of_me=True), min(PROBE_SECONDS, deadline.remaining(host.clock))
         answers = rpc.poll(host, node, peers, probe, PROBE, ProbeAnswer, timeout_seconds=seconds)
         if answers:
-            if host.files.exists(
-                host.paths.catching_up
-            ):  # any member may have the record of a reset
+            if host.files.exists(host.paths.catching_up):  # any member may know of a reset
                 with contextlib.suppress(KeelError):
                     host.units.start(SYNC_UNIT)
             _refuse_ended(State(host), answers.values())
-            return max(
-                selfrecord.disk_age_in(node, peer.newest_of_you) for peer in answers.values()
-            )
+            return max(selfrecord.disk_age_in(node, got.newest_of_you) for got in answers.values())
         if not patient:
             break
         host.clock.sleep(PAUSE_SECONDS)

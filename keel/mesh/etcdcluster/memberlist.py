@@ -119,35 +119,25 @@ def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> Membe
 
 
 def add(host: Host, address: IPv6Address, others: Etcds, what: str) -> Members | Waiting:
-    return _change(
-        host,
-        others,
-        lambda api: api.add_learner(peer_url(address)),
-        lambda members: by_address(members, address) is not None,
-        what,
-    )
+    def is_listed(members: Members) -> bool:
+        return by_address(members, address) is not None
+
+    return _change(host, others, lambda api: api.add_learner(peer_url(address)), is_listed, what)
 
 
 def promote(host: Host, member_id: int, others: Etcds, what: str) -> Members | Waiting:
-    """Asks the leader, because a follower hides the reason for a refusal."""
-    return _change(
-        host,
-        others,
-        lambda api: api.promote(member_id),
-        lambda members: any(m.id == member_id and not m.learner for m in members),
-        what,
-        at_leader=True,
-    )
+    def votes(members: Members) -> bool:
+        return any(m.id == member_id and not m.learner for m in members)
+
+    # a follower would hide the reason for a refusal
+    return _change(host, others, lambda api: api.promote(member_id), votes, what, at_leader=True)
 
 
 def remove(host: Host, member_id: int, others: Etcds, what: str) -> Members | Waiting:
-    return _change(
-        host,
-        others,
-        lambda api: api.remove(member_id),
-        lambda members: all(m.id != member_id for m in members),
-        what,
-    )
+    def is_gone(members: Members) -> bool:
+        return all(m.id != member_id for m in members)
+
+    return _change(host, others, lambda api: api.remove(member_id), is_gone, what)
 
 
 def endpoints(answers: Answers) -> tuple[IPv6Address, ...]:

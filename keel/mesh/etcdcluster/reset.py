@@ -19,6 +19,7 @@ from keel.mesh.etcdcluster import memberlist, resetrecord
 from keel.mesh.etcdconf import localetcd, localstatus
 from keel.mesh.etcdmsg import Ask, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
+from keel.mesh.etcdmsg.savereceived import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member
 from keel.mesh.etcdstate.state import State
@@ -230,7 +231,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
         cluster = files.load_cluster(host)
         if cluster.formation == record.formation:
             return
-        new_cluster = savereceived.apply_reset(cluster, signed.record)
+        new_cluster = savereceived.apply_record(without_cluster(cluster), signed.record)
         if not etcdstate.matches(files.load_marker(host), new_cluster):
             host.units.stop(ETCD_UNIT)
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
@@ -254,7 +255,7 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
         salvage.make_data(host, saved.file, node.address, cluster_token(node.mesh, formation))
         raw = _ask_signer(host, node, formation)
         with store.locked(host):
-            savereceived.check_reset(host, node, raw)
+            savereceived.verify(State(host, node), without_cluster(files.load_cluster(host)), raw)
             begun = Reset(record=raw, revision=saved.revision + REVISION_BUMP, keys=saved.keys)
             host.save(host.paths.etcd_reset, begun)
     except KeelError:

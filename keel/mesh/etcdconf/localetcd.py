@@ -140,7 +140,7 @@ def issue_leaves(host: Host, node: Node) -> None:
         return Credential(leaf=leaf, chain=(issuer.certificate,), key=key)
 
     member, client = issue(etcdpki.member_leaf), issue(etcdpki.client_leaf)
-    number = numbered.newest_leaves(host) + 1  # reuses the number of a half-written pair
+    number = numbered.newest_complete(host, "leaf") + 1  # reuses the number of a half-written pair
     files.save_leaves(host, files.Leaves(number=number, member=member, client=client))
 
 

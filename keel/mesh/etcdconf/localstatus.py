@@ -28,7 +28,7 @@ class LocalStatus(Struct, frozen=True, kw_only=True):
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
     """With `listing`, the status includes the member list, read linearizably."""
-    if not numbered.newest_leaves(host):
+    if not numbered.newest_complete(host, "leaf"):
         return LocalStatus()
     etcd = host.etcd_at(LOCALHOST)
     try:

@@ -131,7 +131,7 @@ def was_guarded(host: Host, unit: UnitState) -> bool:
     """Whether the running etcd passed the guard; True also when none runs."""
     if not unit.main_pid:
         return True
-    loaded = _loaded(host)
+    loaded = loaded_settings(host)
     if loaded is not None and loaded.invocation == unit.invocation_id:
         return True
     # etcd may have restarted since `unit` was read
@@ -140,19 +140,14 @@ def was_guarded(host: Host, unit: UnitState) -> bool:
 
 def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
     """Whether etcd runs with outdated settings; `about_to_change`: they are about to change."""
-    loaded = _loaded(host)
+    loaded = loaded_settings(host)
     if loaded is None or host.units.state(ETCD_UNIT).active != "active":
         return False
     return about_to_change or loaded.settings != _settings_hash(host)
 
 
-def last_invocation(host: Host) -> str:
-    """The invocation ID of the last start that the guard allowed in this boot, else ""."""
-    loaded = _loaded(host)
-    return "" if loaded is None else loaded.invocation
-
-
-def _loaded(host: Host) -> Loaded | None:
+def loaded_settings(host: Host) -> Loaded | None:
+    """Of the last start that the guard allowed in this boot."""
     return store.load_hint(host, Loaded, host.paths.etcd_loaded)
 
 

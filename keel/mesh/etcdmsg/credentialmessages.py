@@ -7,7 +7,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel.mesh.etcdpki.certs import Serial
+from keel.mesh.etcdpki.certs import Serial, parse_certificate
 from keel.types import NodeName, SigningKey
 
 SIGN = "sign-credential"
@@ -35,6 +35,10 @@ class Program(Struct, frozen=True, kw_only=True):
     certificate: bytes
     in_use: bool  # the program is known to use this certificate
     owner: str | None = None  # None if the files were exported
+
+    @property
+    def not_after(self) -> datetime:
+        return parse_certificate(self.certificate).not_valid_after_utc
 
 
 class ProgramsAnswer(Struct, frozen=True, kw_only=True):

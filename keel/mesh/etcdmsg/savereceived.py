@@ -52,9 +52,8 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
     if crl is None or crl.number < checked.crl_number:
         host.files.write(host.paths.etcd_crl, grant.crl)
     host.files.write(host.paths.signer_statement, grant.holder)
-    host.files.write(
-        host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate)
-    )  # last: without it, all is redone
+    # last: without it, all is redone
+    host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate))
     return checked
 
 
@@ -62,7 +61,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     """Verify and store a cluster record, then update cluster.json. Hold the lock."""
     state = State(host, node)
     cluster = state.cluster
-    checked = _check(state, cluster, raw)
+    checked = verify(state, cluster, raw)
     if checked.again:
         if state.raw_record != raw:  # an older copy was restored
             host.files.write(host.paths.etcd_record, raw)
@@ -78,16 +77,6 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     replaced = checked.record.replaces if replacing or not formed else None
     host.save(host.paths.etcd_cluster, apply_record(cluster, raw, replaced, marker))
     return checked
-
-
-def check_reset(host: Host, node: Node, raw: bytes) -> None:
-    """Verify the record of a cluster that is to replace this member's current one."""
-    _check(State(host, node), _without_cluster(files.load_cluster(host)), raw)
-
-
-def apply_reset(cluster: Cluster, raw: bytes) -> Cluster:
-    """cluster.json after a reset, whose record check_reset has accepted."""
-    return apply_record(_without_cluster(cluster), raw)
 
 
 def apply_record(
@@ -106,11 +95,12 @@ def apply_record(
     )
 
 
-def _without_cluster(cluster: Cluster) -> Cluster:
+def without_cluster(cluster: Cluster) -> Cluster:
+    """What a reset's record is verified against and applied to."""
     return cluster if cluster.formation is None else etcdstate.give_up(cluster, cluster.formation)
 
 
-def _check(state: State, cluster: Cluster, raw: bytes) -> CheckedRecord:
+def verify(state: State, cluster: Cluster, raw: bytes) -> CheckedRecord:
     return check_record(
         raw,
         state.host.clock.now(),

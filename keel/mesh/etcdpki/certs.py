@@ -6,6 +6,8 @@ Parsers raise PkiRejected. They accept PEM only as keel writes it: anything else
 import functools
 import hashlib
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import StrEnum
 from ipaddress import IPv6Address
 from typing import NewType, TypeVar, cast
@@ -14,7 +16,12 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
 from cryptography.x509.oid import SignatureAlgorithmOID
 from msgspec import Struct
 
@@ -85,8 +92,7 @@ def new_key(entropy: Secret) -> Secret:
 def load_key(secret: Secret) -> PrivateKey:
     raw = secret.reveal()
     expected = "a key of keel's as PKCS #8 PEM"
-    if len(raw) > MAX_KEY_BYTES:
-        raise PkiRejected("key", got="too many bytes", expected=f"at most {MAX_KEY_BYTES}")
+    check_size("key", raw, MAX_KEY_BYTES)
     try:
         # Validating an RSA key takes 0.7 s, and keel made this one itself.
         key = serialization.load_pem_private_key(raw, None, unsafe_skip_rsa_key_validation=True)
@@ -125,28 +131,19 @@ def check_key(key: Secret, certificate: x509.Certificate) -> None:
 
 
 def public_key_hash(of: x509.Certificate | x509.CertificateSigningRequest) -> PublicKeyHash:
-    der = of.public_key().public_bytes(
-        Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-    )
+    der = of.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return PublicKeyHash(hashlib.sha256(der).hexdigest())
 
 
 @functools.lru_cache(maxsize=256)
 def parse_certificate(raw: bytes) -> x509.Certificate:
-    if len(raw) > MAX_CERTIFICATE_BYTES:
-        raise PkiRejected(
-            "certificate", got=f"{len(raw)} bytes", expected=f"at most {MAX_CERTIFICATE_BYTES}"
-        )
-    try:
+    check_size("certificate", raw, MAX_CERTIFICATE_BYTES)
+    with parsing("certificate", "one DER certificate"):
         certificate = x509.load_der_x509_certificate(raw)
         # The library parses lazily: make a bad field fail here, not where it is first used.
         _ = certificate.version, certificate.serial_number, certificate.subject, certificate.issuer
         _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         _ = certificate.signature_algorithm_oid, certificate.extensions, certificate.public_key()
-    except PARSE_ERRORS as error:
-        raise PkiRejected(
-            "certificate", got="bytes that do not parse", expected="one DER certificate"
-        ) from error
     return certificate
 
 
@@ -160,14 +157,9 @@ def pem(certificate: x509.Certificate) -> bytes:
 
 def parse_pem_certificates(raw: bytes, *, most: int) -> tuple[x509.Certificate, ...]:
     expected = f"1 to {most} whole certificates, in 64 columns with LF, and nothing else"
-    if len(raw) > most * 2 * MAX_CERTIFICATE_BYTES:
-        raise PkiRejected("pem", got=f"{len(raw)} bytes", expected=expected)
-    try:
+    check_size("pem", raw, most * 2 * MAX_CERTIFICATE_BYTES)
+    with parsing("pem", expected):
         ders = [der(certificate) for certificate in x509.load_pem_x509_certificates(raw)]
-    except PARSE_ERRORS as error:
-        raise PkiRejected(
-            "pem", got="no certificate, or a damaged one", expected=expected
-        ) from error
     certificates = tuple(map(parse_certificate, ders))
     if len(certificates) > most or b"".join(map(pem, certificates)) != raw:
         raise PkiRejected("pem", got="another spelling, or more than that", expected=expected)
@@ -263,3 +255,17 @@ def verify_root_signature(root: x509.Certificate, message: bytes, signature: byt
 
 def key_pem(key: PrivateKey) -> Secret:
     return Secret(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+
+
+@contextmanager
+def parsing(check: str, expected: str) -> Iterator[None]:
+    """Turn the library's errors into PkiRejected."""
+    try:
+        yield
+    except (*PARSE_ERRORS, x509.ExtensionNotFound) as error:
+        raise PkiRejected(check, got="bytes that do not parse", expected=expected) from error
+
+
+def check_size(check: str, raw: bytes, limit: int) -> None:
+    if len(raw) > limit:
+        raise PkiRejected(check, got=f"{len(raw)} bytes", expected=f"at most {limit}")

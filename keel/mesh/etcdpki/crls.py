@@ -85,14 +85,13 @@ def new_crl(root: Authority, revoked: Iterable[Revoked], *, number: int, now: da
 
 def read_crl(raw: bytes, roots: Sequence[x509.Certificate]) -> Crl:
     """Parse DER and verify that one of the roots signed it. Raises PkiRejected."""
-    if len(raw) > MAX_CRL_BYTES:
-        raise PkiRejected("crl-size", got=f"{len(raw)} bytes", expected=f"at most {MAX_CRL_BYTES}")
+    certs.check_size("crl-size", raw, MAX_CRL_BYTES)
     return _read(raw, tuple(roots))
 
 
 @functools.lru_cache(maxsize=4)  # a pass compares its copies of the CRL nine times
 def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
-    try:
+    with certs.parsing("crl-form", "one DER CRL"):
         crl = x509.load_der_x509_crl(raw)
         if not raw.endswith(b"\0" + crl.signature):
             # A BIT STRING with unused bits would be a second encoding of the same signature.
@@ -106,10 +105,6 @@ def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
             signer=certs.fingerprint(signer),
             revoked=tuple(_read_entry(entry) for entry in crl),
         )
-    except (*certs.PARSE_ERRORS, x509.ExtensionNotFound) as error:
-        raise PkiRejected(
-            "crl-form", got="bytes that do not parse", expected="one DER CRL"
-        ) from error
 
 
 def is_crl(raw: bytes) -> bool:

@@ -59,18 +59,11 @@ def new_request(key: Secret, address: IPv6Address) -> bytes:
 
 
 def check_request(raw: bytes) -> Request:
-    if len(raw) > MAX_REQUEST_BYTES:
-        raise PkiRejected(
-            "request-size", got=f"{len(raw)} bytes", expected=f"at most {MAX_REQUEST_BYTES}"
-        )
-    try:
+    certs.check_size("request-size", raw, MAX_REQUEST_BYTES)
+    with certs.parsing("request-form", "a DER certificate request"):
         request = x509.load_der_x509_csr(raw)
         public = request.public_key()
         algorithm = request.signature_algorithm_oid
-    except certs.PARSE_ERRORS as error:
-        raise PkiRejected(
-            "request-form", got="bytes that do not parse", expected="a DER certificate request"
-        ) from error
     kind = certs.key_algorithm(public)
     if not isinstance(public, PublicKey) or kind is None:
         raise PkiRejected("request-key", got="another kind of key", expected="P-256 or RSA 4096")

@@ -175,7 +175,7 @@ def _load_granted(host: Host, kind: str) -> tuple[int, Authority] | None:
 
 
 def load_leaves(host: Host) -> Leaves | None:
-    number = numbered.newest_leaves(host)
+    number = numbered.newest_complete(host, "leaf")
     if not number:
         return None
     return Leaves(
@@ -251,14 +251,11 @@ def load_failures(host: Host) -> Failures:
 
 
 def load_disk_age(host: Host) -> Lived:
-    age = host.load(Lived, host.paths.disk_age)
-    if (
-        age is None
-        and load_cluster(host).stage is Stage.FORMED
-        and store.require(host).published_age
-    ):
+    if age := host.load(Lived, host.paths.disk_age):
+        return age
+    if load_cluster(host).stage is Stage.FORMED and store.require(host).published_age:
         raise StateCorrupt(host.paths.disk_age, "missing, though the others were told its count")
-    return age or Lived()
+    return Lived()
 
 
 def load_marker(host: Host) -> Marker | None:

@@ -19,10 +19,9 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
     learner: bool
 
     def __post_init__(self) -> None:
-        if any(not 0 <= number < 2**64 for number in (self.member_id, self.leader)):
-            raise ValueError("an ID of etcd's has 64 bits")
-        if any(not 0 <= number < 2**64 for number in (self.commit, self.applied)):
-            raise ValueError("an index of etcd's has 64 bits")
+        numbers = self.member_id, self.leader, self.commit, self.applied
+        if any(not 0 <= number < 2**64 for number in numbers):
+            raise ValueError("an ID or an index of etcd's has 64 bits")
 
 
 class PendingLearner(Struct, frozen=True, kw_only=True):

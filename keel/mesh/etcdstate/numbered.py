@@ -14,10 +14,6 @@ REQUIRED_FILES = {
 }
 
 
-def newest_leaves(host: Host) -> int:
-    return newest_complete(host, "leaf")
-
-
 def newest_complete(host: Host, kind: str) -> int:
     """The highest number whose directory has all its files, or 0."""
     for number in range(newest(host, kind), 0, -1):

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from keel.errors import PkiRejected, StateCorrupt
 from keel.mesh.etcdpki import crls
@@ -25,18 +25,8 @@ from keel.types import SigningKey
 T = TypeVar("T")
 
 
-class _Loaded(Generic[T]):
-    """A cached_property whose value is `load(state.host)`."""
-
-    def __init__(self, load: Callable[[Host], T]) -> None:
-        self._load = load
-
-    def __set_name__(self, owner: type, name: str) -> None:
-        self._name = name
-
-    def __get__(self, state: State, owner: type) -> T:
-        value = vars(state)[self._name] = self._load(state.host)
-        return value
+def _loaded(load: Callable[[Host], T]) -> cached_property[T]:
+    return cached_property(lambda state: load(state.host))
 
 
 class State:
@@ -51,25 +41,25 @@ class State:
         if spec is not None:
             vars(self)["spec"] = spec
 
-    node = _Loaded(store.require)
-    spec = _Loaded(specfile.load)
-    highest_time = _Loaded(clockcheck.load_highest_time)
-    clock_is_off = _Loaded(clockcheck.clock_is_off)
+    node = _loaded(store.require)
+    spec = _loaded(specfile.load)
+    highest_time = _loaded(clockcheck.load_highest_time)
+    clock_is_off = _loaded(clockcheck.clock_is_off)
 
-    cluster = _Loaded(files.load_cluster)
-    raw_record = _Loaded(files.load_record)
-    queue = _Loaded(files.load_queue)
+    cluster = _loaded(files.load_cluster)
+    raw_record = _loaded(files.load_record)
+    queue = _loaded(files.load_queue)
 
-    roots = _Loaded(files.load_roots)
-    raw_crl = _Loaded(files.read_crl)
-    intermediate = _Loaded(files.load_intermediate)
-    leaves = _Loaded(files.load_leaves)
-    server = _Loaded(files.load_server)
+    roots = _loaded(files.load_roots)
+    raw_crl = _loaded(files.read_crl)
+    intermediate = _loaded(files.load_intermediate)
+    leaves = _loaded(files.load_leaves)
+    server = _loaded(files.load_server)
 
-    statement = _Loaded(files.load_statement)
-    signing_record = _Loaded(files.load_signing_record)
-    ledger = _Loaded(files.load_ledger)
-    bootstrap_log = _Loaded(files.load_bootstrap_log)
+    statement = _loaded(files.load_statement)
+    signing_record = _loaded(files.load_signing_record)
+    ledger = _loaded(files.load_ledger)
+    bootstrap_log = _loaded(files.load_bootstrap_log)
 
     @cached_property
     def crl(self) -> crls.Crl | None:

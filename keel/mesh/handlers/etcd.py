@@ -29,6 +29,7 @@ from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import measure
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer
+from keel.mesh.etcdmsg.credentialmessages import RevokeCredential, SignCredential
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
@@ -52,18 +53,12 @@ def kinds() -> Mapping[str, Handler]:
         enrol.ENROLL: Handler(etcdmsg.Enroll, _enroll, STARTS_PASS),
         enrol.GRANT: Handler(etcdmsg.TakeGrant, _store_grant, STARTS_PASS),
         bootstrap.GIVE_UP: Handler(etcdmsg.GiveUp, _give_up, SLOW),
-        stalesigner.TELL: Handler(
-            etcdmsg.Tell, lambda request: signercatchup.own_evidence(request.host)
-        ),
+        stalesigner.TELL: Handler(etcdmsg.Tell, lambda req: signercatchup.own_evidence(req.host)),
         RESTART: Handler(Ask, restart.answer),
         signermove.HAND_OVER: Handler(signermove.HandOver, signermove.handle_hand_over),
         signermove.SIGN_ON: Handler(signermove.SignOn, signermove.handle_sign_on, STARTS_PASS),
-        credentialmessages.SIGN: Handler(
-            credentialmessages.SignCredential, _credentials, STARTS_PASS
-        ),
-        credentialmessages.REVOKE: Handler(
-            credentialmessages.RevokeCredential, _credentials, STARTS_PASS
-        ),
+        credentialmessages.SIGN: Handler(SignCredential, _credentials, STARTS_PASS),
+        credentialmessages.REVOKE: Handler(RevokeCredential, _credentials, STARTS_PASS),
         credentialmessages.LIST: Handler(Ask, _credentials),
         credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
         ROTATION: Handler(Ask, member.answer),

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from keel import codec
-from keel.errors import BadValue, StateCorrupt
-from keel.mesh.invite.invitestate import MAX_RECORD_BYTES, InviteState
+from keel.errors import StateCorrupt
+from keel.mesh.invite.invitestate import InviteState
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.node.store import read_all
 from keel.ports import Host
@@ -29,11 +29,8 @@ def save_invite(host: Host, invite: InviteState) -> None:
 
 
 def _parse(path: Path, raw: bytes) -> InviteState:
-    try:
-        invite = codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)
-    except BadValue as error:
-        raise StateCorrupt(path, error.summary()) from error
-    if path.name != f"{invite.invite}.json":
+    invite = codec.read_state(InviteState, path, raw)
+    if invite is None or path.name != f"{invite.invite}.json":
         raise StateCorrupt(path, "not the invite that its name says")
     return invite
 

@@ -25,7 +25,6 @@ from keel.types import Capability, Endpoint, InviteId, MeshId, NodeName, Secret,
 LIFE = timedelta(hours=24)
 REMEMBERED = timedelta(hours=24)  # I3
 MAX_OPEN = 16
-MAX_RECORD_BYTES = 256 << 10
 
 
 class Phase(StrEnum):

@@ -209,9 +209,7 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     """Close the invites that expired, delete those that are due, and return the rest. Hold the
     lock."""
     invites, now = files.load_invites(host), host.clock.now()
-    expired = [
-        state for state in invites if state.phase in invitestate.OPEN and now >= state.expires
-    ]
+    expired = [i for i in invites if i.phase in invitestate.OPEN and now >= i.expires]
     if expired and _clock_is_sure(host, node):
         for state in expired:
             closed = replace(state, phase=Phase.EXPIRED, closed=state.expires)

@@ -70,7 +70,8 @@ def join(
         if before is not None:
             _bring_up(host, spec, before)
             if joined := _confirm_again(host, before, token, pending):
-                return Done(value=joined, changed=_changed(before) if pending else ())
+                changed = (f"member/{before.address} joined",) if pending else ()
+                return Done(value=joined, changed=changed)
         if before is None and pending and pending.invite == token.invite and pending.admitted:
             admitted = pending.admitted
         else:
@@ -80,16 +81,12 @@ def join(
         prepare(node, admitted.etcd)
         deadline = Deadline.after(host.clock, CONFIRM_SECONDS)
         joined = confirm(host, token.inviter, admitted.etcd, deadline=deadline)
-        return Done(value=joined, changed=_changed(node))
+        return Done(value=joined, changed=(f"member/{node.address} joined",))
 
 
 def locked(host: Host) -> AbstractContextManager[None]:
     """Held throughout a join: another join, or a leave, would take its interface away."""
     return host.locks.hold(host.paths.join_lock, what="a join of this node")
-
-
-def _changed(node: Node) -> tuple[str, ...]:
-    return (f"member/{node.address} joined",)
 
 
 def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadline) -> Joined:
@@ -172,7 +169,8 @@ def _first_contact(
     except KeelError as error:
         _undo_first_contact(host, spec)
         if before is not None and error.rule == KEY_REMOVED:
-            removed.note(host)
+            with store.locked(host):
+                host.files.write(host.paths.told_removed, b"")
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
     with store.locked(host):

@@ -15,7 +15,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removalpolicy
 from keel.mesh.membership import recordbuilder
 from keel.mesh.membership.members import Member
-from keel.mesh.node import specfile, store, units
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commitconfirm, firewall
 from keel.outcome import Done
@@ -31,17 +31,12 @@ class Left(Struct, frozen=True, kw_only=True):
     root: Path | None
 
 
-def own_name(host: Host) -> str:
-    """The name for the operator to type. Refuses first, so that nobody is asked in vain."""
-    return _check_may_leave(host).name
-
-
 def leave(
     host: Host, spec: Spec, *, typed: str | None = None, consent: Override | None = None
 ) -> Done[Left]:
     """A `consent` needs this node's name in `typed`."""
     with joiner.locked(host):
-        node = _check_may_leave(host)
+        node = check_may_leave(host)
         _check_quorum(host, node, typed, consent)
         me, others = node.me, _to_tell(node)
         names, in_cluster = ", ".join(peer.display for peer in others), _is_in_cluster(host)
@@ -73,14 +68,14 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
         host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
         host.machine.unbound_tcp()
         host.files.remove(host.paths.textfile)
-        specfile.delete_cache(host)
+        host.files.remove(host.paths.spec_cache)
         _move_aside(host, node)
         host.installation.clear()
     left = Left(told=told, not_told=not_told, root=_find_root_keys(host, node))
     return Done(value=left, changed=(f"member/{node.address} left",))
 
 
-def _check_may_leave(host: Host) -> Node:
+def check_may_leave(host: Host) -> Node:
     with commitconfirm.changing(host) as node:
         if not node.is_removed and store.others(node) and State(host).authority is not None:
             raise Refused(

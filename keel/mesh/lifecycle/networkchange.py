@@ -1,5 +1,7 @@
 """`keel network confirm` and `keel mesh up`."""
 
+import math
+
 from keel.mesh.channel import catchup
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import remove
@@ -37,7 +39,8 @@ def mesh_up(host: Host, spec: Spec) -> None:
         if host.wireguard.show(spec.network.wireguard.interface) is None:
             catchup.mark_behind(host)
         commitconfirm.apply_state(host, spec)
-        lastpass.note_boot(host)
+        if lastpass.age(host, host.paths.tended) == math.inf:
+            lastpass.note_tend(host)  # a container's monotonic clock does not start at zero
 
 
 def plan_mesh_up(host: Host, spec: Spec) -> Plan:

@@ -13,16 +13,16 @@ from keel.ports import Host
 from keel.spec.model import Spec
 
 
-def listing(host: Host) -> tuple[tuple[str, str, str], ...]:
+def listing(host: Host) -> list[dict[str, str]]:
     """Each other member's name, address, and `operator`, `joined`, `none` or `blocked`."""
     node = store.require(host)
     origins = {root.key: root.origin.value for root in node.trust.roots}
     origins |= {block.key: "blocked" for block in node.trust.blocks}
-    return tuple(
-        (member.display, member.address.compressed, origins.get(member.key, "none"))
-        for member in sorted(node.view.members, key=lambda peer: (peer.display, peer.address))
-        if member.key != node.key
-    )
+    return [
+        {"name": peer.display, "address": str(peer.address), "root": origins.get(peer.key, "none")}
+        for peer in sorted(node.view.members, key=lambda peer: (peer.display, peer.address))
+        if peer.key != node.key
+    ]
 
 
 def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:

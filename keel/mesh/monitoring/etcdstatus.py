@@ -14,6 +14,7 @@ from keel.mesh.etcdcluster import diskage, memberlist, memberplace, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
+from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import signer_member, signer_of
@@ -22,7 +23,8 @@ from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import signerview
 from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node, others
-from keel.mesh.rotation import laststatus
+from keel.mesh.rotation.member import load_summary
+from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import Waiting
 from keel.ports import Host, UnitState, etcdids
 from keel.ports.etcd import EtcdStatus
@@ -85,9 +87,9 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     successor: str | None = None
     """The signer's name, on a former signer that still has the root's key."""
     root_unexported: bool = False
-    rotation: laststatus.RotationSummary | None = None
+    rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
-    programs: tuple[credentials.ProgramCertificate, ...] = ()
+    programs: tuple[Program, ...] = ()
     crl_number: int = 0
     crl_next_update: datetime | None = None
     status: EtcdStatus | None = None
@@ -204,9 +206,9 @@ def _collect(
         lost_signer=lost,
         successor=signer_name if moved and host.files.names(host.paths.roots) else None,
         root_unexported=stage is Stage.FORMED and signerexport.is_overdue(state),
-        rotation=laststatus.load(host),
+        rotation=load_summary(host),
         certificates=tuple(certificates(state)),
-        programs=credentials.list_certificates(host),
+        programs=credentials.report_programs(host).programs,
         crl_number=crl.number if crl else 0,
         crl_next_update=crl.next_update if crl else None,
         status=local.status,

@@ -20,7 +20,7 @@ from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warningcatalog import ALARMS, Warning, of_failure, warn
 from keel.mesh.node import clockskew
 from keel.mesh.rotation import phases
-from keel.mesh.rotation.laststatus import RotationSummary
+from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import Waiting
 from keel.ports.etcderrors import NAMELESS, Alarm, alarm_in
 from keel.ports.etcdids import PEER_PORT, id_text
@@ -252,7 +252,7 @@ def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
             yield warn("certificate-ends", subject=kind, detail=ends, remedy=remedy)
     for program in etcd.programs:
         if program.not_after - now < PROGRAM_SOON:
-            code = "credential-ends" if program.elsewhere else "certificate-ends"
+            code = "certificate-ends" if program.owner else "credential-ends"
             yield warn(code, subject=program.name, detail=codec.format_time(program.not_after))
 
 

@@ -133,8 +133,8 @@ def _local_warnings(
 ) -> Iterator[Warning]:
     """The warnings that follow from this node's files alone."""
     yield from exposed_directories(host)
-    for damaged in setaside.list_damaged(host):
-        yield warn("state-damaged", subject=damaged.path, detail=damaged.became)
+    for path, became in setaside.list_damaged(host):
+        yield warn("state-damaged", subject=path, detail=became)
     if failure := lastpass.failed_sync(host):
         text, remedy = failure
         yield warn("sync-failed", detail=text, remedy=remedy)

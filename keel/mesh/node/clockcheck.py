@@ -3,14 +3,11 @@
 from collections.abc import Iterable
 from datetime import datetime
 
-from msgspec import Struct
-
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.node import clockskew, store
 from keel.mesh.node.clockskew import ACCEPT, SET_RIGHT, HighestTime, Offsets, Verdict
 from keel.mesh.node.store import Node, others
-from keel.outcome import Done
 from keel.ports import Host
 
 UNCONFIRMED = (
@@ -18,44 +15,22 @@ UNCONFIRMED = (
 )
 
 
-class ClockReport(Struct, frozen=True, kw_only=True):
-    """For `keel mesh doctor`. `why` and `remedy` are also set for a clock that nobody confirms."""
-
-    now: datetime
-    highest: datetime | None
-    judged: Verdict
-    synchronized: bool
-    why: str
-    remedy: str
+def explain_clock(host: Host, verdict: Verdict) -> tuple[str, str]:
+    """What is wrong and its remedy, also for a clock that nobody confirms. Asks NTP."""
+    if not verdict.off and clock_is_unconfirmed(host, store.require(host)):
+        return UNCONFIRMED, ACCEPT
+    return verdict.why, verdict.remedy
 
 
-def inspect_clock(host: Host) -> ClockReport:
-    """Asks NTP. The members' times are those of the last sync."""
-    node = store.require(host)
-    highest = load_highest_time(host)
-    verdict = judge_clock(host)
-    why, remedy = verdict.why, verdict.remedy
-    if not why and clock_is_unconfirmed(host, node):
-        why, remedy = UNCONFIRMED, ACCEPT
-    return ClockReport(
-        now=host.clock.now(),
-        highest=highest.time if highest else None,
-        judged=verdict,
-        synchronized=host.machine.clock_synchronized(),
-        why=why,
-        remedy=remedy,
-    )
-
-
-def accept_clock(host: Host) -> Done[ClockReport]:
+def accept_clock(host: Host) -> datetime:
     """Take the operator's word that the clock is right, unless most members contradict it."""
-    report = inspect_clock(host)
-    if report.remedy == SET_RIGHT:
-        raise Refused("clock-contradicted", report.why, SET_RIGHT)
-    now = codec.time_text(report.now)
-    host.begin((True, "accept-clock", now, "from here on no time before it is believed"))
-    save_highest_time(host, report.now)
-    return Done(value=inspect_clock(host), changed=(f"clock {now} accepted",))
+    verdict, now = judge_clock(host), host.clock.now()
+    if verdict.remedy == SET_RIGHT:
+        raise Refused("clock-contradicted", verdict.why, SET_RIGHT)
+    why = "from here on no time before it is believed"
+    host.begin((True, "accept-clock", codec.time_text(now), why))
+    save_highest_time(host, now)
+    return now
 
 
 def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> None:

@@ -20,12 +20,6 @@ def note_tend(host: Host) -> None:
     stamp(host, host.paths.tended)
 
 
-def note_boot(host: Host) -> None:
-    """A boot counts as a tend, since a container's monotonic clock does not start at zero."""
-    if age(host, host.paths.tended) == math.inf:
-        note_tend(host)
-
-
 def silent_seconds(host: Host) -> int | None:
     """The time since the last tend, if the next is overdue."""
     seconds = seconds_since_tend(host)

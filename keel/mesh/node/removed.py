@@ -5,7 +5,6 @@ again. That is no proof, so it is forgotten as soon as a member exchanges roster
 """
 
 from keel.errors import Refused
-from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 
@@ -24,8 +23,3 @@ def refusal(host: Host) -> Refused:
         f"`keel mesh leave` here moves its keys and state below /var/lib/keel/left and deletes"
         f" nothing{key}; then it can join with a new invite",
     )
-
-
-def note(host: Host) -> None:
-    with store.locked(host):
-        host.files.write(host.paths.told_removed, b"")

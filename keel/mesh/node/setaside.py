@@ -1,18 +1,12 @@
 """/var/lib/keel/damaged: state files that could not be read, each with a note for the operator."""
 
+from collections.abc import Iterator
 from pathlib import Path
-
-from msgspec import Struct
 
 from keel.errors import StateCorrupt
 from keel.ports import Host
 
 NOTE = ".note"
-
-
-class SetAside(Struct, frozen=True, kw_only=True):
-    path: str
-    became: str
 
 
 def set_aside(host: Host, path: Path, *, became: str, instead: bytes | None) -> None:
@@ -40,12 +34,10 @@ def readable(host: Host, path: Path) -> bytes | None:
         return None
 
 
-def list_damaged(host: Host) -> tuple[SetAside, ...]:
-    notes = [name for name in host.files.names(host.paths.damaged) if name.endswith(NOTE)]
-    return tuple(_read_note(host, host.paths.damaged / name) for name in notes)
-
-
-def _read_note(host: Host, note: Path) -> SetAside:
-    text = (readable(host, note) or b"").decode(errors="replace")
-    path, _, became = text.strip().partition("\n")
-    return SetAside(path=path or str(note), became=became or "its note cannot be read either")
+def list_damaged(host: Host) -> Iterator[tuple[str, str]]:
+    """Each file's former path, and what became of it."""
+    for note in (host.paths.damaged / name for name in host.files.names(host.paths.damaged)):
+        if note.suffix == NOTE:
+            text = (readable(host, note) or b"").decode(errors="replace")
+            path, _, became = text.strip().partition("\n")
+            yield path or str(note), became or "its note cannot be read either"

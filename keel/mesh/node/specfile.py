@@ -79,16 +79,11 @@ def update_cache(host: Host) -> None:
             return
         read_strict(host)
         if raw is None:
-            return delete_cache(host)
+            return host.files.remove(host.paths.spec_cache)  # it may have a secret
         from keel.spec import yamltext  # slow to load
 
-        cached = CachedSpec(hash=_hash(raw), values=yamltext.load(raw))
+        cached = CachedSpec(hash=hashlib.sha256(raw).hexdigest(), values=yamltext.load(raw))
         store.save_hint(host, host.paths.spec_cache, cached)
-
-
-def delete_cache(host: Host) -> None:
-    """Delete the cache, which may have a secret that the spec no longer has."""
-    host.files.remove(host.paths.spec_cache)
 
 
 def cached_monitor(host: Host) -> Monitor:
@@ -97,15 +92,11 @@ def cached_monitor(host: Host) -> Monitor:
 
 def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
     """The cached spec, if it is still valid, and is that of `raw` where that is given."""
-    with contextlib.suppress(SpecError, StateCorrupt):
+    with contextlib.suppress(SpecError):
         cached = store.load_hint(host, CachedSpec, host.paths.spec_cache)
-        if cached is not None and (raw is None or cached.hash == _hash(raw)):
+        if cached is not None and (raw is None or cached.hash == hashlib.sha256(raw).hexdigest()):
             return parse.spec_of(cached.values)
     return None
-
-
-def _hash(raw: bytes) -> str:
-    return hashlib.sha256(raw).hexdigest()
 
 
 def set_etcd(host: Host, state: Overlay) -> bool:

@@ -267,10 +267,9 @@ def save_hint(host: Host, path: Path, content: object) -> None:
 
 def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
     """A damaged hint counts as missing."""
-    raw = host.files.read(path)
     try:
-        return None if raw is None else codec.loads(cls, raw, max_bytes=len(raw), strict=False)
-    except BadValue:
+        return host.load(cls, path)
+    except StateCorrupt:
         return None
 
 

@@ -7,10 +7,7 @@ from msgspec import Struct
 
 from keel import unitnames
 from keel.errors import ProcFailed
-from keel.mesh.membership.records import CRL, REMOVAL, RESET, SIGNING, VOTE
-from keel.mesh.membership.roster import Merged
 from keel.mesh.node import lastpass
-from keel.mesh.node.store import Node
 from keel.ports import CHANNEL_PORT, Host, UnitState
 
 
@@ -96,13 +93,6 @@ def kick_sync(host: Host) -> None:
 def kick_tend(host: Host) -> None:
     """Run a tend now. If one is running, systemd starts no second: then the fast timer does."""
     host.units.start(unitnames.TEND_UNIT, unitnames.FAST_TIMER, block=False)
-
-
-def wake_tend(host: Host, node: Node, merged: Merged) -> None:
-    """Records that take away access, or reset the cluster, must not wait for the timer."""
-    urgent = (CRL, REMOVAL, RESET, SIGNING, VOTE)
-    if any(node.roster.entries[record].kind in urgent for record in merged.added):
-        kick_tend(host)
 
 
 def stop_units(host: Host) -> None:

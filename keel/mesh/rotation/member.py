@@ -22,7 +22,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.rotation import laststatus
+from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
 
@@ -66,9 +66,13 @@ def progress(host: Host) -> RotationAnswer:
     return report or RotationAnswer(epoch=0, why="it has not looked yet")
 
 
+def load_summary(host: Host) -> RotationSummary | None:
+    return store.load_hint(host, RotationSummary, host.paths.rotation_seen)
+
+
 def answer(request: Request) -> RotationAnswer:
     """Handle `rotation`."""
-    if laststatus.load(request.host) is not None:  # on the signer, during a rotation
+    if load_summary(request.host) is not None:  # on the signer, during a rotation
         units.kick_tend(request.host)
     return verify_progress(request.host, request.node)
 

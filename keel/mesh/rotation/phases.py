@@ -3,6 +3,7 @@
 Each step waits for all of etcd's members. Only the operator drops the old root or rolls back.
 """
 
+from datetime import datetime
 from enum import StrEnum
 
 from msgspec import Struct
@@ -33,6 +34,15 @@ class RotationStatus(Struct, frozen=True, kw_only=True):
     record: SigningRecord | None = None  # None before the first rotation
     action: Action | None = None  # the signer's next step, if it is due
     waiting: tuple[Waiting, ...] = ()
+
+
+class RotationSummary(Struct, frozen=True, kw_only=True):
+    """/run/keel/rotation-seen.json: an open rotation as of the signer's last pass. The file also
+    keeps it open until its last step, even if no old key is left."""
+
+    phase: Phase
+    since: datetime  # the time of the signing record
+    waits_for: tuple[str, ...] = ()
 
 
 def assess(

@@ -26,7 +26,7 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.rotation import laststatus, member, phases
+from keel.mesh.rotation import member, phases
 from keel.mesh.rotation.phases import Action, Phase, RotationStatus
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
@@ -74,7 +74,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
 
 def _is_open(host: Host, record: SigningRecord) -> bool:
     both_trusted = len(record.roots) > 1
-    return bool(both_trusted or _retired_keys(host, record) or laststatus.load(host))
+    return bool(both_trusted or _retired_keys(host, record) or member.load_summary(host))
 
 
 def is_at_rest(status: RotationStatus) -> bool:
@@ -93,9 +93,12 @@ def advance(state: State) -> StepResult:
         return nothing(Phase.IDLE.value)
     status = fetch_status(host, state.node)
     record = status.record
-    if record is not None:
-        laststatus.save(host, status, record.time)
-    if record is None or status.phase in (Phase.IDLE, Phase.SWITCHED):
+    if record is None or status.phase is Phase.IDLE:
+        return nothing(status.phase.value)
+    names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
+    summary = phases.RotationSummary(phase=status.phase, since=record.time, waits_for=names)
+    store.save_hint(host, host.paths.rotation_seen, summary)
+    if status.phase is Phase.SWITCHED:
         return nothing(status.phase.value)
     if status.action is None:
         return waits(*status.waiting, is_open=host.clock.now() - record.time < FAST_RETRY_FOR)

@@ -6,21 +6,15 @@ a change that has none. One whose file cannot be read is undone like any other.
 """
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 
 from keel import codec
 from keel.errors import KeelError, ProcFailed, Refused, StateCorrupt
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.members import list_names
 from keel.mesh.membership.truststore import is_blocked
 from keel.mesh.node import netsettings, pendingchange, selfrecord, store
-from keel.mesh.node.pendingchange import (
-    Change,
-    PeerRemoval,
-    PendingChange,
-    SettingsChange,
-    settings_of,
-)
+from keel.mesh.node.pendingchange import Change, PeerRemoval, PendingChange, SettingsChange
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done, Incomplete, Plan
@@ -79,7 +73,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
     subject = wanted.subject if isinstance(wanted, PeerRemoval) else None
     others = [member for member in store.others(node) if member.key != subject]
     if others:
-        host.console.waiting(f"asking {_names(others)} for an answer before the change")
+        host.console.waiting(f"asking {list_names(others)} for an answer before the change")
     witnesses = broadcast.answered(broadcast.ping(host, node, others, full=True))
     with changing(host) as node:
         pending = pendingchange.begin(
@@ -106,7 +100,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
 
 def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
     deadline = Deadline.after(host.clock, LAST_PING_SECONDS)
-    silent: list[Member] = []
+    silent = "nobody"
     while not deadline.passed(host.clock):
         node = store.require(host)
         asked = [member for member in node.view.members if member.key in pending.witnesses]
@@ -114,16 +108,16 @@ def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
         if pendingchange.suffices(pending, [member.key for member in answers]):
             return
         require_pending(host, pending)  # the operator may have ended it meanwhile
-        silent = [member for member in asked if member not in answers]
+        silent = list_names(member for member in asked if member not in answers) or "nobody"
         host.console.waiting(
-            f"waiting for {_names(silent)} to answer: {len(answers)} of {len(asked)} did,"
+            f"waiting for {silent} to answer: {len(answers)} of {len(asked)} did,"
             f" {deadline.remaining(host.clock):.0f} s left"
         )
         host.clock.sleep(1.0)
     undo(host, spec)
     raise Refused(
         "window-unconfirmed",
-        f"{pendingchange.describe(pending)} was undone: {_names(silent)} did not answer after it",
+        f"{pendingchange.describe(pending)} was undone: {silent} did not answer after it",
         "see in `keel mesh status` that the network is as before, and why they did not answer",
     )
 
@@ -189,7 +183,8 @@ def apply_state(host: Host, spec: Spec) -> Node:
 
 def change_settings(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
     """Change to the spec's port, MTU and endpoints. Incomplete if the operator has to confirm."""
-    before, after = settings_of(netsettings.in_force(host, spec)), settings_of(spec)
+    before = pendingchange.settings_of(netsettings.in_force(host, spec))
+    after = pendingchange.settings_of(spec)
     pending = change(host, spec, lambda _: SettingsChange(before=before, after=after))
     if isinstance(pending, Incomplete):
         return pending
@@ -201,14 +196,10 @@ def change_settings(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
 def _undo(host: Host, spec: Spec) -> str | None:
     what = _describe_pending(host)
     if store.change_is_pending(host):
-        _end(host, spec)
+        host.files.remove(host.paths.pending_change)
+        apply_state(host, spec)
+        host.units.unschedule(UNDO_UNIT)
     return what
-
-
-def _end(host: Host, spec: Spec) -> None:
-    host.files.remove(host.paths.pending_change)
-    apply_state(host, spec)
-    host.units.unschedule(UNDO_UNIT)
 
 
 def _describe_pending(host: Host) -> str | None:
@@ -231,7 +222,3 @@ def _is_committed(host: Host, change: Change) -> bool:
 
 def _is_abandoned(host: Host) -> bool:
     return store.change_is_pending(host) and not host.units.scheduled(UNDO_UNIT)
-
-
-def _names(members: Sequence[Member]) -> str:
-    return list_names(members) or "nobody"

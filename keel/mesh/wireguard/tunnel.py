@@ -10,6 +10,7 @@ from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import InviteState, claimed_members
 from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import CRL, REMOVAL, RESET, SIGNING, VOTE
 from keel.mesh.node import netsettings, pendingchange, selfrecord, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import firewall, wgconf
@@ -19,6 +20,7 @@ from keel.spec.model import Spec, TcpBound
 from keel.types import Endpoint, RecordHash, SigningKey, WgKey
 
 Invites = tuple[InviteState, ...]
+URGENT = (CRL, REMOVAL, RESET, SIGNING, VOTE)  # these take away access, and wait for no timer
 
 
 def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None) -> WgDevice:
@@ -167,5 +169,6 @@ def merge_records(
             units.kick_sync(host)
         elif merged.added:
             update_peers(host, spec, node)
-    units.wake_tend(host, node, merged)
+    if any(node.roster.entries[record].kind in URGENT for record in merged.added):
+        units.kick_tend(host)
     return node, merged.added

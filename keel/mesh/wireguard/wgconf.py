@@ -18,14 +18,6 @@ FULL_PACKET = MIN_MTU + 80  # on the underlay, with the headers of WireGuard, UD
 _NONE = "(none)"
 
 
-class Dump(Struct, frozen=True, kw_only=True):
-    """`wg show NAME dump` without the private key, which is dropped while parsing."""
-
-    key: WgKey | None
-    port: int
-    peers: tuple[WgPeerState, ...]
-
-
 class LinkFacts(Struct, frozen=True, kw_only=True):
     mtu: int
     up: bool
@@ -37,14 +29,12 @@ Change = WgPeer | WgKey
 """A peer to set (an endpoint of None keeps the present one), or the key of a peer to remove."""
 
 
-def parse_dump(text: str) -> Dump:
+def parse_dump(text: str) -> tuple[WgKey | None, int, tuple[WgPeerState, ...]]:
+    """The public key, port and peers in `wg show NAME dump`. The private key is dropped."""
     try:
         (_, public, port, _), *peers = (line.split("\t") for line in text.splitlines())
-        return Dump(
-            key=None if public == _NONE else parse_wg_key(public),
-            port=int(port),
-            peers=tuple(_parse_peer(fields) for fields in peers),
-        )
+        key = None if public == _NONE else parse_wg_key(public)
+        return key, int(port), tuple(map(_parse_peer, peers))
     except ValueError as error:
         raise BadValue("wg", "not what `wg show NAME dump` prints") from error
 
