@@ -20,11 +20,7 @@ TRUST = Group(
     description="A trust root may ask this node for acts, such as revoking. It decides nothing "
     "about who is a member.",
     children=(
-        _entry(
-            "list",
-            "remove.trust_list",
-            "show every member and whether it is a trust root of this node",
-        ),
+        _entry("list", "remove.trust_list", "show which members are trust roots here"),
         _entry("add", "remove.trust_add", "make a member a trust root of this node"),
         _entry("drop", "remove.trust_drop", "take a trust root back"),
     ),
@@ -37,9 +33,7 @@ BACKUP = Group(
     "spec says below /var/lib/keel/snapshots, the newest in any case, and copies each "
     "to where the spec says.",
     children=(
-        _entry(
-            "now", "etcdbackup.now", "take a snapshot of this member's etcd, check it and copy it"
-        ),
+        _entry("now", "etcdbackup.now", "take, check and copy a snapshot of this member's etcd"),
         _entry("list", "etcdbackup.list_snapshots", "the snapshots on this node, the newest first"),
         _entry("copy", "etcdbackup.copy", "copy the newest snapshot to the places that lack it"),
         _entry("key", "etcdbackup.key", "make a key to encrypt copies to"),
@@ -52,38 +46,24 @@ ETCD = Group(
     summary="the etcd cluster that lives on the mesh",
     description="An etcd cluster over the overlay, started when the third capable node joins.",
     children=(
-        _entry("status", "status.etcd_status", "what is true of the etcd cluster now"),
+        _entry("status", "status.etcd_status", "show the state of the etcd cluster"),
         _entry("env", "etcd.env", "print what etcdctl needs on this node"),
         _entry("tend", "tend.tend", "do now what the timer does every five minutes"),
         _entry("restart", "etcd.restart", "restart etcd here when all other voters agree"),
-        _entry("alert", "etcd.alert", "tell the monitor's channels what they are due"),
+        _entry("alert", "etcd.alert", "send pending alerts to the monitor's channels"),
         _entry("leader", "etcd.leader", "let another voter lead the cluster"),
         _entry("defrag", "etcd.defrag", "free the space in etcd's databases, also of a full one"),
-        _entry(
-            "credentials",
-            "etcdcredentials.credentials",
-            "certificates with which programs use etcd",
-        ),
-        _entry(
-            "signer", "etcdsigner.signer", "who signs certificates, and another one in its place"
-        ),
+        _entry("credentials", "etcdcredentials.credentials", "etcd certificates for programs"),
+        _entry("signer", "etcdsigner.signer", "show, back up, move or replace the signer"),
         BACKUP,
         _entry("restore", "etcdbackup.restore", "make the cluster's keys what a snapshot has"),
-        _entry("compare", "etcdbackup.compare", "the keys whose values differ on another member"),
+        _entry("compare", "etcdbackup.compare", "show the keys that differ on another member"),
         _entry("reset", "etcdform.reset", "start a new cluster when most voters are gone for good"),
         _entry("form", "etcdform.form", "form the cluster by hand, or bring ready members into it"),
         _entry("rotate-ca", "etcdrotation.rotate_ca", "replace the root of etcd's certificates"),
-        _entry(
-            "replace-ca-now",
-            "etcdrotation.replace_ca_now",
-            "replace a root whose key was stolen, or when all certificates have ended",
-        ),
-        _entry(
-            "upgrade", "etcdform.upgrade", "give this member a newer etcd while the others serve"
-        ),
-        _entry(
-            "recover", "etcd.recover", "give a member whose data is lost a new place in the cluster"
-        ),
+        _entry("replace-ca-now", "etcdrotation.replace_ca_now", "replace a stolen or expired root"),
+        _entry("upgrade", "etcdform.upgrade", "upgrade etcd here while the others serve"),
+        _entry("recover", "etcd.recover", "rejoin the cluster after losing etcd's data"),
     ),
 )
 
@@ -94,19 +74,13 @@ MESH = Group(
     children=(
         _entry("create", "mesh.create", "make a mesh with this node as its first member"),
         _entry("invite", "invite.invite", "print a token that lets one new node in"),
-        _entry(
-            "join", "mesh.join", "make this node a member, with a token from `keel mesh invite`"
-        ),
+        _entry("join", "mesh.join", "join a mesh, with a token from `keel mesh invite`"),
         _entry("leave", "mesh.leave", "take this node out of its mesh"),
         _entry("remove", "remove.remove", "take a member out of the mesh"),
-        _entry("status", "status.status", "what is true of the mesh and its etcd cluster now"),
+        _entry("status", "status.status", "show the state of the mesh and its etcd cluster"),
         _entry("log", "mesh.log", "what was done to this mesh, when, where and by which command"),
         _entry("sync", "sync.sync", "exchange rosters with the other members now"),
-        _entry(
-            "up",
-            "mesh.up",
-            "raise the interface, its peers and the firewall from this node's state",
-        ),
+        _entry("up", "mesh.up", "bring up the interface, its peers and the firewall"),
         _entry("doctor", "mesh.doctor", "say whether this node's clock lets it sign"),
         TRUST,
         ETCD,
@@ -120,10 +94,8 @@ NETWORK = Group(
     "itself after 120 s unless most members answer as before, or it is confirmed "
     "here.",
     children=(
-        _entry(
-            "confirm", "remove.confirm", "keep the change that waits, and do what follows from it"
-        ),
-        _entry("undo", "remove.undo", "take the change that waits back at once"),
+        _entry("confirm", "remove.confirm", "keep the pending change, and finish it"),
+        _entry("undo", "remove.undo", "undo the pending change now"),
     ),
 )
 

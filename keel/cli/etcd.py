@@ -46,9 +46,7 @@ def restart(host: Host) -> Report:
     return report("keel.restart/1", "etcd was restarted and serves", restarted=True)
 
 
-@changes(
-    "keel mesh etcd alert --test", flag("--test", "send a trial to each channel, whatever is open")
-)
+@changes("keel mesh etcd alert --test", flag("--test", "send a test alert to each channel"))
 def alert(host: Host, *, test: bool) -> Report:
     """Each channel of the spec is told of a warning once, reminded daily, and told when it is over.
     The tend starts this by itself (keel-mesh-alert.service)."""
@@ -86,15 +84,11 @@ def defrag(host: Host) -> Report:
 
 @changes(
     "keel mesh etcd recover --replace --dry-run",
-    flag(
-        "--replace",
-        "give up this member's data and its place; take a new one from the signer",
-        required=True,
-    ),
+    flag("--replace", "give up this member's data and its member ID", required=True),
 )
 def recover(host: Host, **_: bool) -> Report:
     """Asks the signer to take this member's old ID out and to add it again as a learner, moves what
-    is left of its data aside, and starts etcd anew. Refused while the others are no quorum without
+    is left of its data aside, and starts etcd again. Refused while the others are no quorum without
     it. Run it again after any interruption."""
     outcome = memberplace.recover(host, specfile.load(host), store.require(host))
     if isinstance(outcome, Waiting):

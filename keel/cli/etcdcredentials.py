@@ -30,17 +30,8 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
         "while the root is replaced: new files are in place elsewhere, and openssl prints"
         " this fingerprint of their ca.pem",
     ),
-    argument(
-        "--bundle",
-        "FILE",
-        "the same as --out with no cluster to ask, for a week: from an export of the signer's keys",
-        type=absolute,
-    ),
-    argument(
-        "--passphrase-file",
-        "FILE",
-        "with --bundle: read the passphrase from its first line, or from stdin with -",
-    ),
+    argument("--bundle", "FILE", "offline, for a week: from this signer export", type=absolute),
+    argument("--passphrase-file", "FILE", "with --bundle: its passphrase; - for stdin"),
     flag("--revoke", "end every certificate that it was given"),
     read_only=lambda options: not any(map(options.get, ACTS)),
 )

@@ -24,11 +24,7 @@ from keel.ports import Host
         action="append",
         default=[],
     ),
-    argument(
-        "--replace-learner",
-        "NAME",
-        "take this silent learner out of the cluster for the next in line, and nothing else",
-    ),
+    argument("--replace-learner", "NAME", "only take this silent learner out, for the next one"),
 )
 def form(
     host: Host, *, without: Sequence[str] = (), replace_learner: str | None = None, dry_run: bool
@@ -83,17 +79,8 @@ def _preview(preview: form_flow.Preview) -> Report:
 
 @changes(
     "keel mesh etcd reset --dead b --dead c",
-    argument(
-        "--dead",
-        "NAME",
-        "a member that is gone for good; once for each",
-        action="append",
-        default=[],
-    ),
-    flag(
-        "--only-snapshot",
-        "save all that this member holds, for a new mesh, and change nothing else",
-    ),
+    argument("--dead", "NAME", "a member gone for good; repeatable", action="append", default=[]),
+    flag("--only-snapshot", "only save this member's data as a snapshot, for a new mesh"),
 )
 def reset(
     host: Host, *, dead: Sequence[str] = (), only_snapshot: bool = False, dry_run: bool

@@ -22,17 +22,8 @@ ACTS = ("export", "move", "replace")
     "keel mesh etcd signer move b",
     argument("act", "|".join(ACTS), "what to do", nargs="?", choices=ACTS),
     argument("what", "NODE|FILE", "of move and of export", nargs="?"),
-    argument(
-        "--from",
-        "PATH",
-        "of replace: an export, or the /var/lib/keel/etcd of the old signer's disk",
-        dest="source",
-    ),
-    argument(
-        "--passphrase-file",
-        "FILE",
-        "read the passphrase from its first line, or from stdin with -; else it is asked for",
-    ),
+    argument("--from", "PATH", "replace: an export, or the old /var/lib/keel/etcd", dest="source"),
+    argument("--passphrase-file", "FILE", "read the passphrase from there; - for stdin"),
     read_only=lambda options: options["act"] is None,
 )
 def signer(
@@ -56,9 +47,7 @@ def signer(
         return _replace(host, Path(source).absolute(), passphrase_file)
     if act == "replace":
         signerexport.begin_new_root(host, store.require(host))
-        return _report_signer(
-            "this node", "`keel mesh etcd rotate-ca --follow` shows how it is taken"
-        )
+        return _report_signer("this node", "`keel mesh etcd rotate-ca --follow` shows the progress")
     return _show(host)
 
 

@@ -23,15 +23,9 @@ UNITS = {"s": 1, "m": 60, "h": 3600}
     either(
         flag("--wait", "wait until the new node has joined"),
         flag("--list", "show the invites known here"),
-        argument(
-            "--cancel", "ID", "end the invite whose ID begins so; a node that claimed it is removed"
-        ),
+        argument("--cancel", "ID", "cancel by ID prefix; a node that claimed it is removed"),
     ),
-    argument(
-        "--life",
-        "TIME",
-        "how long the new one is good: a number and s, m or h; 24h, the most, without it",
-    ),
+    argument("--life", "TIME", "the invite's lifetime, as in 30m; 24h by default and at most"),
     read_only=lambda options: options["list"],
     resume="an invite that was made stays open: `keel mesh invite --list` shows it,"
     " `keel mesh invite --cancel ID` ends it; the same command again makes another",

@@ -47,10 +47,7 @@ def create(host: Host) -> Report:
         "where the token is, - for stdin; without it the token is asked for. It is never "
         "an argument: those can be read by everyone on this host",
     ),
-    flag(
-        "--discard-pending",
-        "give up a join of another mesh that was begun here; alone, do only that",
-    ),
+    flag("--discard-pending", "give up an unfinished join; with a token, then join by that"),
 )
 def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report:
     """Redeems a token and makes this node a member of its mesh. Whatever goes wrong on the way, the
@@ -138,10 +135,7 @@ def _node_fields(node: store.Node) -> dict[str, Any]:
 
 @changes(
     "keel mesh doctor",
-    flag(
-        "--accept-clock",
-        "take this node's clock as right although it is before a time that was seen",
-    ),
+    flag("--accept-clock", "accept this node's clock although it has gone back"),
     read_only=lambda options: not options["accept_clock"],
 )
 def doctor(host: Host, *, accept_clock: bool) -> Report:
@@ -152,7 +146,7 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
     accepted = clockcheck.accept_clock(host) if accept_clock else None
     changed = [f"clock {codec.time_text(accepted)} accepted"] if accepted else []
     skew, seen = clockcheck.judge_clock(host), clockcheck.load_highest_time(host)
-    why, remedy = clockcheck.explain_clock(host, skew)
+    why, remedy = clockcheck.explain_clock(host)
     now, synchronized = codec.time_text(host.clock.now()), host.machine.clock_synchronized()
     highest = codec.time_text(seen.time) if seen else None
     lines = (

@@ -29,10 +29,7 @@ CONSENTS = (
         "the voters that are off are dead for good: out of the mesh, though etcd never has a leader"
         " again without it; with --confirm",
     ),
-    flag(
-        "--one-voter",
-        "take out one of etcd's last two voters; the one that is left has no copy; with --confirm",
-    ),
+    flag("--one-voter", "accept that etcd is left with a single voter; with --confirm"),
 )
 
 
@@ -40,21 +37,11 @@ CONSENTS = (
     "keel mesh remove web-3",
     argument("member", "NODE", "a member: name, address or key"),
     either(
-        flag(
-            "--vote",
-            "vote, where this node has no right to remove it for all; more than half suffice",
-        ),
-        flag(
-            "--lost",
-            "vote on one that does not answer and is gone for good, the signer too; with --confirm",
-        ),
+        flag("--vote", "vote to remove it; more than half of the members suffice"),
+        flag("--lost", "vote on a member that is gone for good, even the signer; with --confirm"),
     ),
     *CONSENTS,
-    argument(
-        "--confirm",
-        "NAME",
-        "NODE once more; --lost and what consents to a loss want it, so that nobody goes by a slip",
-    ),
+    argument("--confirm", "NAME", "NODE again, against a slip; for the options that say so"),
 )
 def remove(
     host: Host, *, member: str, vote: bool, lost: bool, confirm: str | None, **consents: bool

@@ -9,7 +9,7 @@ from keel.ports import Host
 
 @reads("keel mesh etcd tend")
 def tend(host: Host) -> Report:
-    """One pass over every duty, with a sentence about each: credentials, bootstrap, renewal,
+    """One pass over every step, with a sentence about each: credentials, bootstrap, renewal,
     revocation list, members to bring in or take out, alerts. Exit status 4 when one failed. Safe to
     cut off; never two at once."""
     steps = damage.run_with_repair(host, lambda: tend_flow.tend(host))

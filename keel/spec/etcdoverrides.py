@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 HARM: Mapping[str, str] = {
     "ETCD_FORCE_NEW_CLUSTER": "makes a cluster of its own of this member, beside the others'",
-    "ETCD_WAL_DIR": "has etcd look for its log where keel does not, and begin anew without it",
+    "ETCD_WAL_DIR": "has etcd look for its log where keel does not, and start over without it",
     "ETCD_CONFIG_FILE": "has etcd read that file, and nothing of keel's",
     "ETCD_UNSAFE_NO_FSYNC": "has etcd acknowledge what is not on the disk",
     "ETCD_LISTEN_CLIENT_HTTP_URLS": "lets revoked certificates in",

@@ -92,8 +92,7 @@ class EtcdUnit:
                 raise Refused(
                     "etcd-unit-changed",
                     f"etcd.service would start etcd with {changed}",
-                    "`systemctl cat etcd` shows where it stands; take it out, then"
-                    " `systemctl daemon-reload`",
+                    "`systemctl cat etcd` shows where; remove that, then `systemctl daemon-reload`",
                 )
         if self._before_bootstrap is not None and self.data_state() is not DataState.PRESENT:
             self._before_bootstrap()

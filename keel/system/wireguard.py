@@ -130,7 +130,7 @@ class WireGuardTools:
         if not self._ipv6.exists():
             raise Refused(
                 "no-ipv6",
-                "this host's kernel runs without IPv6, which the overlay's addresses are of",
+                "this host's kernel runs without IPv6, which the overlay needs",
                 "take `ipv6.disable=1` off the kernel's command line; the networks between"
                 " the members need no IPv6",
             )

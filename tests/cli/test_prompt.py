@@ -55,5 +55,5 @@ def test_the_help_says_whose_name_is_wanted_and_by_what():
 
     assert "this node's name, instead of typing it when asked" in said("keel mesh leave")
     assert "do not ask for this node's name: for scripts" in said("keel mesh leave")
-    assert "NODE once more; --lost and what consents to a loss want it" in said("keel mesh remove")
+    assert "NODE again, against a slip; for the options that say so" in said("keel mesh remove")
     assert said("keel mesh remove").count("with --confirm") == 4

@@ -28,7 +28,7 @@ from tests.raises import raises
 from tests.records import replace
 
 ENV = f"ETCD_INITIAL_ADVERTISE_PEER_URLS={peer_url(make.address('c'))}\n".encode()
-"""As much of it as tells whose it is: the guard lays all of it anew."""
+"""As much of it as tells whose it is: the guard lays all of it again."""
 MINE = Marker(formation=F1, attempt=1)
 
 

@@ -190,7 +190,7 @@ def test_a_member_is_removed_only_after_a_snapshot(world):
     world.remove("a", "c")
     assert len(taken(world)) == len(before) + 1
     lines = world.net.nodes["a"].console.said
-    assert any(text.startswith("etcd's data of now is in ") for text in lines)
+    assert any(text.startswith("etcd's current data is in ") for text in lines)
 
 
 def test_a_removal_goes_on_without_one_and_says_so(world):

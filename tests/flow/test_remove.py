@@ -1,4 +1,4 @@
-"""`keel mesh remove` and `leave` on whole nodes: by right, by votes, or here alone."""
+"""`keel mesh remove` and `leave` on whole nodes: by right, by votes, or on this node only."""
 
 import pytest
 

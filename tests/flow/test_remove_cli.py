@@ -30,7 +30,9 @@ def test_a_removal_says_what_it_did_and_who_knows(world):
     # nobody but b answered, so only the operator confirms it
     status, out, err = typed(world, "a", "mesh remove b")
     assert (status, out) == (4, "")
-    assert err[0] == ("keel: the removal of b waits for your word: no member answered just before")
+    assert err[0] == (
+        "keel: the removal of b waits for your confirmation: no member answered just before"
+    )
     assert err[1].startswith("keel: hint: `keel network confirm` within 120 s")
     status, out, err = typed(world, "a", "network confirm")
     assert (status, out) == (0, "member/b removed")
@@ -74,7 +76,7 @@ def test_a_block_says_that_it_is_one_and_what_removes_for_all(world):
 
 def test_the_dry_run_of_a_block_says_who_may_do_more(world):
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
-    assert "no right to remove it for all, a has: here alone" in out
+    assert "no right to remove it for all, a has: on this node only" in out
 
 
 @cases(
@@ -112,7 +114,7 @@ def test_with_the_admitter_gone_votes_alone_remove_for_all(world):
     typed(world, "a", "mesh leave --yes")
     world.timers()
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
-    assert "no right to remove it for all: here alone" in out
+    assert "no right to remove it for all: on this node only" in out
     typed(world, "b", "mesh remove c")
     err = typed(world, "b", "network confirm")[2]
     assert err[-1].startswith("keel: hint: for all: `keel mesh remove --vote c` on more than half")

@@ -163,9 +163,9 @@ def test_a_signer_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(w
         assert "no member was heard" in results["crl"].text
     assert leaf(world, "a").number == before
     assert files.load_crl(world.host("a")) == crl
-    found = clockcheck.inspect_clock(world.host("a"))
-    assert "no member was heard" in found.why
-    assert "--accept-clock" in found.remedy
+    why, remedy = clockcheck.explain_clock(world.host("a"))
+    assert "no member was heard" in why
+    assert "--accept-clock" in remedy
     world.net.heal()
     world.net.nodes["a"].clock.wrong_by = timedelta()
     world.sync("a")

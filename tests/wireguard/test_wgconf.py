@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from keel.errors import BadValue
-from keel.mesh.wireguard.wgconf import Dump, LinkFacts, parse_dump, parse_link, plan_peers
+from keel.mesh.wireguard.wgconf import LinkFacts, parse_dump, parse_link, plan_peers
 from keel.ports import WgBackend, WgDevice, WgPeer, WgPeerState
 from keel.types import Endpoint, Secret, WgKey
 from tests.cases import cases
@@ -69,10 +69,10 @@ def test_a_dump_is_parsed_and_the_private_key_is_not_in_it():
         f"{make_key(4)}\t(none)\t[fe80::1%eth0]:7\t(none)\t0\t0\t0\toff\n"
     )
     dump = parse_dump(text)
-    assert dump == Dump(
-        key=make_key(200),
-        port=51820,
-        peers=(
+    assert dump == (
+        make_key(200),
+        51820,
+        (
             make_state(
                 1,
                 latest_handshake=datetime(2026, 1, 1, tzinfo=UTC),

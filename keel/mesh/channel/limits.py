@@ -96,8 +96,7 @@ class ConcurrencyLimits:
             if bound.at_once is not None and (member in serving or len(serving) >= bound.at_once):
                 raise Refused(
                     "channel-busy",
-                    f"as many {kind} messages as may be are being answered, this member's or"
-                    " others'",
+                    f"too many {kind} messages are being answered at once",
                     "wait a minute, then run the same command again",
                 )
             serving.append(member)

@@ -63,7 +63,7 @@ def open_answer(raw: bytes) -> bytes:
     if not raw:
         raise Refused(
             "channel-busy",
-            "as much of this is being done here as is done at once",
+            "too many such requests are being answered at once",
             "wait a minute, then run the same command again",
         )
     if raw.startswith(_DONE):

@@ -83,7 +83,7 @@ def before_change(host: Host) -> None:
         last = f"the last is of {codec.format_time(newest.taken)}" if newest else "there is none"
         host.console.say(f"no snapshot of etcd was taken first, {last}: {error.summary()}")
     else:
-        host.console.say(f"etcd's data of now is in {snapshots.path(host, taken)}")
+        host.console.say(f"etcd's current data is in {snapshots.path(host, taken)}")
 
 
 def _is_serving_voter(host: Host) -> bool:

@@ -281,7 +281,7 @@ def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
         raise Refused(
             "credential-command",
             f"{name} has a new certificate, and the command that tells it {failure}",
-            f"`journalctl -u {unit}` has its words; the timer tries again",
+            f"`journalctl -u {unit}` has its output; the timer tries again",
         )
     _mark_in_use(host, name, note)
 

@@ -60,8 +60,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
         raise Refused(
             "credential-key",
             "the key of this request was revoked, or is another program's",
-            f"`keel mesh etcd credentials {name} --revoke` there, then make it anew: it gets a new"
-            " key"
+            f"`keel mesh etcd credentials {name} --revoke` there, then make it again with a new key"
             if name
             else "nothing: etcd serves with the certificate that it has",
         )

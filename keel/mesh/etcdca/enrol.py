@@ -136,8 +136,7 @@ def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> Ta
         if reserved is not None and reserved.by != sender and not files.load_roots(host):
             raise Refused(
                 "reserved-for-another",
-                "this member is reserved for a node that forms the cluster, and takes no other"
-                " first root",
+                "this member is reserved for another node that is forming the cluster",
                 "nothing: the timer tries again once that is through",
             )
         checked = savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))

@@ -45,8 +45,7 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     if len(passphrase.reveal()) < MIN_PASSPHRASE:
         raise Refused(
             "passphrase-short",
-            f"a passphrase has {MIN_PASSPHRASE} characters at least: whoever finds the file may try"
-            " as many as they like",
+            f"a passphrase needs {MIN_PASSPHRASE} characters: the file allows unlimited guesses",
             "four random words are easy to keep",
         )
     with store.locked(host):
@@ -137,7 +136,7 @@ def begin_new_root(host: Host, node: Node) -> None:
     host.begin(
         (True, "make-root", root, "it is trusted beside the old one, whose key is lost"),
         (True, "restart", "every etcd", loads),
-        (True, "sign", "this node", "every certificate anew, without restarts"),
+        (True, "sign", "this node", "every certificate again, without restarts"),
         (True, "wait", "the operator", "`keel mesh etcd rotate-ca drop-old` ends the old root"),
     )
     with State(host).locked() as current:
@@ -182,8 +181,7 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
         steps.append(f"bring back {', '.join(silent)}, or remove it as well")
     raise Refused(
         "signer-not-wanted",
-        f"without a copy of {name}'s keys this node needs a new root, and every member has to want"
-        " that",
+        f"without a copy of {name}'s keys this node needs a new root, and every member's consent",
         f"{'; '.join(steps)}; then this again. With a copy of the keys: `--from PATH`",
     )
 

@@ -72,7 +72,7 @@ def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
     if attempt is not None and not bootstraps.is_given_up(attempt, view.removed):
         return _go_on_with(attempt, view)
     if view.change_pending:
-        return _waiting("its network change", "a change to the network waits for its word")
+        return _waiting("its network change", "a change to the network is not confirmed yet")
     if not view.signer_ready:
         return _waiting("the signer's own grant", "the signer carries the cluster as well")
     return _choose(view)

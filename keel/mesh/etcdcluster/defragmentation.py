@@ -73,8 +73,8 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
         raise Refused(
             "space-still-full",
             f"the database of {largest.name} has {largest.size >> 20} MB all the same",
-            "delete keys that nobody needs, or raise etcd.quota_mb in every member's spec; then run"
-            " this again",
+            "delete unused keys, or raise etcd.quota_mb in every member's spec; then run this"
+            " again",
         )
     for member in full:
         host.etcd_at(leader).disarm(member, Alarm.FULL)
@@ -153,8 +153,8 @@ def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
     if free < needed:
         raise Refused(
             "space-small-disk",
-            f"etcd writes its data anew, which takes {needed >> 20} MB of disk on {name}, and"
-            f" {free >> 20} MB are free",
+            f"defragmenting takes {needed >> 20} MB of disk on {name}, and {free >> 20} MB are"
+            " free",
             "free some there, then run this again",
         )
 

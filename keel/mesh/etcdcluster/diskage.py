@@ -85,8 +85,8 @@ def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
     ):
         raise Refused(
             "start-cluster-ended",
-            "the cluster began anew without this member, as others say",
-            "nothing: the next sync brings the signer's word of it, and the timer this node in",
+            "the cluster was reset without this member, as others say",
+            "nothing: the next sync learns of the reset, and the timer brings this node in again",
         )
 
 

@@ -75,8 +75,7 @@ def check_removal(
     if voters_seem_down and override == Override() and localstatus.ask_local(host).barred:
         raise Refused(
             "removal-etcd-auth",
-            "etcd's users are enabled, and it refuses keel: it would not take"
-            f" {subject.display} out",
+            f"etcd's users are enabled, and it refuses keel: {subject.display} cannot be taken out",
             "`etcdctl --user root auth disable`, then the same command again; nothing has changed",
         )
     quorumpolicy.refuse(impact, members, subject.address, override, command=command)

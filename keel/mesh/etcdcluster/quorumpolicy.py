@@ -122,8 +122,7 @@ def refuse(
     if impact is QuorumImpact.ONE_VOTER and not override.one_voter:
         raise Refused(
             "removal-one-voter",
-            f"{name} is one of two voters: what is left is a cluster of one, without any fault"
-            " tolerance",
+            f"{name} is one of two voters: a cluster of one would be left, without fault tolerance",
             f"invite another member first; or `{command} --one-voter --confirm {name}`",
         )
 

@@ -192,7 +192,7 @@ def resume(state: State) -> StepResult:
     if not _serves(host):
         return done("the new cluster's data has its place", is_open=True)
     _finish(host, begun)
-    return done("the cluster began anew with this member")
+    return done("the cluster was reset to this member")
 
 
 def save_only(host: Host, *, dry_run: bool = False) -> Salvaged | Plan:

@@ -77,11 +77,7 @@ def follow(state: State) -> StepResult:
         state.host.save(
             state.host.paths.etcd_cluster, etcdstate.give_up(cluster, cluster.formation)
         )
-    return done(
-        "the cluster began anew without this member: its etcd was stopped, and its data is moved"
-        " aside when it comes in again",
-        is_open=True,
-    )
+    return done("a reset left this member out: etcd is stopped, its data kept", is_open=True)
 
 
 def has_ended(state: State) -> bool:
@@ -117,7 +113,7 @@ def _refuse_older(
     if log.formed and newer and is_older:
         raise Refused(
             "reset-begun",
-            f"the cluster began anew already, with {', '.join(sorted(newer))}",
+            f"the cluster was reset already, to {', '.join(sorted(newer))}",
             "type this there; if the data there is lost, switch that machine off first",
         )
 

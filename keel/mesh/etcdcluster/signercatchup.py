@@ -115,8 +115,7 @@ def _report_unproven(host: Host, node: Node) -> None:
     if names:
         raise Refused(
             "memory-unproven",
-            f"{', '.join(names)} claims to hold more than this signer ever signed, and shows"
-            " nothing of it",
+            f"{', '.join(names)} claims to hold more than this signer ever signed, without proof",
             "look at that node; only if it is in a stranger's hands, `keel mesh remove`",
         )
 

@@ -162,7 +162,7 @@ def _refuse_learners(host: Host) -> None:
         raise Refused(
             "upgrade-learners",
             "etcd's database here still calls a voter a learner, and the next series goes by that",
-            "`keel mesh etcd restart` on every member, then `keel mesh etcd defrag`, then this"
+            "`keel mesh etcd restart` on each member, then `keel mesh etcd defrag`, then this"
             " again",
         )
 

@@ -232,7 +232,7 @@ def _install_steps(view: MemberView) -> list[Step]:
     if not foreign and not view.drop_in_current:
         steps.append(_step(Action.WRITE_DROP_IN, "the unit does not run with keel's settings"))
     if not idle and (leaf_due or (view.has_leaf and not view.files_current)):
-        steps.append(_step(Action.INSTALL_FILES, "what is laid differs from what keel knows"))
+        steps.append(_step(Action.INSTALL_FILES, "the installed files differ from keel's state"))
     return steps
 
 

@@ -178,7 +178,7 @@ def _check_peers(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
         raise Refused(
             "form-lost",
             f"another node has formed first: {rivals} trusts another etcd root",
-            "nothing: what this node had begun is moved aside; `keel mesh etcd tend` asks the"
+            "nothing: this node's unused root is moved aside; `keel mesh etcd tend` asks the"
             " signer",
         )
     if busy := _names(peer for peer, reply in answers if reply.window_open and is_capable(peer)):
@@ -223,7 +223,7 @@ def _check_roots(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
         raise Refused(
             "form-root-lost",
             f"{', '.join(others)} trusts the etcd root of a signer that was removed",
-            "it is in no cluster and loses nothing by it: `keel mesh leave` there, join it anew,"
+            "it is in no cluster and loses nothing by it: `keel mesh leave` there, join it again,"
             " then run this again",
         )
     if others:
@@ -242,7 +242,7 @@ def _check_roots(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
         raise Refused(
             "form-other-identity",
             f"{strange} has a certificate that this node never granted to it",
-            "see whether its disk is another node's copy; only a copy is to be joined anew:"
+            "see whether its disk is another node's copy; only a copy has to join again:"
             " docs/trouble.md says how",
         )
 

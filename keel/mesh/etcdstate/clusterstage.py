@@ -128,8 +128,7 @@ def is_behind(cluster: Cluster, marker: Marker | None) -> bool:
 def state_older() -> Refused:
     return Refused(
         "etcd-state-older",
-        "/var/lib/keel/etcd/cluster.json is an older copy: the marker beside etcd's data knows of a"
-        " later start",
+        "/var/lib/keel/etcd/cluster.json is an older copy: etcd's data marker is of a later start",
         "put the newest /var/lib/keel/etcd/cluster.json back, then `keel mesh etcd tend`; if there"
         " is none, `keel mesh etcd recover --replace`",
     )

@@ -177,9 +177,8 @@ def _name_taken(name: NodeName, invite: InviteId | None) -> Refused:
     return Refused(
         "join-name",
         text,
-        f"if that was this machine before it was installed anew, or before its join was discarded:"
-        f" {command}, then the same command again; else choose another name: set node.name in the"
-        " spec",
+        f"if that was this machine before a reinstall or a discarded join: {command}, then the"
+        " same command again; else choose another name: set node.name in the spec",
     )
 
 

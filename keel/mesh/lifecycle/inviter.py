@@ -112,8 +112,7 @@ def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> Invite
                 "the invited node",
                 "invite-lapsed",
                 "it did not join before the invite ended",
-                remedy="run this again for a new invite; what kept that node is said by its own"
-                " `keel mesh join`",
+                remedy="run this again for a new invite; `keel mesh join` there says what failed",
             )
         if deadline.passed(host.clock):
             raise PeerError(

@@ -41,7 +41,7 @@ def leave(
         me, others = node.me, _to_tell(node)
         names, in_cluster = ", ".join(peer.display for peer in others), _is_in_cluster(host)
         host.begin(
-            (me is not None, "sign-removal", "this node", "its own word, which counts for all"),
+            (me is not None, "sign-removal", "this node", "its own removal counts for all"),
             (bool(others), "tell-members", names, "sync the rest"),
             (in_cluster, "stop-etcd", "etcd", "the others take it out of their list"),
             (True, "lower", "interface, firewall, units", "nobody reaches or hears this node"),

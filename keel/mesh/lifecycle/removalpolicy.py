@@ -44,8 +44,7 @@ def decide(view: RemovalView, mode: Mode) -> Means:
     if view.is_signer and view.answers and mode is Mode.LOST:
         raise Refused(
             "remove-holder",
-            f"{view.name} is not lost: it answered just now, and it holds the etcd root, which the"
-            " other members need",
+            f"{view.name} is not lost: it answered just now, and it is the signer, which all need",
             "nothing: it stays a member",
         )
     if view.is_signer and mode is not Mode.LOST:
@@ -96,7 +95,7 @@ def plan(view: RemovalView, means: Means) -> Plan:
 def plan_confirmed(view: RemovalView, means: Means) -> Plan:
     signs, votes, name = means is Means.REMOVAL, means is Means.VOTE, view.name
     whose = f", {view.admitter} has" if view.admitter else ""
-    alone = f"no right to remove it for all{whose}: here alone"
+    alone = f"no right to remove it for all{whose}: on this node only"
     return Plan.of(
         (signs, "sign-removal", name, _RIGHTS[view.right]),
         (not signs, "block-here", name, "a vote blocks here at once" if votes else alone),
@@ -115,8 +114,8 @@ def count_text(tally: Tally | None) -> str:
 
 
 _RIGHTS = {
-    Right.SUBJECT: "its own word",
+    Right.SUBJECT: "it removes itself",
     Right.ADMITTER: "this node admitted it",
-    Right.MUTUAL_ROOTS: "the two are each other's trust roots by their operators' word",
+    Right.MUTUAL_ROOTS: "their operators made the two each other's trust roots",
     Right.NONE: "no right",
 }

@@ -170,10 +170,7 @@ def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> Warning:
     if etcd.voters - len(unreachable) < etcd.quorum:
         how, blamed = "silent", unreachable
     if mesh.cut_off:
-        remedy = (
-            "the others may serve without this node: `keel mesh status` on another member says"
-            " whether they do"
-        )
+        remedy = "the others may still serve: see `keel mesh status` on another member"
     elif all(_why_silent(voter, mesh)[0] == "etcd-voter-silent" for voter in blamed):
         remedy = (
             "their nodes answer on the mesh: `keel mesh etcd status` on each of them; or a firewall"

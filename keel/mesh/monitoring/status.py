@@ -146,7 +146,7 @@ def _local_warnings(
         yield warn("join-unconfirmed", subject=inviter.display if inviter else "its inviter")
     if change is not None:
         what, ends, why = pendingchange.describe(change), codec.time_text(change.ends), change.why
-        who = f"only your word confirms it: {why}" if why else "most members have to answer"
+        who = f"only you can confirm it: {why}" if why else "most members have to answer"
         yield warn("window-open", detail=f"{what} is undone at {ends}; {who}")
 
 

@@ -62,12 +62,11 @@ KINDS: Mapping[str, Kind] = {
     "clone": _critical(
         "{subject} runs twice: {detail}",
         "stop the copy, and erase /var/lib/keel and /var/lib/keel-etcd on it before it joins"
-        " anew; no `keel mesh leave`: both have one key, and both would be out",
+        " again; no `keel mesh leave`: both have one key, and both would be out",
     ),
     "wireguard-key-twice": _critical(
         "{subject} claims another member's WireGuard key: {detail}",
-        "its keys were copied from that member: `keel mesh leave` on {subject} gives it new"
-        " ones, then join it anew",
+        "its keys are a copy: `keel mesh leave` on {subject} gives it new ones, then join it again",
     ),
     "name-twice": _warning(
         "two members are called {subject}: {detail}",
@@ -75,8 +74,7 @@ KINDS: Mapping[str, Kind] = {
     ),
     "endpoint-twice": _warning(
         "{subject} names another member's endpoint as its own: {detail}",
-        "set network.wireguard.endpoints right in the spec of the one that was copied, then"
-        " `keel spec apply` there",
+        "correct network.wireguard.endpoints on the copied node, then `keel spec apply` there",
     ),
     "join-unconfirmed": _warning(
         "this node's join is not confirmed by {subject} yet",
@@ -143,8 +141,7 @@ KINDS: Mapping[str, Kind] = {
     ),
     "etcd-starting": _warning(
         "etcd on this node is starting and does not serve yet",
-        "look again in half a minute: `keel mesh status`; if it stays so, `journalctl -u"
-        " etcd` says what it waits for",
+        "look again in half a minute: `keel mesh status`; if it stays so, `journalctl -u etcd`",
     ),
     "etcd-unguarded": _critical(
         "etcd on this node was started without keel's guard: it may be no member of the"
@@ -173,8 +170,7 @@ KINDS: Mapping[str, Kind] = {
         "delete keys that nobody needs, then `keel mesh etcd defrag`: it ends the alarm",
     ),
     "etcd-corrupt": _critical(
-        "etcd's data on {subject} is corrupt: reads there may be wrong, and the cluster takes"
-        " no writes",
+        "etcd's data on {subject} is corrupt: reads there may be wrong, and no write is accepted",
         "`keel mesh etcd recover --replace` on {subject}; the signer ends the alarm then",
     ),
     "etcd-removed": _critical(
@@ -199,13 +195,11 @@ KINDS: Mapping[str, Kind] = {
         "bring the voters that are down back: any member's timer takes it out then",
     ),
     "etcd-stranger": _warning(
-        "etcd lists {subject}, and it is no node of the mesh, by the word of every member:"
-        " member {detail}",
+        "etcd lists {subject}, and no member of the mesh knows it: member {detail}",
         "keel added no such member; if nobody needs it, `etcdctl member remove {detail}`",
     ),
     "etcd-unknown-here": _warning(
-        "etcd lists {subject}, which this node does not know: member {detail} may be newer"
-        " than its records",
+        "etcd lists {subject}, which this node does not know: member {detail} may be new",
         "`keel mesh sync` fetches what is missing, or says what is in the way",
     ),
     "etcd-waits": _warning(
@@ -224,8 +218,7 @@ KINDS: Mapping[str, Kind] = {
         "`keel mesh etcd signer export FILE`; keep the file anywhere but on the members",
     ),
     "signer-lost": _critical(
-        "the signer, {subject}, was removed: nobody can grant, renew or revoke a certificate"
-        " any more; {detail}",
+        "the signer, {subject}, was removed: nobody can grant, renew or revoke any more; {detail}",
         "`keel mesh etcd signer replace --from PATH` here: an export of its keys, or the"
         " /var/lib/keel/etcd of its disk; without either leave --from out: docs/trouble.md",
     ),
@@ -252,8 +245,7 @@ KINDS: Mapping[str, Kind] = {
     ),
     "rotation-waits": _warning(
         "the rotation of etcd's root waits for {subject} since {detail}",
-        "`keel mesh etcd rotate-ca` says why; a member that is gone for good goes by"
-        " `keel mesh remove`",
+        "`keel mesh etcd rotate-ca` says why; `keel mesh remove` a member that is gone for good",
     ),
     "rotation-open": _warning(
         "etcd trusts two roots since {detail}",

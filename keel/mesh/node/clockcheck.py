@@ -15,8 +15,9 @@ UNCONFIRMED = (
 )
 
 
-def explain_clock(host: Host, verdict: Verdict) -> tuple[str, str]:
+def explain_clock(host: Host) -> tuple[str, str]:
     """What is wrong and its remedy, also for a clock that nobody confirms. Asks NTP."""
+    verdict = judge_clock(host)
     if not verdict.off and clock_is_unconfirmed(host, store.require(host)):
         return UNCONFIRMED, ACCEPT
     return verdict.why, verdict.remedy

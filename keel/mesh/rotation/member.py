@@ -111,10 +111,7 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     if old is not None:
         return Waiting(what=WHAT, waiting_for="the signer", why=f"{old} is of another root")
     if programs := list(credentials.pending_commands(host)):
-        why = (
-            "its command has yet to end well with its new files:"
-            f" `journalctl -u keel-credential-{programs[0]}` there has its words"
-        )
+        why = f"its command has yet to succeed: `journalctl -u keel-credential-{programs[0]}` there"
         return Waiting(what=WHAT, waiting_for=programs[0], why=why)
     switched = root == roots(record)[0]
     if len(record.roots) == 1 or not (switched or record.direction is Direction.BACK):

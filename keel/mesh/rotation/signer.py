@@ -44,7 +44,7 @@ NEXT = {
     " `keel mesh etcd rotate-ca rollback`",
     Phase.DROPPING: GOES_ON,
     Phase.ROLLING_BACK: "it goes on by itself, but certificates that are used elsewhere have to be"
-    " made anew; `keel mesh etcd rotate-ca --follow` shows how",
+    " made again; `keel mesh etcd rotate-ca --follow` shows how",
 }
 ENDS = {
     "drop-old": Plan.of(
@@ -341,8 +341,7 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
         raise Refused(
             "rotation-unhealthy",
             f"not every member of etcd serves without an alarm: {list_names(unhealthy)}",
-            "look at `keel mesh etcd status`; a member that is gone for good goes by"
-            " `keel mesh remove`",
+            "look at `keel mesh etcd status`; `keel mesh remove` a member that is gone for good",
         )
 
 

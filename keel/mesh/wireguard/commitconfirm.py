@@ -33,8 +33,8 @@ def refuse_pending(host: Host, rule: str = "window-open") -> None:
         raise Refused(
             rule,
             f"{what} waits for its confirmation until {ends}",
-            "confirm it with `keel network confirm` or take it back with `keel network undo`, then"
-            " run this again",
+            "`keel network confirm` or `keel network undo` on the node that made it; then this"
+            " again",
         )
 
 
@@ -60,7 +60,7 @@ def change(
         return pending
     return Incomplete(
         value=pending,
-        missing=(f"{pendingchange.describe(pending)} waits for your word: {pending.why}",),
+        missing=(f"{pendingchange.describe(pending)} waits for your confirmation: {pending.why}",),
         remedy=f"`keel network confirm` within {pendingchange.WINDOW_SECONDS:.0f} s, or it is"
         " undone; open a new session first to see that you can still get in",
     )
