@@ -53,9 +53,7 @@ def loads(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = True) -> T
     if len(raw) > max_bytes:
         raise BadValue("", f"{len(raw)} bytes are more than the {max_bytes} allowed here")
     try:
-        value = json.loads(
-            raw.decode("utf-8"), object_pairs_hook=_no_duplicates, parse_constant=_no_constant
-        )
+        value = json.loads(raw.decode("utf-8"), object_pairs_hook=_no_duplicates)
     except (ValueError, RecursionError) as error:
         raise BadValue("", "not JSON") from error
     _check_bounds(value)
@@ -133,10 +131,6 @@ def _no_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     return mapping
 
 
-def _no_constant(name: str) -> object:
-    raise BadValue("", f"{name} is not a value")
-
-
 def _check_bounds(value: Any, depth: int = 1) -> None:
     if depth > MAX_DEPTH:
         raise BadValue("", "nested too deeply")
@@ -144,7 +138,7 @@ def _check_bounds(value: Any, depth: int = 1) -> None:
     if kind is dict or kind is list:
         for child in value.values() if kind is dict else value:
             _check_bounds(child, depth + 1)
-    elif (kind is int and abs(value) > MAX_INTEGER) or (kind is float and math.isinf(value)):
+    elif (kind is int and abs(value) > MAX_INTEGER) or (kind is float and not math.isfinite(value)):
         raise BadValue("", "a number is out of range")
 
 

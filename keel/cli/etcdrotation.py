@@ -96,7 +96,8 @@ def _follow(host: Host) -> RotationStatus:
     """Run tend passes until the rotation is over or needs the operator."""
     while True:
         rotation = signer.fetch_status(host, store.require(host))
-        if signer.is_at_rest(rotation):
+        manual = rotation.waiting and all(wait.remedy for wait in rotation.waiting)
+        if manual or rotation.phase in (Phase.IDLE, Phase.SWITCHED):
             host.console.end()
             return rotation
         left = "; ".join(wait.text for wait in rotation.waiting)

@@ -38,11 +38,12 @@ def signer(
     writes its keys, encrypted. `move NODE`, on the signer, has that member sign instead. `replace
     --from PATH`, on another member, signs on with the same root when the signer is gone. Nothing
     restarts. Without --from it makes a new root."""
-    if act == "export":
-        file = Path(_require(act, what, "a new file")).absolute()
-        return _export(host, file, passphrase_file)
-    if act == "move":
-        return _move(host, _require(act, what, "a member"))
+    if act in ("export", "move") and not what:
+        raise UsageError(f"`{act}` needs {'a member' if act == 'move' else 'a new file'}")
+    if act == "export" and what:
+        return _export(host, Path(what).absolute(), passphrase_file)
+    if act == "move" and what:
+        return _move(host, what)
     if act == "replace" and source:
         return _replace(host, Path(source).absolute(), passphrase_file)
     if act == "replace":
@@ -92,9 +93,3 @@ def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
 def _report_signer(name: str, hint: str = "") -> Report:
     notes = (f"hint: {hint}",) if hint else ()
     return report("keel.signer-moved/1", f"{name} signs now", signer=name, notes=notes)
-
-
-def _require(act: str, what: str | None, wanted: str) -> str:
-    if not what:
-        raise UsageError(f"`{act}` needs {wanted}")
-    return what

@@ -19,6 +19,7 @@ from keel.ports import Host
 _EXPORT = (
     "this node alone signs etcd's certificates: `keel mesh etcd signer export FILE` saves its keys"
 )
+_ALREADY_IN = "this node is in mesh {} already"
 _STILL_OPEN = "unless this node or another used it, the invite stays open for another one"
 
 
@@ -29,7 +30,7 @@ def create(host: Host) -> Report:
     spec = specfile.load(host)
     done = create_flow.create(host, spec)
     etcd_changes = etcd.after_create(host, spec, done.value)
-    notes = [] if done.changed else [_already_in(done.value)]
+    notes = [] if done.changed else [_ALREADY_IN.format(done.value.mesh)]
     notes += [_EXPORT] if etcd_changes else []
     return report(
         "keel.create/1",
@@ -69,7 +70,7 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
         **_node_fields(done.value.node),
         inviter=done.value.inviter.display,
         notes=(
-            *(() if done.changed else (_already_in(done.value.node), _STILL_OPEN)),
+            *(() if done.changed else (_ALREADY_IN.format(token.mesh), _STILL_OPEN)),
             *(f"etcd: {text}" for text in etcd_notes),
             "hint: `keel mesh status` shows the others",
         ),
@@ -123,10 +124,6 @@ def up(host: Host, *, dry_run: bool) -> Report:
     )
     node = store.require(host)
     return report("keel.up/1", f"mesh/{node.mesh} up", **_node_fields(node))
-
-
-def _already_in(node: store.Node) -> str:
-    return f"this node is in mesh {node.mesh} already"
 
 
 def _node_fields(node: store.Node) -> dict[str, Any]:

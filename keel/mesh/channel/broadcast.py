@@ -4,15 +4,8 @@ from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 
 from keel.errors import KeelError, PeerError
-from keel.mesh.channel import rpc
-from keel.mesh.channel.exchange import (
-    HELLO,
-    ROSTER,
-    Hello,
-    HelloAnswer,
-    RosterAnswer,
-    RosterRequest,
-)
+from keel.mesh.channel import exchange, rpc
+from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer, RosterAnswer
 from keel.mesh.channel.messages import Answered
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
@@ -84,9 +77,9 @@ def push_records(
     names = sorted(member.display for member in members)
     if names:
         host.console.waiting(f"telling {', '.join(names)}")
-    ask = RosterRequest(digest=roster.digest(node.roster), records=records)
+    ask = exchange.RosterRequest(digest=roster.digest(node.roster), records=records)
     replies = rpc.poll(
-        host, node, members, ask, ROSTER, RosterAnswer, timeout_seconds=timeout_seconds
+        host, node, members, ask, exchange.ROSTER, RosterAnswer, timeout_seconds=timeout_seconds
     )
     reached = tuple(sorted(member.display for member in replies))
     return reached, tuple(name for name in names if name not in reached)

@@ -52,11 +52,6 @@ def count_disk_age(state: State) -> StepResult:
     return nothing(f"counted {age.counter}")
 
 
-def is_restored(host: Host, node: Node) -> bool:
-    """Whether the roster has brought back a self record with a higher age than this disk's."""
-    return node.published_age > files.load_disk_age(host).counter
-
-
 def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
     """The guard's PeerChecks.remembered_age. Refused if a reset replaced this node's cluster."""
     node = store.require(host)

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.etcdca import credentials, enrol, signerexport
-from keel.mesh.etcdcluster import diskage, memberlist, memberplace, quorumpolicy
+from keel.mesh.etcdcluster import memberlist, memberplace, quorumpolicy
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
@@ -96,7 +96,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     """The local etcd's; None when it does not answer."""
     refuses_keel: bool = False
     starting: bool = False
-    disk_restored: bool = False
+    disk_restored: bool = False  # the roster knows a higher age of this disk
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
 
@@ -214,7 +214,7 @@ def _collect(
         status=local.status,
         refuses_keel=local.barred,
         starting=stage is Stage.FORMED and unit.comes_up,
-        disk_restored=in_cluster and diskage.is_restored(host, node),
+        disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
         corrupt_ids=localstatus.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=localetcd.settings_without_effect(host, unit) if capable else (),
     )

@@ -77,12 +77,6 @@ def _is_open(host: Host, record: SigningRecord) -> bool:
     return bool(both_trusted or _retired_keys(host, record) or member.load_summary(host))
 
 
-def is_at_rest(status: RotationStatus) -> bool:
-    """Whether the rotation is over, or waits only for the operator."""
-    manual = bool(status.waiting) and all(waiting.remedy for waiting in status.waiting)
-    return manual or status.phase in (Phase.IDLE, Phase.SWITCHED)
-
-
 def advance(state: State) -> StepResult:
     """The tend's step: take the next automatic step, if it is due."""
     host = state.host
