@@ -34,8 +34,7 @@ T = TypeVar("T")
 
 MAX_DEPTH = 24
 MAX_STATE_BYTES = 1 << 20
-MAX_INTEGER = 2**64
-"""etcd's numbers have 64 bits; a larger one could overflow a later calculation."""
+MAX_INTEGER = 2**64  # etcd's numbers have 64 bits; a larger one could overflow a later calculation
 
 
 _Reader = Callable[[object, str, bool], Any]

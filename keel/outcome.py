@@ -58,8 +58,7 @@ class Step(Struct, frozen=True, kw_only=True):
         return f"{self.action} {self.subject}: {self.why}"
 
 
-Row = tuple[bool, str, str, str]
-"""Whether a step is needed, and its action, subject and reason."""
+Row = tuple[bool, str, str, str]  # whether a step is needed, and its action, subject and reason
 
 
 class Plan(Struct, frozen=True, kw_only=True):

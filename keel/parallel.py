@@ -7,8 +7,7 @@ from typing import TypeVar
 K = TypeVar("K")
 T = TypeVar("T")
 
-MAX_THREADS = 256
-"""The limit of threads: enough to ask a mesh of 200 in one round."""
+MAX_THREADS = 256  # the limit of threads: enough to ask a mesh of 200 in one round
 
 
 def in_parallel(

@@ -28,11 +28,9 @@ Fingerprint = NewType("Fingerprint", str)
 RecordHash = NewType("RecordHash", str)
 """SHA-256 over a record's exact payload bytes, as 64 lower-case hex digits."""
 
-InviteId = NewType("InviteId", str)
-"""16 random bytes as 32 lower-case hex digits."""
+InviteId = NewType("InviteId", str)  # 16 random bytes as 32 lower-case hex digits
 
-Nonce = NewType("Nonce", str)
-"""16 random bytes as 32 lower-case hex digits."""
+Nonce = NewType("Nonce", str)  # 16 random bytes as 32 lower-case hex digits
 
 FormationId = NewType("FormationId", str)
 """8 random bytes as 16 lower-case hex digits; names one attempt to bootstrap a cluster."""

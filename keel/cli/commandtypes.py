@@ -44,8 +44,7 @@ RESUME = "run it again; it goes on where it stopped"
 Answer = Report | Iterator[Report]
 """A command may yield reports while it runs; the last one's exit status counts."""
 
-Argument = Callable[[Any], object]
-"""Adds itself to an ArgumentParser, or to a group of one."""
+Argument = Callable[[Any], object]  # adds itself to an ArgumentParser, or to a group of one
 
 
 def argument(name: str, metavar: str | None, text: str, **settings: Any) -> Argument:
@@ -80,8 +79,7 @@ class Command(Struct, frozen=True, kw_only=True):
     read_only: Callable[[Mapping[str, Any]], object] = lambda _: False
     """Whether a command that `changes` leaves everything alone with these arguments."""
     needs_root: bool = True
-    resume: str = RESUME
-    """The hint after Ctrl-C."""
+    resume: str = RESUME  # the hint after Ctrl-C
 
     @property
     def description(self) -> str:

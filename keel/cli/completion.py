@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 from keel.cli import parser
 from keel.cli.commandtypes import Group
 
-FILE = "FILE"
-"""The metavar of every argument that names a file."""
+FILE = "FILE"  # the metavar of every argument that names a file
 
 SCRIPTS: Mapping[str, str] = {
     "keel.bash": """\

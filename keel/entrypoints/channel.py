@@ -27,8 +27,7 @@ from keel.system.workerserver import WorkerClient, WorkerUnits
 
 log = logging.getLogger(__name__)
 
-WATCH_SECONDS = 2.0
-"""Reading the kernel's TCP table costs next to nothing."""
+WATCH_SECONDS = 2.0  # reading the kernel's TCP table costs next to nothing
 
 
 def run() -> int:

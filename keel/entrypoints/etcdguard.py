@@ -18,8 +18,7 @@ from keel.spec import etcdoverrides
 from keel.system.clock import SystemClock
 from keel.system.files import DurableFiles
 
-PERMIT_SECONDS = 15.0
-"""A start follows its permit at once; a busy machine may take seconds for it."""
+PERMIT_SECONDS = 15.0  # a start follows its permit at once; a busy machine may take seconds for it
 
 
 def run(paths: Paths | None = None) -> int:

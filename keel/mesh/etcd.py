@@ -27,8 +27,7 @@ from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import Capability
 
-JOIN = "join"
-"""The code under which the previous release kept a join's failures in failures.json."""
+JOIN = "join"  # the code under which the previous release kept a join's failures in failures.json
 LoadSpec = Callable[[], Spec]
 
 

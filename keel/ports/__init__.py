@@ -131,8 +131,7 @@ class UnitRuns(Struct, frozen=True, kw_only=True):
     start: str = ""
     before: str = ""
     user: str = ""
-    environment: str = ""
-    """Without the content of EnvironmentFile=."""
+    environment: str = ""  # without the content of EnvironmentFile=
 
 
 class UnitState(Struct, frozen=True, kw_only=True):
@@ -141,11 +140,9 @@ class UnitState(Struct, frozen=True, kw_only=True):
     main_pid: int
     invocation_id: str
     enabled: str
-    stale: bool = False
-    """The unit needs a daemon-reload."""
+    stale: bool = False  # the unit needs a daemon-reload
     runs: UnitRuns = UnitRuns()
-    comes_up: bool = False
-    """A start is queued or under way, and is not a retry after a failure."""
+    comes_up: bool = False  # a start is queued or under way, and is not a retry after a failure
 
 
 Meanwhile = Callable[[], object]

@@ -54,8 +54,7 @@ class EtcdStatus(PublicRecord, frozen=True, kw_only=True):
     version: str
     errors: tuple[str, ...]
     members: tuple[EtcdMember, ...] | None = None
-    db_used_bytes: int = 0
-    """The size that a defragmentation would leave."""
+    db_used_bytes: int = 0  # the size that a defragmentation would leave
 
 
 class KeyCount(Struct, frozen=True, kw_only=True):
@@ -95,8 +94,7 @@ class StrayMember(StrEnum):
     NONE = "none"
     MARKED = "marked"
     """keel-overlay-etcd found it empty, stopped it and marked it as etcd-server's own."""
-    FOREIGN = "foreign"
-    """Somebody else's data: never touched."""
+    FOREIGN = "foreign"  # somebody else's data: never touched
 
 
 class DataState(StrEnum):
@@ -104,8 +102,7 @@ class DataState(StrEnum):
 
     ABSENT = "absent"
     EMPTY = "empty"
-    NO_LOG = "no-log"
-    """Files but no WAL: etcd would start as a new member."""
+    NO_LOG = "no-log"  # files but no WAL: etcd would start as a new member
     PRESENT = "present"
 
 
@@ -113,9 +110,6 @@ class ForeignEtcd(StrEnum):
     """An etcd on a member that is not keel's."""
 
     NONE = "none"
-    STRAY = "stray"
-    """Data in Debian's own place that nobody marked."""
-    DATA = "data"
-    """Data in keel's own place, of no formation that this member knows."""
-    RUNNING = "running"
-    """etcd.service runs, and not with keel's files."""
+    STRAY = "stray"  # data in Debian's own place that nobody marked
+    DATA = "data"  # data in keel's own place, of no formation that this member knows
+    RUNNING = "running"  # etcd.service runs, and not with keel's files

@@ -29,18 +29,15 @@ class Cause(StrEnum):
     NO_ANSWER = "no-answer"
     """Nobody listens, TLS was refused, or time ran out: it may or may not have been done."""
     NO_LEADER = "no-leader"
-    UNHEALTHY = "unhealthy"
-    """A voter is not connected; etcd 3.5.16 then refuses every MemberAdd."""
+    UNHEALTHY = "unhealthy"  # a voter is not connected; etcd 3.5.16 then refuses every MemberAdd
     TOO_MANY_LEARNERS = "too-many-learners"
     NOT_IN_SYNC = "not-in-sync"
-    NOT_A_LEARNER = "not-a-learner"
-    """Promoted already, or never one: the list tells which."""
+    NOT_A_LEARNER = "not-a-learner"  # promoted already, or never one: the list tells which
     ALREADY_THERE = "already-there"
     GONE = "gone"
     FULL = "full"
     COMPACTED = "compacted"
-    LEARNER_CANNOT = "learner-cannot"
-    """A learner does not serve this call."""
+    LEARNER_CANNOT = "learner-cannot"  # a learner does not serve this call
     BARRED = "barred"
     """Somebody enabled etcd's user authentication, and keel's certificate names no user."""
     OTHER = "other"
@@ -49,14 +46,12 @@ class Cause(StrEnum):
 class Alarm(StrEnum):
     """Each member's status lists the alarms of all members."""
 
-    FULL = "NOSPACE"
-    """A database reached the quota: writes that add data are refused."""
+    FULL = "NOSPACE"  # a database reached the quota: writes that add data are refused
     CORRUPT = "CORRUPT"
     """A member's data differs. All writes are refused, even after that member is removed."""
 
 
-NAMELESS = 0
-"""The member ID of an alarm that names nobody, as etcd 3.5's does when data differs."""
+NAMELESS = 0  # the member ID of an alarm that names nobody, as etcd 3.5's does when data differs
 
 
 def alarm_in(error: str) -> tuple[int, Alarm] | None:

@@ -29,8 +29,7 @@ HARM: Mapping[str, str] = {
     "https_proxy": "sends what members say to each other through that proxy",
 }
 OFF = frozenset({"", "0", "false", "off"})
-ARGUMENTS = "DAEMON_ARGS"
-"""The variable that Debian's unit passes as etcd's arguments."""
+ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's arguments
 FREE = frozenset(
     {
         "ETCD_INITIAL_CLUSTER_STATE",  # the guard itself may write another one

@@ -7,8 +7,7 @@ from msgspec import Struct
 from keel.types import Capability, Endpoint, Mode, NodeName
 
 DEFAULT_INTERFACE = "keel0"
-MIN_MTU = 1280
-"""IPv6 does not work on a link below it."""
+MIN_MTU = 1280  # IPv6 does not work on a link below it
 MAX_MTU = 1420
 """1500 less WireGuard's 80 bytes over IPv6; more would be cut on every underlay we know."""
 MAX_ENDPOINTS = 8
@@ -42,16 +41,14 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 
 class Node(Struct, frozen=True, kw_only=True):
-    name: NodeName | None = None
-    """None: the host name's first label."""
+    name: NodeName | None = None  # None: the host name's first label
 
 
 class WireGuardSpec(Struct, frozen=True, kw_only=True):
     interface: str = DEFAULT_INTERFACE
     port: int = 51820
     mtu: int = MIN_MTU
-    endpoints: tuple[Endpoint, ...] = ()
-    """Empty: this host's own global addresses with `port`."""
+    endpoints: tuple[Endpoint, ...] = ()  # empty: this host's own global addresses with `port`
     keepalive: int = 10
 
 
@@ -112,8 +109,7 @@ class Backup(Struct, frozen=True, kw_only=True):
     keep: int = 7
     limit_mb: int = 4096
     copies: tuple[SnapshotCopy, ...] = ()
-    recipient: str | None = None
-    """The public key that copies are encrypted to."""
+    recipient: str | None = None  # the public key that copies are encrypted to
 
 
 class Etcd(Struct, frozen=True, kw_only=True):

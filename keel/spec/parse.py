@@ -24,8 +24,7 @@ from keel.types import Endpoint, Mode, parse_name, parse_wg_key
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
-MAX_KEEPALIVE = 25
-"""A member is suspect at 25 s without a packet."""
+MAX_KEEPALIVE = 25  # a member is suspect at 25 s without a packet
 
 S = TypeVar("S", bound=Struct)
 Reader = Callable[[object, str], Any]

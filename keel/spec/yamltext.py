@@ -18,8 +18,7 @@ from ruamel.yaml.reader import ReaderError
 from keel.errors import SpecError
 
 MAX_SPEC_BYTES = 64 * 1024
-MAX_DEPTH = 8
-"""The spec itself has five levels."""
+MAX_DEPTH = 8  # the spec itself has five levels
 _QUOTED = re.compile(r"""'[^'\n]*'|"[^"\n]*"|(?:^|(?<=\s))#.*""", re.MULTILINE)
 """Quoted values and comments, in which any character is allowed."""
 _BARE_ENDPOINT = re.compile(r"\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*\]:\d+")

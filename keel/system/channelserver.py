@@ -32,8 +32,7 @@ from keel.ports import Clock, httpanswer
 log = logging.getLogger(__name__)
 
 PATHS = frozenset({HELLO_PATH, ROSTER_PATH, JOIN_PATH, ETCD_PATH})
-END_SECONDS = 5.0
-"""How long requests in progress may take once the server is stopped."""
+END_SECONDS = 5.0  # how long requests in progress may take once the server is stopped
 _FIRST_INHERITED = 3  # sd_listen_fds(3)
 _FIRST_LINE = re.compile(rb"([A-Z]+) (/[!-~]*) HTTP/1\.1\r\n")
 _FRAMING = re.compile(rb"\r\n(?:content-length|transfer-encoding):", re.IGNORECASE)

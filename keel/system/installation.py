@@ -17,8 +17,7 @@ LOCAL = Path("usr/local")
 UNITS = Path("lib/systemd/system")
 LIBEXEC = Path("libexec/keel")
 PREPARE_ETCD = LIBEXEC / "prepare-etcd"
-PREPARE_SECONDS = 60.0
-"""The script asks etcd twice, for up to ten seconds each."""
+PREPARE_SECONDS = 60.0  # the script asks etcd twice, for up to ten seconds each
 FOR_ETCD = UNITS / "etcd.service.d/10-keel.conf"
 NO_UNITS = (
     FOR_ETCD,
@@ -27,8 +26,7 @@ NO_UNITS = (
     Path("lib/tmpfiles.d/keel.conf"),
 )
 """Where the source files that are not units go."""
-MANUAL = b"\nDocumentation=man:keel-mesh"
-"""Marks a unit as keel's."""
+MANUAL = b"\nDocumentation=man:keel-mesh"  # marks a unit as keel's
 PROGRAMS = {
     "keel": "entry()",
     "channel": 'guarded("keel.entrypoints.channel")',
@@ -41,8 +39,7 @@ LOCAL_PATHS = {
     "/usr/share/keel/overlays/etcd": "/usr/bin/etcd",
 }
 """Paths in the packaged units, and their replacements."""
-HOMES = tuple(map(Path, ("/home", "/root", "/run/user")))
-"""What ProtectHome=yes hides."""
+HOMES = tuple(map(Path, ("/home", "/root", "/run/user")))  # what ProtectHome=yes hides
 
 
 class LocalInstallation:

@@ -16,8 +16,7 @@ from keel.ports import Clock, Console, Deadline
 from keel.system.files import disk_errors
 
 POLL_SECONDS = 0.1
-SILENT_SECONDS = 1.0
-"""A longer wait is shown on the console."""
+SILENT_SECONDS = 1.0  # a longer wait is shown on the console
 
 
 class Flocks:

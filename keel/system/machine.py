@@ -23,13 +23,10 @@ from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline, Processes
 from keel.types import Endpoint
 
-TRY_SECONDS = 3.0
-"""Enough for a SYN and its first retransmission on a slow link."""
+TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
 SYNC_BYTES = 2048
-SYNCS = 10
-"""As large as etcd's usual append, and often enough for a median."""
-ENOUGH_SECONDS = 2.0
-"""Measuring a slow disk stops after this time: a member waits for the answer."""
+SYNCS = 10  # as large as etcd's usual append, and often enough for a median
+ENOUGH_SECONDS = 2.0  # measuring a slow disk stops after this time: a member waits for the answer
 
 
 class TcpSetting(Struct, frozen=True):
@@ -44,8 +41,7 @@ TCP_SETTINGS = (TcpSetting("tcp_rto_max_ms", 2000, 120_000), TcpSetting("tcp_ret
 """The first that the kernel has (6.15 brought tcp_rto_max_ms); with either, a connection that was
 cut for 120 s is back, or given up, 2 to 8 s after the path is."""
 
-NTP_SECONDS = 5.0
-"""timedatectl answers at once unless D-Bus is down."""
+NTP_SECONDS = 5.0  # timedatectl answers at once unless D-Bus is down
 
 _TUNNELS = frozenset(
     {"wireguard", "vxlan", "geneve", "gre", "gretap", "ip6gre", "ip6gretap", "ipip", "sit"}

@@ -18,17 +18,13 @@ SENDMAIL = "/usr/sbin/sendmail"
 """Provided by every mail server in Debian, also by those that listen on no port."""
 
 
-CONNECT_SECONDS = 8.0
-"""Per address of the host: the fourth SYN is sent after seven seconds."""
-_GRACE_SECONDS = 5.0
-"""systemd kills a program this long after keel stopped waiting for it."""
-_REASON_SECONDS = 1.0
-"""Added to a channel's own timeout, so that it can report its own reason."""
+CONNECT_SECONDS = 8.0  # per address of the host: the fourth SYN is sent after seven seconds
+_GRACE_SECONDS = 5.0  # systemd kills a program this long after keel stopped waiting for it
+_REASON_SECONDS = 1.0  # added to a channel's own timeout, so that it can report its own reason
 
 _NO_PROGRAM = (126, 127, 203)
 """The exit statuses of shells and of systemd for a program that cannot be executed."""
-_NOT_FOUND = "Failed to find executable"
-"""systemd-run's message for the same."""
+_NOT_FOUND = "Failed to find executable"  # systemd-run's message for the same
 MAIL_SERVER = "mail needs a mail server, such as dma: `apt install dma`"
 
 Launcher = Callable[[Sequence[str], float, bool], Sequence[str]]

@@ -16,8 +16,7 @@ from collections.abc import Callable, Sequence
 from keel.errors import DeadlinePassed, Internal, ProcFailed
 from keel.ports import Completed
 
-MAX_OUTPUT_BYTES = 4 << 20
-"""More than `ip -j` prints for a thousand links; the excess is dropped."""
+MAX_OUTPUT_BYTES = 4 << 20  # more than `ip -j` prints for a thousand links; the excess is dropped
 TAIL_BYTES = 2000
 NOT_EXECUTABLE = 126
 NOT_FOUND = 127

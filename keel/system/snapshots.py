@@ -12,8 +12,7 @@ from keel.types import Secret, WgKey
 
 PIECE = 1 << 20
 DIGEST_BYTES = hashlib.sha256().digest_size
-BLOCK_BYTES = 512
-"""bbolt's files are made of whole blocks; what is beyond the last is the digest."""
+BLOCK_BYTES = 512  # bbolt's files are made of whole blocks; what is beyond the last is the digest
 
 
 class SnapshotDisk:

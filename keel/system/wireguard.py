@@ -16,8 +16,7 @@ from keel.system.files import disk_errors
 from keel.types import Secret, WgKey
 
 STDIN = "/dev/stdin"
-NO_KEY = "/dev/null"
-"""To `wg`, an empty file means: remove the preshared key."""
+NO_KEY = "/dev/null"  # to `wg`, an empty file means: remove the preshared key
 USERSPACE_SECONDS = 10.0
 """wireguard-go makes its interface within 0.1 s; a loaded machine may take longer."""
 POLL_SECONDS = 0.1

@@ -26,8 +26,7 @@ REQUEST_SECONDS = 1.0
 """From connection to request: on a busy machine the client may be preempted in between."""
 MAX_ANSWERING = 4
 SEND_SECONDS = 1.0
-ANSWER_SECONDS = 300.0
-"""Reading all of etcd's data, the slowest request, can take minutes."""
+ANSWER_SECONDS = 300.0  # reading all of etcd's data, the slowest request, can take minutes
 
 
 log = logging.getLogger(__name__)

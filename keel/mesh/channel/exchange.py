@@ -37,8 +37,7 @@ class HelloAnswer(Struct, frozen=True, kw_only=True):
 
     digest: str
     etcd: str = "none"
-    tend_silent_seconds: int | None = None
-    """The time since its last tend, if that is overdue."""
+    tend_silent_seconds: int | None = None  # the time since its last tend, if that is overdue
 
     def __post_init__(self) -> None:
         if not 0 <= (self.tend_silent_seconds or 0) <= MAX_SILENT_SECONDS:

@@ -19,8 +19,7 @@ class Rate(Struct, frozen=True, kw_only=True):
 
 SOURCE_RATE = Rate(per_second=10.0, burst=40)
 """A member sends a few messages a minute, a bootstrap some dozens at once."""
-TOTAL_RATE = Rate(per_second=50.0, burst=200)
-"""What two small cores verify with time to spare."""
+TOTAL_RATE = Rate(per_second=50.0, burst=200)  # what two small cores verify with time to spare
 
 
 class Limits(Struct, frozen=True, kw_only=True):

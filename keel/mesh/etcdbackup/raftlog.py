@@ -44,8 +44,7 @@ class RaftLog(Struct, kw_only=True):
     cluster: int = 0
     last: Position = Position()
     commit: int = 0
-    terms: tuple[Position, ...] = ()
-    """The first entry of each term."""
+    terms: tuple[Position, ...] = ()  # the first entry of each term
     state: tuple[int, int] = (0, 0)
     voters: frozenset[int] = frozenset()
     changes: dict[int, tuple[int, int]] = {}

@@ -20,12 +20,10 @@ from keel.ports.etcd import EtcdApi
 from keel.ports.etcderrors import Cause, cause_of
 from keel.types import LOCALHOST
 
-BATCH = 100
-"""etcd takes 128 changes at once, and 1.5 MB."""
+BATCH = 100  # etcd takes 128 changes at once, and 1.5 MB
 BATCH_BYTES = 1 << 20
 MAX_SHOWN = 20
-MIN_LEASE_SECONDS = 60
-"""A lease that expired while the snapshot was read no longer shows its TTL."""
+MIN_LEASE_SECONDS = 60  # a lease that expired while the snapshot was read no longer shows its TTL
 
 
 def restore(host: Host, file: Path) -> tuple[Counter[str], Path]:

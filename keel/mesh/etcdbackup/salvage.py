@@ -25,8 +25,7 @@ REVISION_BUMP = 1_000_000_000
 COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
 SPARE_BYTES = 128 << 20
-MAX_FILE_BYTES = 256 << 20
-"""etcd starts a new log file after the entry that passes 64 MB."""
+MAX_FILE_BYTES = 256 << 20  # etcd starts a new log file after the entry that passes 64 MB
 
 
 class Salvaged(Struct, frozen=True, kw_only=True):

@@ -24,8 +24,7 @@ from keel.publicrecord import StateRecord
 from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId
 
-SAVE_SECONDS = 3600.0
-"""Eight gigabytes, etcd's largest database, from a slow disk to the same."""
+SAVE_SECONDS = 3600.0  # eight gigabytes, etcd's largest database, from a slow disk to the same
 NAME = re.compile(r"(\d{8}T\d{6}Z)(\..*)")
 DATA, NOTE, PARTIAL, ENCRYPTED = ".db", ".json", ".new", ".sealed"
 

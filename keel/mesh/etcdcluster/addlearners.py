@@ -41,10 +41,8 @@ from keel.ports.etcdids import id_text
 from keel.types import EtcdMemberId, SigningKey
 
 SCALING = "the cluster's growth"
-MAX_STEPS = 8
-"""Far more than one pass needs."""
-RECHECK_SECONDS = 1.0
-"""Between the two checks of a learner: a few of raft's round trips."""
+MAX_STEPS = 8  # far more than one pass needs
+RECHECK_SECONDS = 1.0  # between the two checks of a learner: a few of raft's round trips
 STARTS_SOON = timedelta(minutes=10)
 """For this long after adding a learner, the tend runs every few seconds."""
 NEXT_TEND = "the signer's next pass sees to it"

@@ -26,8 +26,7 @@ from keel.types import LOCALHOST
 
 WORTH_BYTES = 64 << 20
 """The tend defragments once this much is free, and at least half of the database."""
-DEFRAGMENT_SECONDS = 300.0
-"""250 MB take some seconds, on a slow disk far more."""
+DEFRAGMENT_SECONDS = 300.0  # 250 MB take some seconds, on a slow disk far more
 CATCH_UP_SECONDS = 60.0
 BRING_BACK = "bring it back first: `keel mesh etcd status` says what it lacks"
 

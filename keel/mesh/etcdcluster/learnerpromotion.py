@@ -9,8 +9,7 @@ from collections.abc import Sequence
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, unhealthy_voters
 from keel.outcome import Waiting
 
-MAX_LAG = 100
-"""Log entries: what a busy cluster writes in a round trip or two."""
+MAX_LAG = 100  # log entries: what a busy cluster writes in a round trip or two
 
 
 def check(learner: ClusterMember, members: Sequence[ClusterMember]) -> str | Waiting:

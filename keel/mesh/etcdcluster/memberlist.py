@@ -29,8 +29,7 @@ from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
 from keel.ports.etcdids import id_text, member_id, peer_url
 from keel.types import LOCALHOST, EtcdMemberId
 
-MOST_ASKED = 2
-"""How many voters `best_known` tries when this node's etcd has no list."""
+MOST_ASKED = 2  # how many voters `best_known` tries when this node's etcd has no list
 REFUSALS = {
     Cause.UNHEALTHY: "etcd waits until every voter has been connected for five seconds",
     Cause.NOT_IN_SYNC: "etcd itself says that it has not caught up",

@@ -31,8 +31,7 @@ from keel.unitnames import ETCD_UNIT
 PLACE = "place"
 A_PLACE = "a place in the cluster"
 REPLACE = "replace"
-REPLACE_SECONDS = 90.0
-"""The signer probes every member, then removes and adds one."""
+REPLACE_SECONDS = 90.0  # the signer probes every member, then removes and adds one
 NEW_PLACE = "a new place in the cluster"
 
 OWN_STEPS = (

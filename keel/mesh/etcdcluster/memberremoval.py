@@ -37,11 +37,9 @@ from keel.ports.etcd import DataState, EtcdMember
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unitnames import ETCD_UNIT
 
-SETTLE_SECONDS = 20.0
-"""How long a removal waits for etcd, which may have to elect another leader."""
+SETTLE_SECONDS = 20.0  # how long a removal waits for etcd, which may have to elect another leader
 PAUSE_SECONDS = 2.0
-SOON = timedelta(minutes=10)
-"""For this long after a removal, the tend retries every few seconds."""
+SOON = timedelta(minutes=10)  # for this long after a removal, the tend retries every few seconds
 
 
 class Enforced(Struct, frozen=True, kw_only=True):

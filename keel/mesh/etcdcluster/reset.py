@@ -35,10 +35,8 @@ from keel.ports.etcdids import cluster_token
 from keel.types import LOCALHOST, FormationId
 from keel.unitnames import ETCD_UNIT
 
-ASK_SECONDS = 60.0
-"""The signer probes every member first."""
-LOG_SECONDS = 300.0
-"""A survivor reads all of its data."""
+ASK_SECONDS = 60.0  # the signer probes every member first
+LOG_SECONDS = 300.0  # a survivor reads all of its data
 SERVE_SECONDS = 120.0
 
 SAVE = Plan.of(

@@ -22,8 +22,7 @@ from keel.ports.etcd import EtcdStatus
 from keel.unitnames import ETCD_UNIT
 
 WHAT = "the restart of etcd here"
-PERMISSION_SECONDS = 30.0
-"""How long a permission is valid, counted from before the question."""
+PERMISSION_SECONDS = 30.0  # how long a permission is valid, counted from before the question
 REQUEST_SECONDS = 60.0
 """How long a node that asked refuses all others, unless its etcd serves again earlier."""
 SERVES_SECONDS = 60.0
@@ -31,8 +30,7 @@ SERVES_SECONDS = 60.0
 ALONE_SECONDS = 60.0
 """Added for the start guard, which asks that long when no peer answers, as after a reset."""
 POLL_SECONDS = 0.25
-TURN_SECONDS = 15.0
-"""Enough for two other voters to restart."""
+TURN_SECONDS = 15.0  # enough for two other voters to restart
 BACKOFF_SECONDS = 1.0
 NOT_SERVING = "its own etcd does not serve"
 

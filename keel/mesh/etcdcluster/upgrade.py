@@ -32,8 +32,7 @@ COUNT_LEARNERS = (
     r'"peerURLs":\["https://[^"]*:2380"\][^}]*"isLearner":true',
 )
 """Counts the learners in a database file, free pages included."""
-APT_SECONDS = 3600.0
-"""20 MB over a bad link."""
+APT_SECONDS = 3600.0  # 20 MB over a bad link
 APT = ("apt-get", "install", "--only-upgrade")
 INSTALL = (
     *("env", "SYSTEMD_OFFLINE=1", "DEBIAN_FRONTEND=noninteractive"),
@@ -48,8 +47,7 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     installed: dict[str, str]
     own: Database
     gets: str
-    packages: tuple[str, ...]
-    """What apt is to install; none when the program is there already."""
+    packages: tuple[str, ...]  # what apt is to install; none when the program is there already
 
     @property
     def is_due(self) -> bool:

@@ -10,8 +10,7 @@ from keel.errors import EtcdError
 from keel.ports import Host
 from keel.ports.etcd import DataHash, EtcdMember
 
-HASH_SECONDS = 4.0
-"""Enough to connect and to read 256 MiB."""
+HASH_SECONDS = 4.0  # enough to connect and to read 256 MiB
 
 
 def fetch_hashes(host: Host, members: Iterable[EtcdMember]) -> Mapping[int, DataHash | None]:

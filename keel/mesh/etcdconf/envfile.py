@@ -13,8 +13,7 @@ from keel.ports.etcdids import METRICS_PORT, address_of_url, client_url, member_
 from keel.publicrecord import PublicRecord
 from keel.types import LOCALHOST
 
-QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024
-"""A snapshot travels at 43 KB/s to 0.75 MB/s on a bad link."""
+QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024  # a snapshot travels at 43 KB/s to 0.75 MB/s on a bad link
 
 DATA_DIR = "/var/lib/keel-etcd/data"
 LAID_DIR = "/etc/etcd/keel"

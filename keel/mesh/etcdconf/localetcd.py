@@ -22,8 +22,7 @@ from keel.spec import etcdoverrides
 from keel.spec.model import Overlay, Spec
 from keel.unitnames import ETCD_UNIT
 
-MAX_STEPS = 16
-"""More than a whole bootstrap takes, so that a faulty plan cannot loop for ever."""
+MAX_STEPS = 16  # more than a whole bootstrap takes, so that a faulty plan cannot loop for ever
 
 DONE: Mapping[Action, str] = {
     Action.REMOVE_STRAY: "removed the empty member that etcd-server had started by itself",

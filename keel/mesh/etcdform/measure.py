@@ -23,8 +23,7 @@ from keel.ports.etcd import DataState, ForeignEtcd, StrayMember
 from keel.spec.model import Spec
 from keel.unitnames import ETCD_UNIT
 
-LINK_SECONDS = 12.0
-"""For all tries to all members; the channel has to answer within 30 s."""
+LINK_SECONDS = 12.0  # for all tries to all members; the channel has to answer within 30 s
 HELD_UP_SECONDS = 0.9
 """A connection this much slower than the quickest lost a SYN, which is resent after 1 s."""
 

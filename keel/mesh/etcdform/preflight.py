@@ -16,14 +16,11 @@ from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports.etcd import ForeignEtcd
 from keel.spec.model import MIN_MTU
 
-ROUND_TRIP_SECONDS = 0.5
-"""An election takes some round trips: ten of them fit into its time-out."""
+ROUND_TRIP_SECONDS = 0.5  # an election takes some round trips: ten of them fit into its time-out
 HELD_UP_SHARE = 0.25
 """Of all connections. Each needs two packets, so this is a packet loss of about an eighth."""
-CLOCK_SECONDS = 60.0
-"""keel itself stops at 300."""
-SYNC_SECONDS = 0.1
-"""A third of a heartbeat; every write waits for a majority's disks."""
+CLOCK_SECONDS = 60.0  # keel itself stops at 300
+SYNC_SECONDS = 0.1  # a third of a heartbeat; every write waits for a majority's disks
 FREE_BYTES = 1 << 30
 """The quota of 256 MiB four times: data, log, a snapshot on its way in, and room to defragment."""
 LEAST_ETCD = "3.5.16"

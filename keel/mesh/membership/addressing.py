@@ -6,8 +6,7 @@ from ipaddress import IPv6Address, IPv6Network
 from keel.mesh.membership.dsse import Envelope
 from keel.types import MeshId, SigningKey
 
-_INVITES = b"\xff\xff"
-"""prefix:ffff::/80 is for the temporary addresses of open invites."""
+_INVITES = b"\xff\xff"  # prefix:ffff::/80 is for the temporary addresses of open invites
 
 
 def mesh_id_of(genesis: Envelope) -> MeshId:

@@ -175,8 +175,7 @@ class SignerRecord(Struct, frozen=True, kw_only=True):
 class Direction(StrEnum):
     FORWARD = "forward"
     BACK = "back"
-    NOW = "now"
-    """Forward without a time in which both roots are trusted."""
+    NOW = "now"  # forward without a time in which both roots are trusted
 
 
 class SigningRecord(Struct, frozen=True, kw_only=True):

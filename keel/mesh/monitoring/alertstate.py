@@ -30,8 +30,7 @@ AT_ONCE = frozenset(
         "tend-silent",
     }
 )
-JOURNAL = "journal"
-"""The channel that is always there."""
+JOURNAL = "journal"  # the channel that is always there
 MAX_OPEN = 256
 
 

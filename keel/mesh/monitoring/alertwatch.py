@@ -16,8 +16,7 @@ from keel.ports.etcderrors import alarm_in
 from keel.types import LOCALHOST
 
 TENDED = "keel_tend_last_success_timestamp_seconds"
-Gauge = tuple[str, str, str]
-"""Name, help text, and the sample's line in the textfile."""
+Gauge = tuple[str, str, str]  # name, help text, and the sample's line in the textfile
 
 
 def load_alerts(host: Host) -> alertstate.Alerts:

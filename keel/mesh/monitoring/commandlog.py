@@ -22,8 +22,7 @@ from keel.ports import Host
 
 TAG = "keel-command"
 MAX_ENTRIES = 100
-MAX_ENTRY_BYTES = 150
-"""So that all entries fit into one answer on the channel."""
+MAX_ENTRY_BYTES = 150  # so that all entries fit into one answer on the channel
 OUTCOMES = {
     Exit.DONE: "done",
     Exit.INCOMPLETE: "not finished",

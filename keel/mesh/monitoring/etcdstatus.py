@@ -53,8 +53,7 @@ class Role(StrEnum):
     STARTING = "starting"
     LEARNER = "learner"
     VOTER = "voter"
-    SILENT = "silent"
-    """In the cluster, but its etcd does not answer or has no leader."""
+    SILENT = "silent"  # in the cluster, but its etcd does not answer or has no leader
 
 
 Roles = Mapping[SigningKey, Role]
@@ -69,8 +68,7 @@ class ListedMember(Struct, frozen=True, kw_only=True):
     learner: bool
     member: Member | None
     removed_from_mesh: bool
-    role: Role | None
-    """None when it did not answer the ping."""
+    role: Role | None  # None when it did not answer the ping
 
 
 class EtcdReport(Struct, frozen=True, kw_only=True):
@@ -92,8 +90,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     programs: tuple[Program, ...] = ()
     crl_number: int = 0
     crl_next_update: datetime | None = None
-    status: EtcdStatus | None = None
-    """The local etcd's; None when it does not answer."""
+    status: EtcdStatus | None = None  # the local etcd's; None when it does not answer
     refuses_keel: bool = False
     starting: bool = False
     disk_restored: bool = False  # the roster knows a higher age of this disk

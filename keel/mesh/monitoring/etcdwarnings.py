@@ -27,8 +27,7 @@ from keel.ports.etcdids import PEER_PORT, id_text
 from keel.spec.model import Spec
 from keel.types import Mode
 
-SAFE_VOTERS = 3
-"""Fewer tolerate no failure, however healthy they are."""
+SAFE_VOTERS = 3  # fewer tolerate no failure, however healthy they are
 LOCAL_CAUSES = frozenset({"etcd-down", "etcd-starting", "etcd-unguarded", "etcd-unit-changed"})
 """The warnings that explain why the local etcd does not serve."""
 HIDING_CAUSES = frozenset({"member-blocked", "clock-off", "etcd-unknown-here"})

@@ -34,18 +34,15 @@ class MemberReport(Struct, frozen=True, kw_only=True):
     silent_seconds: float | None
     silent_at_most: float | None
     clock_offset: timedelta | None
-    heard: bool
-    """Its packets arrived during the ping."""
-    shut: bool
-    """The TCP connection to it was neither accepted nor refused."""
+    heard: bool  # its packets arrived during the ping
+    shut: bool  # the TCP connection to it was neither accepted nor refused
     small_packets_only: bool = False
 
 
 class MeshReport(Struct, frozen=True, kw_only=True):
     node: Node
     device: WgDevice | None
-    members: tuple[MemberReport, ...]
-    """The other members, sorted by name."""
+    members: tuple[MemberReport, ...]  # the other members, sorted by name
     tcp_bound: str
     pending_change: pendingchange.PendingChange | None
     etcd_roles: Mapping[SigningKey, str]

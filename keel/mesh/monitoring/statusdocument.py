@@ -22,8 +22,7 @@ from keel.types import Capability
 
 CLOCK_LIMIT = timedelta(seconds=60)
 """The channel refuses at 300 s; the operator should know long before."""
-RECENT_SECONDS = 25.0
-"""Two and a half keepalives: one lost packet is no news on a lossy link."""
+RECENT_SECONDS = 25.0  # two and a half keepalives: one lost packet is no news on a lossy link
 ALL_SILENT_SECONDS = 600.0
 """Links usually come back sooner, and the sync has tried ten times by then."""
 HANDSHAKE_LIFE = timedelta(seconds=180)

@@ -44,10 +44,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     capability: Capability
     units: Mapping[str, UnitState]
     channel_drop_in: bytes | None
-    in_force: Settings | None = None
-    """None before the interface was first raised."""
-    channels_kept: bool = True
-    """The saved copy of monitor.channels matches the spec."""
+    in_force: Settings | None = None  # None before the interface was first raised
+    channels_kept: bool = True  # the saved copy of monitor.channels matches the spec
 
 
 class Difference(Struct, frozen=True):

@@ -29,10 +29,8 @@ from keel.spec.model import Spec
 from keel.types import Endpoint, RecordHash
 from keel.unitnames import CHANNEL_SOCKET
 
-ROUNDS = 8
-"""Exchanges with one member in one pass; each carries 120 KiB of records."""
-ROUNDS_SECONDS = 60.0
-"""No round begins after this, so a slow member cannot use up the unit's time."""
+ROUNDS = 8  # exchanges with one member in one pass; each carries 120 KiB of records
+ROUNDS_SECONDS = 60.0  # no round begins after this, so a slow member cannot use up the unit's time
 INVITE_IDLE = timedelta(seconds=60)
 LONG_SILENCE = timedelta(seconds=180)
 """Four times what makes a member down: WireGuard has tried some thirty handshakes by then."""

@@ -42,13 +42,11 @@ STAGES = {
     etcdstate.Stage.FORMED: "etcd runs here as a member of the cluster",
 }
 MAX_ROUNDS = 3
-ROUNDS_SECONDS = 30.0
-"""No round of the steps begins after this: the unit gives a pass two minutes."""
+ROUNDS_SECONDS = 30.0  # no round of the steps begins after this: the unit gives a pass two minutes
 STATE_SECONDS = 5.0
 """An older State is read again: a step has waited, and messages may have come meanwhile."""
 
-REMOVED = "removed"
-"""The step of a node that knows of its own removal."""
+REMOVED = "removed"  # the step of a node that knows of its own removal
 ALREADY_RUNNING = "a pass of the timer is at work just now and goes on with it"
 """Printed by a command that would end with a pass, and finds one running."""
 
