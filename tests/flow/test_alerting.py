@@ -8,7 +8,7 @@ from keel import codec
 from keel.errors import ProcFailed
 from keel.mesh.etcdstate import Marker, files
 from keel.mesh.monitoring import alertwatch, notify, status, statusdocument
-from keel.mesh.node import lastpass, removed
+from keel.mesh.node import lastpass
 from keel.outcome import Done, Result
 from keel.types import FormationId
 from keel.unitnames import ALERT_UNIT
@@ -287,7 +287,7 @@ def test_a_node_tells_its_channels_that_it_was_removed(fresh):
     fresh.mesh("ab", mode="cloud")
     spec = fresh.net.nodes["b"].paths.spec
     spec.write_text(spec.read_text() + CHANNELS)
-    removed.note(fresh.host("b"))
+    fresh.host("b").paths.told_removed.touch()
     fresh.net.nodes["a"].power_off()
     fresh.timers("b", rounds=8)
     assert any("node-removed" in what for _, what in fresh.net.nodes["b"].alerts.taken)

@@ -18,7 +18,7 @@ from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import CREDENTIALS
-from keel.mesh.node import removed, store
+from keel.mesh.node import store
 from keel.outcome import Result, Waiting
 from keel.ports import Completed
 from keel.types import Secret
@@ -436,7 +436,7 @@ def test_they_go_with_their_member(world):
     world.remove("a", "c")
     world.settle()
     assert serial in revoked(world)
-    removed.note(world.host("c"))  # as a member tells it that it meets
+    world.host("c").paths.told_removed.touch()  # as a member tells it that it meets
     world.tend("c")
     assert not world.host("c").paths.installed_credentials.exists()
 

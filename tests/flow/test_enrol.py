@@ -283,7 +283,7 @@ def test_who_joins_while_the_signer_grants_to_enough_others_is_a_member_and_gran
             )
         joined = world.join("c", token)
     assert joined.etcd.grant is None
-    assert "as many join messages as may be" in (joined.etcd.note or "")
+    assert "too many join messages" in (joined.etcd.note or "")
     world.settle()
     world.timers("a", "c")
     assert granted(world, "c")

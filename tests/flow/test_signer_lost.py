@@ -8,7 +8,6 @@ import pytest
 from keel.errors import PeerError, Refused
 from keel.mesh.etcdca import enrol
 from keel.mesh.etcdstate import files
-from keel.mesh.node import removed
 from tests.flow.arranged import arranged, given
 from tests.flow.held import warned
 from tests.flow.test_remove_cli import document, typed
@@ -342,7 +341,7 @@ def test_it_lets_nobody_in_by_an_invite_that_it_made_before(deaf):
 
 def test_who_has_not_heard_of_the_removal_is_granted_nothing_by_it(fresh):
     fresh.mesh("ab")
-    removed.note(fresh.host("a"))
+    fresh.host("a").paths.told_removed.touch()
     host, node = fresh.host("b"), fresh.loaded("b")
     with raises(PeerError, "node-removed"):
         enrol.request_grant(
@@ -374,7 +373,7 @@ def test_it_leaves_with_all_it_has_and_says_where_the_key_lies(told):
 
 def test_a_member_that_listens_takes_the_word_of_its_removal_back(fresh):
     fresh.mesh("abc")
-    removed.note(fresh.host("b"))
+    fresh.host("b").paths.told_removed.touch()
     assert [one["code"] for one in warned(fresh, "b")] == ["node-removed"]
     assert typed(fresh, "b", f"mesh join --token-file {token_of(fresh, 'c')}")[0] == 0
     assert warned(fresh, "b") == []

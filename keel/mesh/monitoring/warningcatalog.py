@@ -170,7 +170,8 @@ KINDS: Mapping[str, Kind] = {
         "delete keys that nobody needs, then `keel mesh etcd defrag`: it ends the alarm",
     ),
     "etcd-corrupt": _critical(
-        "etcd's data on {subject} is corrupt: reads there may be wrong, and no write is accepted",
+        "etcd's data on {subject} is corrupt: reads there may be wrong, and the cluster takes"
+        " no writes",
         "`keel mesh etcd recover --replace` on {subject}; the signer ends the alarm then",
     ),
     "etcd-removed": _critical(
@@ -218,7 +219,8 @@ KINDS: Mapping[str, Kind] = {
         "`keel mesh etcd signer export FILE`; keep the file anywhere but on the members",
     ),
     "signer-lost": _critical(
-        "the signer, {subject}, was removed: nobody can grant, renew or revoke any more; {detail}",
+        "the signer, {subject}, was removed: nobody can grant, renew or revoke a certificate"
+        " any more; {detail}",
         "`keel mesh etcd signer replace --from PATH` here: an export of its keys, or the"
         " /var/lib/keel/etcd of its disk; without either leave --from out: docs/trouble.md",
     ),
