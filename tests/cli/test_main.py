@@ -116,7 +116,7 @@ def test_what_is_told_on_a_terminal_stands_beside_no_progress(tmp_path, answer):
 
 
 ERRORS: dict[str, tuple[KeelError, int]] = {
-    "usage": (UsageError("no"), 2),
+    "usage": (UsageError("no", command="keel group act"), 2),
     "spec": (SpecError("node.name", "odd"), 2),
     "refused": (Refused("some-rule", "not that", "do this"), 3),
     "incomplete": (PeerError("b", "timeout", "did not answer"), 4),

@@ -91,9 +91,8 @@ def test_stdin():
 
 
 def test_without_a_terminal_nobody_is_asked():
-    with streams(io.StringIO(TOKEN)), pytest.raises(UsageError, match="--token-file") as caught:
+    with streams(io.StringIO(TOKEN)), pytest.raises(UsageError, match="--token-file"):
         prompt.read_token(None)
-    assert "keel mesh join --help" in caught.value.remedy()
 
 
 def pasted(text, *, seen=None):

@@ -337,7 +337,7 @@ def test_a_program_that_nobody_could_renew_for_eleven_months_is_told(world):
     days(world, 340)
     world.sync("b")
     (program,) = status_of(world, "b").programs
-    assert (program.name, program.elsewhere) == ("patroni", False)
+    assert (program.name, program.owner) == ("patroni", "postgres")
     _, status = document(world, "b", "mesh status")
     assert "the patroni certificate ends" in " ".join(one["text"] for one in status["warnings"])
 

@@ -124,9 +124,9 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     world.timers(*FOUNDERS)
     for name in FOUNDERS:
         found = status.collect_document(world.host(name))
-        (warned,) = as_rows(found["warnings"])
-        assert warned["code"] == "etcd-auth"
-        assert "auth disable" in warned["remedy"]
+        (warning,) = as_rows(found["warnings"])
+        assert warning["code"] == "etcd-auth"
+        assert "auth disable" in warning["remedy"]
         assert "election" not in status.status_text(found)
     (waiting,) = localetcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
     assert waiting == localetcdplan.BARRED

@@ -435,8 +435,8 @@ def test_a_program_that_does_not_take_its_files_is_waited_for(world):
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))
     assert standing.phase is Phase.DISTRIBUTING
     assert standing.waiting[0].text == (
-        "the rotation of etcd's root waits for b: it waits for patroni: its command has yet to end"
-        " well with its new files: `journalctl -u keel-credential-patroni` there has its words"
+        "the rotation of etcd's root waits for b: it waits for patroni: its command has yet to"
+        " succeed: `journalctl -u keel-credential-patroni` there"
     )
 
 

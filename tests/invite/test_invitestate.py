@@ -8,7 +8,6 @@ from keel import codec
 from keel.errors import BadValue, Refused
 from keel.mesh.invite.invitestate import (
     LIFE,
-    MAX_RECORD_BYTES,
     InviteState,
     Phase,
     cancel_invite,
@@ -59,14 +58,12 @@ def test_no_repr_of_a_record_shows_the_secret():
 
 def test_the_record_survives_its_file_with_fields_of_a_later_version():
     raw = codec.dumps(records.replace(CLAIMED, extra={"later": [1]}))
-    assert codec.loads(
-        InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False
-    ) == records.replace(CLAIMED, extra={"later": [1]})
-    assert (
-        codec.dumps(codec.loads(InviteState, raw, max_bytes=MAX_RECORD_BYTES, strict=False)) == raw
+    assert codec.loads(InviteState, raw, max_bytes=len(raw), strict=False) == records.replace(
+        CLAIMED, extra={"later": [1]}
     )
+    assert codec.dumps(codec.loads(InviteState, raw, max_bytes=len(raw), strict=False)) == raw
     with pytest.raises(BadValue):
-        codec.loads(InviteState, b"{}", max_bytes=MAX_RECORD_BYTES, strict=False)
+        codec.loads(InviteState, b"{}", max_bytes=len(raw), strict=False)
 
 
 def test_at_most_sixteen_invites_are_open_and_closed_ones_do_not_count():
