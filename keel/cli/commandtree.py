@@ -61,7 +61,11 @@ ETCD = Group(
         _entry("reset", "etcdform.reset", "start a new cluster when most voters are gone for good"),
         _entry("form", "etcdform.form", "form the cluster by hand, or bring ready members into it"),
         _entry("rotate-ca", "etcdrotation.rotate_ca", "replace the root of etcd's certificates"),
-        _entry("replace-ca-now", "etcdrotation.replace_ca_now", "replace a stolen or expired root"),
+        _entry(
+            "replace-ca-now",
+            "etcdrotation.replace_ca_now",
+            "replace a root whose key was stolen, or when all certificates have ended",
+        ),
         _entry("upgrade", "etcdform.upgrade", "upgrade etcd here while the others serve"),
         _entry("recover", "etcd.recover", "rejoin the cluster after losing etcd's data"),
     ),

@@ -30,8 +30,8 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
         "while the root is replaced: new files are in place elsewhere, and openssl prints"
         " this fingerprint of their ca.pem",
     ),
-    argument("--bundle", "FILE", "offline, for a week: from this signer export", type=absolute),
-    argument("--passphrase-file", "FILE", "with --bundle: its passphrase; - for stdin"),
+    argument("--bundle", "FILE", "as --out, for a week, from a signer's export", type=absolute),
+    argument("--passphrase-file", "FILE", "its first line opens --bundle; - for stdin"),
     flag("--revoke", "end every certificate that it was given"),
     read_only=lambda options: not any(map(options.get, ACTS)),
 )

@@ -22,8 +22,8 @@ ACTS = ("export", "move", "replace")
     "keel mesh etcd signer move b",
     argument("act", "|".join(ACTS), "what to do", nargs="?", choices=ACTS),
     argument("what", "NODE|FILE", "of move and of export", nargs="?"),
-    argument("--from", "PATH", "replace: an export, or the old /var/lib/keel/etcd", dest="source"),
-    argument("--passphrase-file", "FILE", "read the passphrase from there; - for stdin"),
+    argument("--from", "PATH", "an export, or the old signer's /var/lib/keel/etcd", dest="source"),
+    argument("--passphrase-file", "FILE", "use its first line instead of asking; - for stdin"),
     read_only=lambda options: options["act"] is None,
 )
 def signer(
@@ -38,12 +38,12 @@ def signer(
     writes its keys, encrypted. `move NODE`, on the signer, has that member sign instead. `replace
     --from PATH`, on another member, signs on with the same root when the signer is gone. Nothing
     restarts. Without --from it makes a new root."""
-    if act in ("export", "move") and not what:
-        raise UsageError(f"`{act}` needs {'a member' if act == 'move' else 'a new file'}")
-    if act == "export" and what:
+    if act in ("export", "move"):
+        if not what:
+            raise UsageError(f"`{act}` needs {'a member' if act == 'move' else 'a new file'}")
+        if act == "move":
+            return _move(host, what)
         return _export(host, Path(what).absolute(), passphrase_file)
-    if act == "move" and what:
-        return _move(host, what)
     if act == "replace" and source:
         return _replace(host, Path(source).absolute(), passphrase_file)
     if act == "replace":

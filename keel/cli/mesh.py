@@ -48,7 +48,7 @@ def create(host: Host) -> Report:
         "where the token is, - for stdin; without it the token is asked for. It is never "
         "an argument: those can be read by everyone on this host",
     ),
-    flag("--discard-pending", "give up an unfinished join; with a token, then join by that"),
+    flag("--discard-pending", "give up an unfinished join of another mesh; alone, of any mesh"),
 )
 def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report:
     """Redeems a token and makes this node a member of its mesh. Whatever goes wrong on the way, the

@@ -64,7 +64,7 @@ def _first_line(file: TextIO, *, new: bool) -> Secret:
     have encrypted something."""
     line = file.readline(MAX_FILE_BYTES).rstrip("\n")
     if new and any(char in "\0\ufffd" or unicodedata.category(char) in _INVISIBLE for char in line):
-        raise UsageError("the passphrase has invisible characters: save it as UTF-8 without BOM")
+        raise UsageError("the passphrase has invisible or invalid bytes: save it as UTF-8, no BOM")
     return Secret(line.encode(errors="surrogateescape"))
 
 

@@ -37,8 +37,8 @@ CONSENTS = (
     "keel mesh remove web-3",
     argument("member", "NODE", "a member: name, address or key"),
     either(
-        flag("--vote", "vote to remove it; more than half of the members suffice"),
-        flag("--lost", "vote on a member that is gone for good, even the signer; with --confirm"),
+        flag("--vote", "without the right to remove it: vote; more than half suffice"),
+        flag("--lost", "vote on a silent member, gone for good, even the signer; with --confirm"),
     ),
     *CONSENTS,
     argument("--confirm", "NAME", "NODE again, against a slip; for the options that say so"),

@@ -9,7 +9,7 @@ from keel.errors import EtcdError, Refused
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import startguard
 from keel.mesh.membership.records import RESTART
-from keel.mesh.node import lastpass, store
+from keel.mesh.node import store
 from keel.mesh.reconcile import apply
 from keel.ports.etcderrors import GrpcCode
 from keel.unitnames import ETCD_UNIT
@@ -68,7 +68,7 @@ def down(world):
 def asks(world, *, seconds_ago=0.0):
     """b has begun, and was killed since."""
     host = world.host("b")
-    note = lastpass.Stamp(monotonic=host.clock.monotonic() - seconds_ago)
+    note = restart.RestartRequest(since=host.clock.monotonic() - seconds_ago)
     store.save_hint(host, host.paths.restart, note)
 
 
@@ -94,7 +94,7 @@ def test_nobody_restarts_while_a_leader_is_elected(world):
     world.etcd.election_seconds = 8.0
     host = world.host("a")
     store.save_hint(
-        host, host.paths.restart, codec.dumps(lastpass.Stamp(monotonic=host.clock.monotonic()))
+        host, host.paths.restart, codec.dumps(restart.RestartRequest(since=host.clock.monotonic()))
     )
     world.net.nodes["a"].units.stop(ETCD_UNIT)
     assert refused(world, "b") == "a: it restarts its own etcd"

@@ -143,9 +143,10 @@ def adopt(
     partial = path(host, taken, PARTIAL)
     host.files.rename(database, partial)
     host.snapshots.finish(partial)
+    revision, _ = inspect(host, partial)
     note = SnapshotNote(
         cluster_id=cluster,
-        revision=inspect(host, partial)[0],
+        revision=revision,
         keys=keys,
         etcd_version=host.machine.etcd_version() or "",
     )

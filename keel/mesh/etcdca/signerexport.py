@@ -45,7 +45,7 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     if len(passphrase.reveal()) < MIN_PASSPHRASE:
         raise Refused(
             "passphrase-short",
-            f"a passphrase needs {MIN_PASSPHRASE} characters: the file allows unlimited guesses",
+            f"a passphrase needs at least {MIN_PASSPHRASE} characters: a thief can guess for ever",
             "four random words are easy to keep",
         )
     with store.locked(host):

@@ -77,7 +77,11 @@ def follow(state: State) -> StepResult:
         state.host.save(
             state.host.paths.etcd_cluster, etcdstate.give_up(cluster, cluster.formation)
         )
-    return done("a reset left this member out: etcd is stopped, its data kept", is_open=True)
+    return done(
+        "the cluster was reset without this member: its etcd was stopped, and its data is moved aside"
+        " when it comes in again",
+        is_open=True,
+    )
 
 
 def has_ended(state: State) -> bool:

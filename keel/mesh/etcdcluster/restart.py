@@ -6,6 +6,8 @@ at once neither restarts; the one with the lower ID tries again first.
 
 from collections.abc import Callable
 
+from msgspec import Struct
+
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handlertypes import Request
@@ -14,7 +16,7 @@ from keel.mesh.etcdconf import localstatus, startguard
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART
-from keel.mesh.node import lastpass
+from keel.mesh.node import store
 from keel.mesh.node.store import Node, others
 from keel.outcome import Plan, Waiting
 from keel.ports import Deadline, Host, attempts
@@ -33,6 +35,10 @@ POLL_SECONDS = 0.25
 TURN_SECONDS = 15.0  # enough for two other voters to restart
 BACKOFF_SECONDS = 1.0
 NOT_SERVING = "its own etcd does not serve"
+
+
+class RestartRequest(Struct, frozen=True, kw_only=True):
+    since: float  # /run/keel/restart.json, by the monotonic clock
 
 
 def restart(host: Host, node: Node) -> Waiting | None:
@@ -63,7 +69,7 @@ def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
         if own is None:  # it is no part of a quorum
             return _until_served(host, act)
         since = host.clock.monotonic()
-        lastpass.stamp(host, host.paths.restart)
+        store.save_hint(host, host.paths.restart, RestartRequest(since=since))
         objection = _ask_voters(host, node, own)
         if objection is None and host.clock.monotonic() - since < PERMISSION_SECONDS:
             return _until_served(host, act)
@@ -89,7 +95,8 @@ def preview(host: Host, node: Node) -> Plan:
 def answer(request: Request) -> RestartAnswer:
     """Whether the sender may restart its etcd now."""
     host = request.host
-    if lastpass.age(host, host.paths.restart) < REQUEST_SECONDS:
+    asking = store.load_hint(host, RestartRequest, host.paths.restart)
+    if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
         return RestartAnswer(why="it restarts its own etcd")
     return RestartAnswer(why=None if localstatus.serves(host) else NOT_SERVING)
 

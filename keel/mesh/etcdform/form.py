@@ -251,6 +251,6 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         listed=frozenset(memberlist.addresses(listed.members)),
         without=without,
         other_signer=node.name_of(signs) if signs and signs != node.key else None,
-        reserved_for=node.name_of(unexpired.by) if unexpired and not provisional else None,
+        reserved_for=node.name_of(unexpired.by) if unexpired and unexpired.by != node.key else None,
         lost=signer.lost_refusal(state),
     )

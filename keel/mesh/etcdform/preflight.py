@@ -135,5 +135,6 @@ def _parse_version(version: str) -> tuple[int, ...]:
 def _judge(where: list[str], what: str, value: str, good: bool | None, detail: str = "") -> Check:
     """`good`: None where it could not be measured."""
     verdict = Verdict.UNKNOWN if good is None else Verdict.GO if good else Verdict.NO_GO
-    advice = REMEDIES[what].format(*where, detail=detail) if verdict is Verdict.NO_GO else ""
+    remedy = REMEDIES[what].format(*where, detail=detail)
+    advice = remedy if verdict is Verdict.NO_GO else ""
     return Check(what=what, where=" -> ".join(where), value=value, verdict=verdict, remedy=advice)
