@@ -8,7 +8,9 @@ from collections import Counter
 from pathlib import Path, PosixPath
 
 from _pytest.terminal import TerminalReporter
+from cryptography.hazmat.primitives import serialization
 from hypothesis import settings
+from nacl import bindings
 
 # Machines are shared and noisy: no test fails for taking long, and a run is the same every time.
 settings.register_profile("keel", deadline=None, derandomize=True)
@@ -43,7 +45,19 @@ def _cache_path_joins() -> None:
     )
 
 
+def _cache_key_loading() -> None:
+    """Share what the libraries derive from a private key's bytes. Every simulated pass loads its
+    node's few keys again, which is another tenth."""
+    for module, name in (
+        (serialization, "load_pem_private_key"),
+        (bindings, "crypto_scalarmult_base"),
+        (bindings, "crypto_sign_seed_keypair"),
+    ):
+        setattr(module, name, functools.lru_cache(maxsize=256)(getattr(module, name)))
+
+
 _in_memory()
+_cache_key_loading()
 _cache_path_joins()
 gc.set_threshold(50_000)
 
