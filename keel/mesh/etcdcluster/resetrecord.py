@@ -78,8 +78,8 @@ def follow(state: State) -> StepResult:
             state.host.paths.etcd_cluster, etcdstate.give_up(cluster, cluster.formation)
         )
     return done(
-        "the cluster was reset without this member: its etcd was stopped, and its data is moved aside"
-        " when it comes in again",
+        "the cluster was reset without this member: its etcd was stopped, and its data is moved"
+        " aside when it comes in again",
         is_open=True,
     )
 
