@@ -24,8 +24,8 @@ from keel.ports import Clock, Deadline, Processes
 from keel.types import Endpoint
 
 TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
-SYNC_BYTES = 2048
-SYNCS = 10  # as large as etcd's usual append, and often enough for a median
+SYNC_BYTES = 2048  # etcd's usual append
+SYNCS = 10  # enough for a median
 ENOUGH_SECONDS = 2.0  # measuring a slow disk stops after this time: a member waits for the answer
 
 

@@ -51,9 +51,8 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     with store.locked(host):
         state = signerstate.collect(host, node)
     sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
-    store.refuse_existing(
-        host, file
-    )  # again after the prompt; `create` needs links, and FAT has none
+    # again, after the prompt; `files.create` needs hard links, which FAT lacks
+    store.refuse_existing(host, file)
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
     exported = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
     host.save(host.paths.signer_exported, exported)
@@ -86,9 +85,8 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     with State(host).locked() as current:
         raw = signerrecord.draft_takeover(host, current.node, state)
         now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
-        host.save(
-            host.paths.signer_restored, Restored(since=now, heard=(previous,))
-        )  # not to be waited for
+        restored = Restored(since=now, heard=(previous,))  # the old signer is not waited for
+        host.save(host.paths.signer_restored, restored)
         host.save(host.paths.signer_state, structs.replace(state, time=now))
         host.files.write(host.paths.signing, raw)
     _announce(host)
