@@ -121,6 +121,7 @@ def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
     cluster.members["d"].start("abcd", RecordState.EXISTING)
     until(lambda: isinstance(decided(cluster), learnerplan.Promote))
     until(lambda: not why_not(memberlist.promote, host(cluster), learner))
+    until(lambda: not cluster.client("d").status().learner)
     cluster.client("d").put(b"by", b"d")
     assert cluster.client("a").get(b"by") == b"d"
 
@@ -249,7 +250,7 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
     mine.start("abcd", RecordState.EXISTING)
     until(lambda: isinstance(decided(cluster), learnerplan.Promote))
     until(lambda: not why_not(memberlist.promote, host(cluster), new_id))
-    assert cluster.client("d").get(b"early") == b"kept"
+    until(lambda: cluster.client("d").get(b"early") == b"kept")
 
 
 def add_again(network: Network, name: str) -> EtcdMemberId:

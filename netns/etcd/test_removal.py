@@ -183,9 +183,7 @@ def test_a_truncated_trust_file_starts_with_fewer_roots_so_the_guard_looks_first
     c.kill()
     (c.scratch / "trust.pem").write_bytes(cut)
     c.start("abc")
-    assert c.process is not None
-    until(lambda: b"serving client traffic" in c.log.read_bytes())
-    assert c.process.poll() is None  # it says nothing about the block that it left out
+    until(lambda: cluster.client("c").status().leader)  # despite the block that it left out
     with pytest.raises(PkiRejected):
         parse_bundle(cut)
 

@@ -13,8 +13,9 @@ from keel.mesh.etcdcluster import memberlist, upgrade
 from keel.mesh.etcdcluster.defragmentation import Database
 from keel.mesh.etcdstate import RecordState
 from netns import image
-from netns.etcd.cluster import Member, Network, address, until
+from netns.etcd.cluster import Network, address, until
 from netns.etcd.test_membership import add, host, why_not
+from netns.process import PATIENCE_SECONDS
 
 EVERYONE = "abcde"
 
@@ -54,12 +55,12 @@ def databases(network: Network) -> tuple[Database, ...]:
     )
 
 
-def listed_learners(member: Member) -> int:
-    """The number of learners in a stopped member's database, which is what etcd 3.6 reads."""
-    data = member.scratch / "data"
-    tool = member.program.with_name("etcdutl")
-    subprocess.run([tool, "defrag", f"--data-dir={data}"], check=True, capture_output=True)
-    argv = (*upgrade.COUNT_LEARNERS, str(data / "member/snap/db"))
+def listed_learners(network: Network, name: str) -> int:
+    """The number of learners in a member's database file, which is what etcd 3.6 reads."""
+    client = network.client(name)
+    until(lambda: client.get(b"early"))  # linearizable: it has applied all that is committed
+    client.defragment(timeout_seconds=PATIENCE_SECONDS)  # writes out what etcd still batches
+    argv = (*upgrade.COUNT_LEARNERS, str(network.members[name].scratch / "data/member/snap/db"))
     return int(subprocess.run(argv, check=False, capture_output=True).stdout)
 
 
@@ -84,9 +85,7 @@ def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
     cluster.client("a").put(b"early", b"kept")
     bring_in(cluster, "abcd")
     bring_in(cluster, EVERYONE)
-    cluster.members["d"].kill()  # not the newest one: etcd writes its database out every 100 ms
-    assert listed_learners(cluster.members["d"]) > 0
-    restart(cluster, "d")
+    assert listed_learners(cluster, "d") > 0
     with writing(cluster) as acknowledged:
         for one in sorted(databases(cluster), key=lambda each: each.leads):
             cluster.members[one.name].kill()
@@ -102,5 +101,4 @@ def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
         cluster.members[name].kill()
         restart(cluster, name)
     for name in EVERYONE:
-        cluster.members[name].kill()
-        assert listed_learners(cluster.members[name]) == 0
+        assert listed_learners(cluster, name) == 0
