@@ -25,6 +25,8 @@ exec etcdctl "$@"
 """
 """Runs etcdctl as an operator would. Polling is frequent, so `keel mesh etcd env` runs only once
 for each certificate."""
+TEND = ["sh", "-c", "while keel mesh etcd tend; s=$?; [ $s = 5 ]; do sleep 1; done; exit $s"]
+"""One whole pass, after a timer's that may be running."""
 BOOTSTRAP_SECONDS = PATIENCE_SECONDS
 ROTATION_SECONDS = 600.0
 

@@ -183,7 +183,7 @@ def test_a_truncated_trust_file_starts_with_fewer_roots_so_the_guard_looks_first
     c.kill()
     (c.scratch / "trust.pem").write_bytes(cut)
     c.start("abc")
-    until(lambda: cluster.client("c").status().leader)  # despite the block that it left out
+    until(lambda: b"signed by unknown authority" in c.log.read_bytes())  # it runs without g1
     with pytest.raises(PkiRejected):
         parse_bundle(cut)
 

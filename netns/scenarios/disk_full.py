@@ -111,10 +111,10 @@ def files_lost(lab: Lab, report: Report) -> None:
     """b's state files are emptied, as after a power cut on a disk that ignores fsync; b recovers
     them."""
     lost = [f"{STATE}/{one}" for one in LOST]
-    lab.exec(B, ["truncate", "-s", "0", *lost])
+    lab.exec(B, etcdcluster.without_passes("truncate", "-s", "0", *lost))
     lab.exec(B, ["systemctl", "restart", "--no-block", "etcd.service"])
     lab.exec(B, ["keel", "mesh", "sync"])
-    lab.exec(B, ["keel", "mesh", "etcd", "tend"], check=False)  # a timer's may be at work
+    lab.exec(B, etcdcluster.TEND, check=False)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     told = [
         one["text"] for one in mesh.status(lab, B)["warnings"] if one["code"] == "state-damaged"
@@ -178,12 +178,21 @@ def runbook() -> str:
 
 
 def big_values(lab: Lab, name: Name) -> str:
-    """Write large values until one is refused; returns the error."""
-    for number in range(VALUES):
-        argv = ["sh", "-c", etcdcluster.ETCDCTL, "etcdctl", "put", f"big-{number}"]
+    """Write large values until the quota refuses one; returns its error. Others, as in an
+    election, are tried again."""
+    errors: list[str] = []
+
+    def answered(key: str) -> bool:
+        argv = ["sh", "-c", etcdcluster.ETCDCTL, "etcdctl", "put", key]
         done = lab.exec(name, argv, input=VALUE, check=False)
-        if done.returncode != 0:
-            return done.stderr
+        if "database space exceeded" in done.stderr:
+            errors.append(done.stderr)
+        return done.returncode == 0 or bool(errors)
+
+    for number in range(VALUES):
+        lab.wait(partial(answered, f"big-{number}"), PATIENCE_SECONDS, "a large write")
+        if errors:
+            return errors[0]
     return ""
 
 

@@ -52,9 +52,9 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(A, ["sh", "-c", FILL])
     held = count(lab)
     opened = far_copy(lab, report, held)
-    etcdcluster.etcdctl(lab, A, "del", "kept-", "--prefix")
-    etcdcluster.etcdctl(lab, A, "put", "first", "by nobody")
-    etcdcluster.etcdctl(lab, A, "put", "since", "new")
+    etcdcluster.query(lab, A, "del", "kept-", "--prefix")
+    etcdcluster.query(lab, A, "put", "first", "by nobody")
+    etcdcluster.query(lab, A, "put", "since", "new")
     output = lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--dry-run"]).stdout
     named = "set-back first: " in output and "delete since: " in output
     report.expect(named, "the dry run names what is newer and would be lost")
@@ -93,10 +93,13 @@ def far_copy(lab: Lab, report: Report, held: int) -> str:
     newest = snapshots(lab, A)[0]
     same = (newest["path"], newest["keys"]) == (taken["path"], held)
     report.expect(same, f"a snapshot with {held} keys")
-    names = lab.exec(A, ["ls", FAR]).stdout.split()
-    both = len(names) == 2 and names[1] == f"by-{names[0]}"
+    names = lab.exec(
+        A, ["ls", "-t", FAR]
+    ).stdout.split()  # after midnight, yesterday's are there too
+    copy = names[0].removeprefix("by-")
+    both = {copy, f"by-{copy}"} <= set(names)
     report.expect(both, f"copied to a directory and by a command: {names}")
-    sealed, opened = f"{FAR}/{names[1]}", "/root/opened.db"
+    sealed, opened = f"{FAR}/by-{copy}", "/root/opened.db"
     argv = ["keel", "mesh", "etcd", "backup", "open", sealed, "--key", "/root/key", "--to", opened]
     lab.exec(A, argv)
     lab.exec(A, ["cmp", opened, str(taken["path"])])

@@ -7,6 +7,7 @@ from functools import partial
 
 from netns import etcdcluster, mesh
 from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
 from netns.scenario import Report
 from netns.topology import Name, names
 
@@ -170,9 +171,14 @@ def quiet(lab: Lab, report: Report) -> None:
 def units(lab: Lab, report: Report) -> None:
     """Start each one-shot unit on a."""
     for unit in ONCE:
-        done = lab.exec(A, ["systemctl", "start", unit], check=False)
-        result = lab.exec(A, ["systemctl", "show", "-P", "Result", unit]).stdout.strip()
-        report.expect((done.returncode, result) == (0, "success"), f"a: {unit} ran: {result}")
+        lab.wait(partial(runs, lab, unit), PATIENCE_SECONDS, f"{unit} to run")
+        report.note(f"a: {unit} ran")
+
+
+def runs(lab: Lab, unit: str) -> bool:
+    """Raises ExecFailed if the unit fails. False if it was skipped: a pass held its lock."""
+    lab.exec(A, ["systemctl", "start", unit])
+    return lab.exec(A, ["systemctl", "show", "-P", "Result", unit]).stdout.strip() == "success"
 
 
 def two_tends(lab: Lab, report: Report) -> None:
@@ -218,6 +224,7 @@ def inside(lab: Lab, unit: str, programs: str) -> list[str]:
     lab.exec(B, ["systemctl", "daemon-reload"])
     begun = lab.exec(B, ["date", "+%s.%N"]).stdout.strip()
     lab.exec(B, ["systemctl", "start", f"probe-{unit}"], check=False)
+    lab.exec(B, ["journalctl", "--sync"])
     output = lab.journal(B, "-u", f"probe-{unit}", "-o", "cat", "--since", f"@{begun}").splitlines()
     if "probed" not in output:
         return ["the probe itself"]

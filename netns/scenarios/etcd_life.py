@@ -203,9 +203,10 @@ def steal(lab: Lab, name: Name) -> str:
 
 
 def refuses(lab: Lab, report: Report, name: Name, stolen: str) -> None:
-    """Wait until the member's etcd refuses the revoked certificate."""
+    """Wait until the member's etcd takes its own certificate and refuses the revoked one."""
     took = lab.wait(
-        lambda: not stolen_is_good(lab, name, stolen),
+        lambda: stolen_is_good(lab, name, steal(lab, name))
+        and not stolen_is_good(lab, name, stolen),
         PATIENCE_SECONDS,
         f"{name}'s etcd to refuse what was revoked",
     )

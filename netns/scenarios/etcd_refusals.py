@@ -46,7 +46,7 @@ def strangers(lab: Lab, report: Report) -> None:
 
 def nobody(lab: Lab, report: Report) -> None:
     """A process of another user on a member: no key to read, nothing to be had without one."""
-    etcdcluster.put(lab, C, "secret", "for root alone")
+    etcdcluster.query(lab, C, "put", "secret", "for root alone")
     for path in ("/var/lib/keel/etcd", "/var/lib/keel/mesh", "/etc/etcd/keel"):
         done = lab.exec(C, [*NOBODY, f"ls {path}"], check=False)
         report.expect(done.returncode != 0, f"c: nobody can't look into {path}")

@@ -11,6 +11,7 @@ from functools import partial
 
 from netns import etcdcluster, mesh
 from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
 from netns.scenario import Report
 from netns.topology import Name, names
 from netns.writer import Writer
@@ -22,7 +23,7 @@ JOINED = True
 EVERYONE = names(3)
 A, B, C = EVERYONE
 RESTART_SECONDS = 600.0
-OLD = "/root/old.pem"
+OLD, NEW = "/root/old.pem", "/var/lib/keel/etcd/leaf/2/client.pem"
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -45,11 +46,16 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         roots = accepted(lab, name)
         report.expect(roots == [f"{mesh_id(lab)} etcd root g2"], f"{name}'s etcd accepts {roots}")
-    refused = lab.exec(B, ["sh", "-c", f"{ETCDCTL} --cert {OLD} --key {OLD} get x"], check=False)
-    report.expect(refused.returncode != 0, "a certificate of the old root opens nothing")
+    lab.wait(partial(reads_with, lab, NEW), PATIENCE_SECONDS, "a read with the new certificate")
+    report.expect(not reads_with(lab, OLD), "a certificate of the old root opens nothing")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "rotated")
     taken_back(lab, report)
     at_once(lab, report)
+
+
+def reads_with(lab: Lab, pem: str) -> bool:
+    argv = ["sh", "-c", f"{ETCDCTL} --cert {pem} --key {pem} get x"]
+    return lab.exec(B, argv, check=False).returncode == 0
 
 
 def at_once(lab: Lab, report: Report) -> None:

@@ -125,12 +125,12 @@ def is_one(lab: Lab) -> bool:
 
 
 def planted(lab: Lab, report: Report) -> None:
-    """The same check complains of one plain request and of one datagram."""
+    """The same check complains of a plain request, and of datagrams (the link may lose one)."""
     target = node(A).hosts[0]
     underlay.unfence(lab, C)
     for name, words in (
         ("request", ["curl", "-s", "-m", "2", f"http://{target}:4780/v1/join"]),
-        ("datagram", ["bash", "-c", f"echo x > /dev/udp/{target}/{WIREGUARD_PORT}"]),
+        ("datagram", ["bash", "-c", 5 * f"echo x > /dev/udp/{target}/{WIREGUARD_PORT};"]),
     ):
         capture = lab.capture(A)
         lab.exec(C, words, check=False)

@@ -55,14 +55,13 @@ def run(lab: Lab, report: Report) -> None:
     lab.wait(partial(streams, lab), PATIENCE_SECONDS, "b to follow a's PostgreSQL")
     leader = cluster(lab)
     report.expect(leader == {A: "leader", B: "replica"}, f"Patroni: {leader}")
-    before, history = serial(lab), timeline(lab)
+    before, history, reloaded = serial(lab), timeline(lab), reloads(lab)
     for name in EVERYONE:
         clock.restore(lab, name)
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
     lab.wait(lambda: after_a_pass(lab) != before, PATIENCE_SECONDS, "its certificate's renewal")
-    output = lab.exec(A, ["journalctl", "-u", "patroni", "-o", "cat"]).stdout
-    reloaded = "Reloading PostgreSQL configuration" in output or "reload" in output.lower()
-    report.expect(reloaded, f"renewed after a month, and Patroni was told: {serial(lab)}")
+    lab.wait(lambda: reloads(lab) > reloaded, PATIENCE_SECONDS, "Patroni to reload")
+    report.note(f"renewed after a month, and Patroni was told: {serial(lab)}")
     for step in ("start", "drop-old"):  # each etcd restarts, so every connection is a new one
         found = etcdcluster.rotate(lab, A, step, "--follow")
     report.expect(found["phase"] == "idle", f"etcd has another root: {found}")
@@ -85,14 +84,15 @@ def created_a_month_ago(lab: Lab, report: Report) -> None:
         clock.older_keel(lab, name)
     clock.shift(lab, A, MADE)
     lab.exec(A, clock.shifted(["keel", "mesh", "create"], MADE), timeout=mesh.JOIN_SECONDS)
-    lab.exec(A, clock.shifted(["keel", "mesh", "etcd", "tend"], MADE))
+    lab.exec(A, clock.shifted(etcdcluster.TEND, MADE))
     paths = lab.exec(A, clock.shifted(PROVIDE, MADE)).stdout.split()
     report.expect(paths[0] == f"{PLACE}/cert.pem", f"a's Patroni has its files: {paths}")
     for name in EVERYONE:
         clock.shift(lab, name, FORMED)
     lab.exec(A, ["systemctl", "restart", "keel-channel.service", "keel-passes.service"])
-    lab.exec(A, ["rm", "-r", "/var/lib/keel/etcd/leaf"])  # etcd's clock says that it has ended
-    lab.exec(A, clock.shifted(["keel", "mesh", "etcd", "tend"], FORMED))
+    # etcd's clock says that the leaf has ended
+    lab.exec(A, etcdcluster.without_passes("rm", "-r", "/var/lib/keel/etcd/leaf"))
+    lab.exec(A, clock.shifted(etcdcluster.TEND, FORMED))
     for name in (B, C):
         token = lab.exec(A, clock.shifted(["keel", "mesh", "invite"], FORMED)).stdout.strip()
         done = mesh.try_join(lab, name, token, clock=FORMED)
@@ -135,6 +135,10 @@ def timeline(lab: Lab) -> str:
 def serial(lab: Lab) -> str:
     argv = ["openssl", "x509", "-noout", "-serial", "-in", f"{PLACE}/cert.pem"]
     return lab.exec(A, argv).stdout.strip()
+
+
+def reloads(lab: Lab) -> int:
+    return lab.journal(A, "-u", "patroni", "-o", "cat").lower().count("reload")
 
 
 def after_a_pass(lab: Lab) -> str:

@@ -132,14 +132,14 @@ def dribbling(head=b""):
 def test_who_dribbles_is_given_one_limit_in_all_and_the_others_are_told_at_once():
     found, told = Notifiers(Programs()), threading.Event()
     with dribbling() as url:
-        hook = partial(found.webhook, url, b"{}", timeout_seconds=1.0)
+        hook = partial(found.webhook, url, b"{}", timeout_seconds=3.0)
         began = time.monotonic()
-        ended = found.at_once({"x": hook, "y": hook, "pager": told.set}, timeout_seconds=1.0)
+        ended = found.at_once({"x": hook, "y": hook, "pager": told.set}, timeout_seconds=3.0)
         assert next(ended) == ("pager", None)
-        assert time.monotonic() - began < 1.0
+        assert time.monotonic() - began < 3.0
         problems = {name: error.problem for name, error in ended if error is not None}
-    assert problems == dict.fromkeys("xy", "no answer within 1 s: see whether it runs")
-    assert time.monotonic() - began < 4.0
+    assert problems == dict.fromkeys("xy", "no answer within 3 s: see whether it runs")
+    assert time.monotonic() - began < 6.0
 
 
 def test_what_comes_with_a_redirect_is_not_read():

@@ -66,7 +66,7 @@ def test_what_runs_too_long_is_killed_with_its_children(programs, tmp_path):
     before = time.monotonic()
     with pytest.raises(DeadlinePassed):
         programs.run(
-            _shell(f"sleep 60 & echo $! >{tmp_path}/pid; wait"), timeout_seconds=0.3, check=False
+            _shell(f"sleep 60 & echo $! >{tmp_path}/pid; wait"), timeout_seconds=3, check=False
         )
     assert time.monotonic() - before < 10
     child = int((tmp_path / "pid").read_text())
