@@ -2,6 +2,7 @@
 before a member goes."""
 
 import contextlib
+import errno
 import json
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -13,7 +14,15 @@ import pytest
 
 from keel.cli import etcdbackup
 from keel.entrypoints.command import plan_command
-from keel.errors import BadSignature, BadValue, DeadlinePassed, EtcdError, Exit, Refused
+from keel.errors import (
+    BadSignature,
+    BadValue,
+    DeadlinePassed,
+    DiskTrouble,
+    EtcdError,
+    Exit,
+    Refused,
+)
 from keel.mesh.etcdbackup import copies, daily, snapshots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
@@ -112,6 +121,17 @@ def test_a_failure_is_a_warning_until_one_succeeds(world):
     world.net.nodes["a"].machine.free = 10 << 30
     pass_day(world, hours=1)
     assert step(world).result is Result.NOTHING
+
+
+def test_on_a_full_disk_the_snapshot_s_own_refusal_is_raised(world, monkeypatch):
+    def write(path, *_, **__):
+        raise DiskTrouble(path, errno.ENOSPC)
+
+    host, spec = world.host("a"), world.spec("a")
+    world.net.nodes["a"].machine.free = 0
+    monkeypatch.setattr(host.files, "write", write)
+    with pytest.raises(Refused, match="needs 512 MB of free disk"):
+        daily.take(host, spec)
 
 
 def test_one_that_failed_is_tried_again_after_an_hour_and_not_with_each_pass(world):

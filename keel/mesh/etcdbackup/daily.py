@@ -3,10 +3,11 @@
 The tend only starts keel-mesh-backup.service: a large database takes minutes, and a pass must not.
 """
 
+import contextlib
 from datetime import datetime
 
 from keel import codec
-from keel.errors import KeelError, Refused
+from keel.errors import DiskTrouble, KeelError, Refused
 from keel.mesh.etcdbackup import copies, retention, snapshots
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdstate import Stage, files
@@ -64,8 +65,9 @@ def take(host: Host, spec: Spec) -> datetime:
     except KeelError as error:
         if not host.dry_run:
             failure = Failure(time=host.clock.now(), text=error.summary(), remedy=error.remedy())
-            host.files.make_dir(host.paths.snapshots)
-            host.save(host.paths.snapshot_failure, failure)
+            with contextlib.suppress(DiskTrouble):  # it would hide the snapshot's own error
+                host.files.make_dir(host.paths.snapshots)
+                host.save(host.paths.snapshot_failure, failure)
         raise
     host.files.remove(host.paths.snapshot_failure)
     return taken
