@@ -129,7 +129,7 @@ def run_scenario(scenario: Scenario, run: int) -> Result:
     report = Report(scenario.name)
     report.note("-- begins")
     begun = time.monotonic()
-    lab = Lab(lab_name(scenario, run))
+    lab = Lab(lab_name(scenario, run), backoff=0.2)
     ran, why = {}, ""
     try:
         with lab:

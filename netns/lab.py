@@ -53,7 +53,8 @@ class ExecFailed(Exception):
 class Lab:
     """One lab instance; several may run side by side under different names."""
 
-    def __init__(self, instance: str = "") -> None:
+    def __init__(self, instance: str = "", *, backoff: float = 0.0) -> None:
+        self.backoff = backoff  # see wait(); none where the time of a wait is the result
         self.instance = instance or os.environ.get("KEEL_LAB", "keel")
         self.cpu_seconds = 0.0  # of its appliances, until it was last taken down
         if not self.instance.replace("-", "").isalnum() or len(self.instance) > 32:
@@ -342,13 +343,14 @@ class Lab:
         """Poll until the predicate holds; returns the seconds it took. Raises TimeoutError naming
         `what`.
 
-        Each pause is at least as long as the last poll, to leave CPU for the appliances."""
+        To leave CPU for the appliances, a pause is at least as long as the last poll, and grows to
+        the share `backoff` of the time waited."""
         begun = looked = time.monotonic()
         while not predicate():
             now = time.monotonic()
             if now - begun > deadline:
                 raise TimeoutError(f"waited {deadline:g} s in vain for {what}")
-            time.sleep(max(POLL_SECONDS, now - looked))
+            time.sleep(max(POLL_SECONDS, now - looked, min(3.0, self.backoff * (now - begun))))
             looked = time.monotonic()
         return time.monotonic() - begun
 
