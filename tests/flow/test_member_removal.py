@@ -15,6 +15,7 @@ from keel.mesh.lifecycle.removalpolicy import Mode
 from keel.mesh.membership import dsse, recordbuilder
 from keel.mesh.node import store
 from keel.mesh.node.pendingchange import Means
+from keel.mesh.reconcile import apply
 from keel.outcome import Done, Incomplete, Result
 from keel.types import LOCALHOST, Nonce
 from keel.unitnames import TEND_UNIT
@@ -500,3 +501,9 @@ def test_a_lost_quorum_does_not_reopen_a_removal_that_is_finished(tmp_path):
     off(world, "c")
     world.net.clock.sleep(30)
     assert world.tend_step("a", "expulsion").waiting == ()
+
+
+def test_after_a_removal_the_signer_does_not_differ_from_its_spec(world):
+    remove(world, "a", "c")
+    world.rest("a", "b")
+    assert apply.differences(world.host("a")) == ()

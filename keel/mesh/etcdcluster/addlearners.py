@@ -83,7 +83,7 @@ def _update_log(host: Host, members: Sequence[ClusterMember]) -> LearnerLog:
 
 def add_and_promote(state: State) -> StepResult:
     """The tend's step: one change at a time, each on a new snapshot, until one has to wait."""
-    host = state.host
+    host, record = state.host, state.raw_record
     if state.bootstrap_log.formed is None:
         return nothing("there is no cluster yet")
     if state.clock_is_off:
@@ -107,6 +107,7 @@ def add_and_promote(state: State) -> StepResult:
     is_open = not isinstance(change, Waiting | None) or _learner_advances(snapshot.view, now)
     waiting = _save_queue(state, snapshot.view, result if isinstance(result, Waiting) else None)
     if notes:
+        is_open |= files.load_record(host) != record  # another round writes etcd's settings by it
         return replace(done("; ".join(notes), is_open=is_open), waiting=waiting)
     if waiting:
         return waits(*waiting, is_open=is_open)
