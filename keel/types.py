@@ -155,3 +155,9 @@ FORMATS: Mapping[object, Callable[[str], str]] = {
     NodeName: parse_name,
 }
 """The parser that keel.codec checks each of these types with."""
+
+
+def parse_version(text: str) -> tuple[int, ...]:
+    """The first x.y.z in the text; () if there is none."""
+    match = re.search(r"(\d+)\.(\d+)\.(\d+)", text)
+    return tuple(int(number) for number in match.groups()) if match else ()

@@ -41,6 +41,10 @@ class Database(Struct, frozen=True, kw_only=True):
         return self.status.db_size_bytes
 
     @property
+    def usage(self) -> str:
+        return f"{self.status.db_used_bytes >> 20} of {self.size >> 20} MB are in use"
+
+    @property
     def leads(self) -> bool:
         return self.status.leader == self.status.member_id
 
@@ -55,7 +59,7 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
     full = sorted(member for member, alarm in filter(None, alarms) if alarm is Alarm.FULL)
     host.begin(
         (bool(full), "compact", "old revisions", "a database is at its quota"),
-        *((True, "defragment", db.name, _used(db.status)) for db in before),
+        *((True, "defragment", db.name, db.usage) for db in before),
         (bool(full), "disarm", "the alarm", "there is room again"),
     )
     if full:  # else left to etcd's hourly compaction: it makes lagging watchers start over
@@ -88,7 +92,7 @@ def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult
         others = [db for db in _databases(host, node) if not db.leads]
         if any(_is_fragmented(db.status) for db in others):
             return nothing("it leads, and others are first")
-    _refuse_small_disk("this member", own, _free_bytes(host))
+    _refuse_small_disk("this member", own, host.machine.free_bytes(host.paths.etcd_data.parent))
     waiting = restart.in_turn(host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST))
     if waiting is not None:
         return waits(waiting)
@@ -123,24 +127,20 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
         name = live.display if live else member.name
         try:
             status = host.etcd_at(address).status(timeout_seconds=6.0)
-        except EtcdError as error:
-            raise _unhealthy(name) from error
-        if not status.leader:
-            raise _unhealthy(name)
+        except EtcdError:
+            status = None
+        if status is None or not status.leader:
+            remedy = f"{BRING_BACK}; if it is gone for good, `keel mesh remove {name}`"
+            raise Refused("space-unhealthy", f"the etcd of {name} does not serve", remedy)
         databases.append(Database(name=name, address=address, status=status))
     return tuple(sorted(databases, key=lambda db: (db.leads, db.name)))
-
-
-def _unhealthy(name: str) -> Refused:
-    gone = f"; if it is gone for good, `keel mesh remove {name}`"
-    return Refused("space-unhealthy", f"the etcd of {name} does not serve", BRING_BACK + gone)
 
 
 def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -> None:
     """A member whose keel does not answer is not checked."""
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     free = {member.address: report.free_bytes for member, report in reports.items()}
-    free[node.address] = _free_bytes(host)
+    free[node.address] = host.machine.free_bytes(host.paths.etcd_data.parent)
     for db in databases:
         if db.address in free:
             _refuse_small_disk(db.name, db.status, free[db.address])
@@ -158,10 +158,6 @@ def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
         )
 
 
-def _free_bytes(host: Host) -> int:
-    return host.machine.free_bytes(host.paths.etcd_data.parent)
-
-
 def _defragment(host: Host, address: IPv6Address, leader: IPv6Address) -> None:
     host.etcd_at(address).defragment(timeout_seconds=DEFRAGMENT_SECONDS)
     for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=0.5):
@@ -170,7 +166,3 @@ def _defragment(host: Host, address: IPv6Address, leader: IPv6Address) -> None:
             if status.leader and leading.raft_index - status.applied_index <= MAX_LAG:
                 return
     raise DeadlinePassed("the defragmentation", "the member to catch up")
-
-
-def _used(status: EtcdStatus) -> str:
-    return f"{status.db_used_bytes >> 20} of {status.db_size_bytes >> 20} MB are in use"

@@ -20,7 +20,7 @@ from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import LOCALHOST
+from keel.types import LOCALHOST, parse_version
 
 Version = tuple[int, ...]
 
@@ -51,7 +51,7 @@ class Upgrade(Struct, frozen=True, kw_only=True):
 
     @property
     def is_due(self) -> bool:
-        return version(self.gets) > version(self.own.status.version)
+        return parse_version(self.gets) > parse_version(self.own.status.version)
 
     @property
     def heir(self) -> str | None:
@@ -62,7 +62,7 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     @property
     def next(self) -> tuple[str, ...]:
         """The others that run an older etcd than this member gets."""
-        return _older(self.members, self.own, version(self.gets))
+        return _older(self.members, self.own, parse_version(self.gets))
 
 
 def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
@@ -78,7 +78,7 @@ def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
         )
     installed = host.machine.etcd_version() or ""
     offered = _offered(host, packages or PACKAGES)
-    newer = version(offered) > version(installed)
+    newer = parse_version(offered) > parse_version(installed)
     host.console.waiting("asking the members what is installed there")
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     elsewhere = {member.display: report.etcd or "" for member, report in reports.items()}
@@ -95,7 +95,7 @@ def plan(host: Host, node: Node, survey: Upgrade) -> Plan:
     if not survey.is_due:
         return Plan()
     refuse_order(survey.members, survey.own, survey.gets)
-    if version(survey.gets)[:2] > version(survey.own.status.version)[:2]:
+    if parse_version(survey.gets)[:2] > parse_version(survey.own.status.version)[:2]:
         _refuse_learners(host)
     heir = survey.heir
     return Plan.of(
@@ -125,7 +125,7 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
 
 def refuse_order(members: Sequence[Database], own: Database, gets: str) -> None:
     """Refuse a version that cannot run beside the others', and a leader that is not the last."""
-    wanted = version(gets)
+    wanted = parse_version(gets)
     series = ".".join(str(number) for number in wanted[:2])
     least = BESIDE.get(wanted[:2])
     if least is None:
@@ -165,14 +165,8 @@ def _refuse_learners(host: Host) -> None:
         )
 
 
-def version(text: str) -> Version:
-    """The first x.y.z in the text; () if there is none."""
-    match = re.search(r"(\d+)\.(\d+)\.(\d+)", text)
-    return tuple(int(number) for number in match.groups()) if match else ()
-
-
 def _older(members: Sequence[Database], own: Database | None, than: Version) -> tuple[str, ...]:
-    return tuple(db.name for db in members if db != own and version(db.status.version) < than)
+    return tuple(db.name for db in members if db != own and parse_version(db.status.version) < than)
 
 
 def _offered(host: Host, packages: Sequence[str]) -> str:

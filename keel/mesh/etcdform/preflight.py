@@ -15,6 +15,7 @@ from keel.mesh.etcdmsg.formmessages import Link, Measured
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports.etcd import ForeignEtcd
 from keel.spec.model import MIN_MTU
+from keel.types import parse_version
 
 ROUND_TRIP_SECONDS = 0.5  # an election takes some round trips: ten of them fit into its time-out
 HELD_UP_SHARE = 0.25
@@ -77,7 +78,7 @@ def checks(members: tuple[Examined, ...]) -> tuple[Check, ...]:
     """The checks of each member, then of keel's versions, then of each path."""
     results = [check for member in members for check in _check_member(member)]
     reports = {member.name: member.measured for member in members if member.measured is not None}
-    newest = max((report.keel for report in reports.values()), default="", key=_parse_version)
+    newest = max((report.keel for report in reports.values()), default="", key=parse_version)
     for name, report in reports.items():
         results.append(_judge([name], "keel-version", report.keel, report.keel == newest, newest))
     names = {member.address: member.name for member in members}
@@ -109,7 +110,7 @@ def _check_member(member: Examined) -> Iterator[Check]:
         yield judge("disk-sync", "<unknown>", None)
     else:
         yield judge("disk-sync", f"{sync * 1000:.1f} ms", sync <= SYNC_SECONDS)
-    etcd, least = _parse_version(report.etcd or ""), _parse_version(LEAST_ETCD)
+    etcd, least = parse_version(report.etcd or ""), parse_version(LEAST_ETCD)
     yield judge("etcd-version", report.etcd or "<none>", etcd >= least and etcd[:2] == least[:2])
     foreign = report.foreign
     yield judge("foreign-etcd", foreign.value, foreign not in FOREIGN, FOREIGN.get(foreign, ""))
@@ -126,10 +127,6 @@ def _check_path(source: str, target: str, link: Link) -> list[Check]:
         judge("round-trip", f"{seconds * 1000:.0f} ms", seconds <= ROUND_TRIP_SECONDS),
         judge("loss", f"{lost} of {link.tried} held up", lost <= HELD_UP_SHARE * link.tried),
     ]
-
-
-def _parse_version(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
 def _judge(where: list[str], what: str, value: str, good: bool | None, detail: str = "") -> Check:
