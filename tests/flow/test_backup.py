@@ -23,7 +23,7 @@ from keel.errors import (
     Exit,
     Refused,
 )
-from keel.mesh.etcdbackup import copies, daily, snapshots
+from keel.mesh.etcdbackup import compare, copies, daily, snapshots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
 from keel.mesh.node import store
@@ -464,3 +464,7 @@ def test_without_a_snapshot_there_is_nothing_to_copy(world):
     host.files.remove(host.paths.snapshots)
     with raises(Refused, "snapshot-none"):
         copies.copy(host, wants(world, "{copies: [{type: directory, path: /mnt}]}"), "a")
+
+
+def test_a_member_compared_with_itself_differs_in_nothing(world):
+    assert list(compare.with_member(world.host("a"), world.loaded("a"), "a")) == []

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from keel.errors import Exit, KeelError, PeerError, Refused
 from keel.mesh.invite.files import load_invites
@@ -62,6 +63,12 @@ def refuse(world, who, token, *, by="a"):
     assert caught.value.exit is Exit.REFUSED
     assert caught.value.remedy()
     return caught.value
+
+
+def test_a_token_whose_only_endpoint_is_inside_the_mesh(world):
+    token = world.tokens["b"]
+    inside = replace(token, endpoints=(replace(token.endpoints[0], host=token.address),))
+    assert refuse(world, "b", inside).rule == "endpoint-inside-mesh"
 
 
 # --- a mesh that is not made

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, Refused
+from keel.errors import EtcdError
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -30,10 +30,7 @@ class Change(Struct, frozen=True):
 
 def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
     """Compare this member (`then`) with another (`now`) at a revision that both have."""
-    member = find(node.view, name)
-    if member.key == node.key:
-        raise Refused("compare-self", f"{name} is this node", "name another member")
-    here, there = host.etcd_at(LOCALHOST), host.etcd_at(member.address)
+    here, there = host.etcd_at(LOCALHOST), host.etcd_at(find(node.view, name).address)
     return differences(here, there, min(here.count_keys().revision, there.count_keys().revision))
 
 

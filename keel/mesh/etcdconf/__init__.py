@@ -18,5 +18,6 @@ from keel.mesh.etcdconf.envfile import (
     state_of_env as state_of_env,
     with_state as with_state,
 )
+from keel.mesh.etcdstate import RecordState as RecordState
 from keel.ports.etcdids import METRICS_PORT as METRICS_PORT
 from keel.spec.etcdoverrides import ENV_FILE as ENV_FILE, GUARD as GUARD

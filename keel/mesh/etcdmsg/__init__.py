@@ -40,4 +40,6 @@ from keel.mesh.etcdmsg.signedrecords import (
     seal_by_root as seal_by_root,
 )
 from keel.mesh.etcdstate import RecordState as RecordState
-from keel.mesh.etcdstate.bootstraps import RECORD_LIFE as RECORD_LIFE
+from keel.mesh.etcdstate.bootstraps import RECORD_LIFE as RECORD_LIFE, BootstrapAttempt
+
+Formation = BootstrapAttempt  # the public name of what new_record takes

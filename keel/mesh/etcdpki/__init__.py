@@ -1,5 +1,7 @@
 """etcd's X.509 certificates and CRL, without disk or network. Other programs import these names."""
 
+from keel.errors import PkiRejected as PkiRejected
+from keel.mesh.etcdpki.certs import Authority as Authority, Generation as Generation
 from keel.mesh.etcdpki.issue import (
     MAX_CHAIN as MAX_CHAIN,
     MAX_REQUEST_BYTES as MAX_REQUEST_BYTES,
@@ -22,3 +24,4 @@ from keel.mesh.etcdpki.profile import (
     LEAF_LIFE as LEAF_LIFE,
     ROOT_LIFE as ROOT_LIFE,
 )
+from keel.types import Secret as Secret

@@ -26,6 +26,7 @@ from cryptography.x509.oid import SignatureAlgorithmOID
 from msgspec import Struct
 
 from keel.errors import Internal, PkiRejected
+from keel.publicrecord import PublicRecord
 from keel.types import Fingerprint, MeshId, Secret
 
 Serial = NewType("Serial", str)  # 40 hex digits
@@ -73,7 +74,7 @@ class Generation(Struct, frozen=True, kw_only=True):
     number: int
 
 
-class Authority(Struct, frozen=True, kw_only=True):
+class Authority(PublicRecord, frozen=True, kw_only=True):
     """A CA certificate and its key."""
 
     certificate: x509.Certificate

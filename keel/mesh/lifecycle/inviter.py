@@ -29,6 +29,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host
+from keel.publicrecord import PublicRecord
 from keel.spec.model import Spec
 from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
 from keel.unitnames import PASSES_UNIT
@@ -42,7 +43,7 @@ GiveEtcdPart = Callable[[Host, Node, Claim], messages.EtcdPart]
 RelayEnrolment = Callable[[Host, Claim], None]
 
 
-class TokenEtcdInfo(Struct, frozen=True, kw_only=True):
+class TokenEtcdInfo(PublicRecord, frozen=True, kw_only=True):
     """What a token says about etcd. The joiner pins `root`; the rest are hints."""
 
     hint: EtcdHint = EtcdHint.NONE

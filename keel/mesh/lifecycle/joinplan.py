@@ -10,6 +10,7 @@ from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invitestate import LIFE
 from keel.mesh.invite.token import Token
 from keel.mesh.lifecycle import create
+from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commitconfirm
@@ -25,6 +26,12 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
             "other-mesh",
             f"this node is in mesh {node.mesh} and the token is for mesh {token.mesh}",
             "`keel mesh leave` first, if this node is to change meshes",
+        )
+    if token.endpoints and all(at.host in prefix_of(token.mesh) for at in token.endpoints):
+        raise Refused(
+            "endpoint-inside-mesh",
+            f"the inviter's endpoint {token.endpoints[0]} is inside the mesh itself",
+            "set network.wireguard.endpoints there to its underlay addresses, then invite again",
         )
     others = tuple(
         mesh for mesh in host.files.names(host.paths.pending_joins) if mesh != token.mesh
