@@ -71,7 +71,6 @@ def refuse_everywhere(
     world = story.arrange(scratch / "disks")
     shutil.copytree(scratch / "disks", scratch / "pristine", symlinks=True)
     count = forked(lambda: _writes(story, world, trouble))
-    assert count > 0
     step = max(1, count // sample) if sample is not None else 1
     chosen = range(count)[step // 2 :: step]
     failures = []

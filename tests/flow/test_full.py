@@ -2,11 +2,13 @@
 a typed error or a note of what is missing, state that can be read, and the same command finishes
 later."""
 
+import errno
 from pathlib import Path
 
 import pytest
 
 from keel.errors import DiskTrouble, LockHeld
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.status import collect
 from keel.outcome import Done, Result
 from keel.unitnames import ALERT_UNIT
@@ -46,6 +48,19 @@ def test_a_disk_that_refuses_loses_nothing(tmp_path, story, trouble):
 def test_a_disk_that_refuses_anywhere_loses_nothing(tmp_path, story, trouble, sample):
     tried, count = refuse_everywhere(STORIES[story], tmp_path, trouble, sample=sample)
     assert tried == count or sample is not None
+    only_deletes = story == "window by removal, undone" and trouble is not Trouble.READ_ONLY
+    assert (count == 0) == only_deletes
+
+
+def test_a_root_that_is_half_installed_is_not_damaged(tmp_path):
+    story = STORIES["signer replaced"]
+    world = story.arrange(tmp_path)
+    world.net.nodes["b"].disk.refuse = (
+        lambda step: errno.ENOSPC if "root.key" in step.path else None
+    )
+    story.act(world)
+    assert (world.host("b").paths.generation(1) / "root.pem").exists()
+    assert State(world.host("b")).authority is None
 
 
 def test_a_full_run_directory_costs_its_hints_and_no_pass(world):

@@ -213,7 +213,10 @@ def join_again(name, others):
 
     def act(world):
         began_with = _address_begun(world, name)
-        world.join(name, world.tokens[name])
+        if refused := tolerate(lambda: world.join(name, world.tokens[name])):
+            assert refused.rule == "join-behind", refused  # the inviter has only just booted
+            world.settle()
+            world.join(name, world.tokens[name])
         if began_with is not None:
             assert world.loaded(name).address == began_with
         world.settle()
@@ -256,6 +259,7 @@ def replace_again(world):
     refused = tolerate(lambda: memberplace.recover(host, spec, world.loaded("b")))
     assert refused is None or getattr(refused, "rule", "") in ("replace-serves", "locked"), refused
     voters_become(world, *"abc")
+    world.timers("b", seconds=memberplace.REPLACE_SECONDS)  # a request is kept for so long
 
 
 def voters_become(world, *names):

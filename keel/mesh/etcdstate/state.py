@@ -75,14 +75,15 @@ class State:
         host, record = self.host, self.signing_record
         if record is not None and record.ed25519 != self._own_key():
             return None
+        if record is not None and host.files.exists(host.paths.signer_state):
+            return None  # its files are only staged, or half installed
         number = 1 if record is None else record.signs
         authority = files.load_generation(host, number)
         key = host.paths.generation(number) / "root.key"
         if authority is None:
             named = record or self.statement
             if named and host.files.exists(key) and named.ed25519 == self._own_key():
-                problem = "missing, though this node signs with its key"
-                raise StateCorrupt(key.with_name("root.pem"), problem)
+                raise StateCorrupt(key.with_name("root.pem"), "missing beside the signer's key")
         return authority
 
     def _own_key(self) -> SigningKey:
