@@ -44,7 +44,7 @@ coverage: venv ## the tests of test and lives, and which lines and branches of k
 		--cov-report=term-missing:skip-covered tests
 
 .PHONY: kill
-kill: venv ## every flow killed at many of its effects; make slow has a few of them
+kill: venv ## every flow killed at many of its effects, in up to an hour; make slow has a few
 	$(PY) -m pytest -n 2 --dist worksteal -m long tests/flow
 
 .PHONY: kill-all
