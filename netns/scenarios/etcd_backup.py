@@ -93,9 +93,8 @@ def far_copy(lab: Lab, report: Report, held: int) -> str:
     newest = snapshots(lab, A)[0]
     same = (newest["path"], newest["keys"]) == (taken["path"], held)
     report.expect(same, f"a snapshot with {held} keys")
-    names = lab.exec(
-        A, ["ls", "-t", FAR]
-    ).stdout.split()  # after midnight, yesterday's are there too
+    # newest first: after midnight, yesterday's copies are there too
+    names = lab.exec(A, ["ls", "-t", FAR]).stdout.split()
     copy = names[0].removeprefix("by-")
     both = {copy, f"by-{copy}"} <= set(names)
     report.expect(both, f"copied to a directory and by a command: {names}")
