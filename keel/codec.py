@@ -1,5 +1,4 @@
-"""Records (each a msgspec.Struct) to JSON and back, by their annotations; bounded, and
-strict where strangers write.
+"""Records to JSON and back, by their annotations; bounded, and strict where strangers write.
 
 Rules:
 (C1) Sizes are checked before anything is parsed; duplicate keys, deep nesting, NaN and numbers that
@@ -12,7 +11,9 @@ Rules:
 """
 
 import base64
+import dataclasses
 import functools
+import inspect
 import json
 import math
 import re
@@ -25,9 +26,10 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Any, TypeVar, Union
 
-from msgspec import Struct, structs
+from msgspec import Struct
 
 from keel.errors import BadValue, StateCorrupt
+from keel.recordtypes import fields_of
 from keel.types import FORMATS, Endpoint
 
 T = TypeVar("T")
@@ -82,8 +84,8 @@ def to_json(value: object) -> Any:
             return format_time(value)
         case IPv6Address() | Endpoint() | Path():
             return str(value)
-        case Struct():
-            fields = structs.asdict(value)
+        case _ if isinstance(value, Struct) or dataclasses.is_dataclass(value):
+            fields = fields_of(value)
             extra = fields.pop("extra", {})
             known = {name: to_json(item) for name, item in fields.items() if item is not None}
             return {**extra, **known}
@@ -169,15 +171,15 @@ def _reader(cls: Any) -> _Reader:
         return lambda value, _path, _strict: value
     if cls in _KINDS:
         return lambda value, path, _strict: _expect(cls, value, path)
-    return _record_reader(cls) if issubclass(cls, Struct) else _text_reader(cls)  # an enum
+    return _text_reader(cls) if issubclass(cls, Enum) else _record_reader(cls)
 
 
 def _record_reader(cls: Any) -> _Reader:
-    fields = {field.name: field for field in structs.fields(cls)}
+    fields = dict(inspect.signature(cls).parameters)
     keeps_extra = fields.pop("extra", None) is not None
-    readers = {name: _reader(field.type) for name, field in fields.items()}
-    optional = {name for name, field in fields.items() if type(None) in typing.get_args(field.type)}
-    required = {name for name, field in fields.items() if field.required}
+    readers = {name: _reader(field.annotation) for name, field in fields.items()}
+    optional = {name for name in fields if type(None) in typing.get_args(fields[name].annotation)}
+    required = {name for name, field in fields.items() if field.default is field.empty}
 
     def read(value: object, path: str, strict: bool) -> Any:
         given = _expect(dict, value, path)

@@ -1,16 +1,7 @@
-"""A record with some of its fields changed, whichever of the two kinds it is; its checks run."""
+"""A record with some of its fields changed; its checks run, unlike in msgspec's `replace`."""
 
-import dataclasses
-from typing import Any, TypeVar
-
-from msgspec import Struct, structs
-
-T = TypeVar("T")
+from keel.recordtypes import fields_of
 
 
-def replace(record: T, /, **changes: Any) -> T:
-    if isinstance(record, Struct):
-        return type(record)(**structs.asdict(record) | changes)
-    made: Any = record
-    changed: T = dataclasses.replace(made, **changes)
-    return changed
+def replace(record, /, **changes):
+    return type(record)(**fields_of(record) | changes)

@@ -5,8 +5,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import replace
-
 from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import Report, absolute, argument, changes, flag, reads, report
@@ -20,6 +18,7 @@ from keel.mesh.etcdbackup import (
 from keel.mesh.node import specfile, store
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
+from keel.recordtypes import replace
 
 _WITHOUT_LEADER = (
     "etcd has no leader: this is what this member holds, and the newest writes may be missing"

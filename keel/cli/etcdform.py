@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-from msgspec.structs import asdict
-
 from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import RESUME, Report, argument, changes, changes_text, flag, report
@@ -13,6 +11,7 @@ from keel.mesh.etcdform import form as form_flow, preflight
 from keel.mesh.node import store
 from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
+from keel.recordtypes import fields_of
 
 
 @changes(
@@ -72,7 +71,7 @@ def _preview(preview: form_flow.Preview) -> Report:
         "keel.form/1",
         "\n".join(parts),
         **render.plan_fields(preview.plan or Plan()),
-        checks=[asdict(check) | {"remedy": check.remedy or None} for check in preview.checks],
+        checks=[fields_of(check) | {"remedy": check.remedy or None} for check in preview.checks],
         go=not failed and preview.refusal is None,
     )
 

@@ -3,8 +3,6 @@
 from functools import partial
 from pathlib import Path
 
-from msgspec.structs import asdict
-
 from keel import codec
 from keel.cli import prompt
 from keel.cli.commandtypes import Report, argument, changes, report
@@ -14,6 +12,7 @@ from keel.mesh.membership import members
 from keel.mesh.monitoring import signerview
 from keel.mesh.node import store
 from keel.ports import Host
+from keel.recordtypes import fields_of
 
 ACTS = ("export", "move", "replace")
 
@@ -64,7 +63,7 @@ def _show(host: Host) -> Report:
     if view.here:
         exported = codec.time_text(view.exported) if view.exported else "never"
         lines.append(f"its keys were exported: {exported}")
-    return report("keel.signer/1", "\n".join(lines), **asdict(view))
+    return report("keel.signer/1", "\n".join(lines), **fields_of(view))
 
 
 def _export(host: Host, file: Path, passphrase: str | None) -> Report:

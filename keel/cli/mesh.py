@@ -3,8 +3,6 @@
 from functools import partial
 from typing import Any
 
-from msgspec.structs import asdict
-
 from keel import codec
 from keel.cli import prompt, remove, render
 from keel.cli.commandtypes import Report, argument, changes, changes_text, flag, reads, report
@@ -15,6 +13,7 @@ from keel.mesh.monitoring import commandlog
 from keel.mesh.node import clockcheck, specfile, store
 from keel.mesh.reconcile import damage
 from keel.ports import Host
+from keel.recordtypes import fields_of
 
 _EXPORT = (
     "this node alone signs etcd's certificates: `keel mesh etcd signer export FILE` saves its keys"
@@ -110,7 +109,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
             else f"nobody was reached of {silent}: whichever of them still lists this"
             f" node takes it out with `keel mesh remove {name}`"
         )
-    return report("keel.leave/1", changes_text(done.changed), **asdict(left), notes=notes)
+    return report("keel.leave/1", changes_text(done.changed), **fields_of(left), notes=notes)
 
 
 @changes("keel mesh up")
@@ -177,7 +176,7 @@ def log(host: Host) -> Report:
     events, rows = [], []
     for event in sorted((*commandlog.events(node.roster, node.view), *typed), key=lambda e: e.time):
         time = codec.time_text(event.time)
-        events.append(asdict(event) | {"time": time, "user": event.user or None})
+        events.append(fields_of(event) | {"time": time, "user": event.user or None})
         by = f"{event.user}@{event.node}" if event.user else event.node
         rows.append((time, by, event.command, event.text))
     return report(

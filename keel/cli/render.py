@@ -4,11 +4,10 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
 
-from msgspec.structs import asdict
-
 from keel.cli.commandtypes import Report, report
 from keel.errors import KeelError, PeerError, Refused
 from keel.outcome import Plan, Waiting
+from keel.recordtypes import fields_of
 
 MAX_TEXT = 1000
 _RED_BOLD = "\x1b[1;31m"
@@ -76,7 +75,10 @@ def plan_report(plan: Plan) -> Report:
 
 
 def plan_fields(plan: Plan) -> dict[str, Any]:
-    return {"steps": [asdict(step) for step in plan.steps], "waiting": waiting_rows(plan.waiting)}
+    return {
+        "steps": [fields_of(step) for step in plan.steps],
+        "waiting": waiting_rows(plan.waiting),
+    }
 
 
 def waiting_rows(waiting: Iterable[Waiting]) -> list[dict[str, object]]:

@@ -4,14 +4,13 @@ import errno
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from keel.cli import remove, render
 from keel.cli.commandtypes import Report, argument, changes, changes_text, reads, report
 from keel.errors import DiskTrouble, Exit, NotRoot
 from keel.mesh.node import specfile, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec import model, parse
 
 FIXED = {

@@ -1,13 +1,12 @@
 """`keel mesh sync`."""
 
-from msgspec.structs import asdict
-
 from keel.cli import render
 from keel.cli.commandtypes import Report, changes, report
 from keel.mesh.node.specfile import read_or_recover
 from keel.mesh.reconcile import damage, sync as sync_flow
 from keel.outcome import Incomplete
 from keel.ports import Host
+from keel.recordtypes import fields_of
 
 
 @changes("keel mesh sync")
@@ -27,7 +26,7 @@ def sync(host: Host, *, dry_run: bool) -> Report:
     return report(
         "keel.sync/1",
         text,
-        **asdict(value),
+        **fields_of(value),
         missing=outcome.missing,
         notes=notes,
         exit=outcome.exit,

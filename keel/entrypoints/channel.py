@@ -11,8 +11,6 @@ import threading
 from collections.abc import Callable, Iterable
 from ipaddress import IPv6Address
 
-from msgspec.structs import replace
-
 from keel.entrypoints.compositionroot import compose
 from keel.errors import KeelError
 from keel.mesh import etcd
@@ -21,6 +19,7 @@ from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import specfile, store
 from keel.mesh.wireguard.firewall import invite_range
 from keel.ports import Host, WorkerCall, etcdids
+from keel.recordtypes import replace
 from keel.system import deadtcp
 from keel.system.channelserver import ChannelServer, inherited_sockets
 from keel.system.workerserver import WorkerClient, WorkerUnits

@@ -11,14 +11,13 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import TextIO
 
-from msgspec.structs import replace
-
 from keel.cli import completion, parser, render
 from keel.cli.commandtree import TREE
 from keel.cli.commandtypes import RESUME, Group, Report
 from keel.errors import Exit, KeelError, NotRoot, OutputLost, UsageError
 from keel.outcome import Plan, Planned
 from keel.ports import Host
+from keel.recordtypes import replace
 
 SIGINT_STATUS = 128 + 2
 SIGPIPE_STATUS = 128 + 13

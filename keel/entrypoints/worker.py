@@ -14,8 +14,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from msgspec.structs import replace
-
 from keel.cli import render
 from keel.entrypoints.compositionroot import compose
 from keel.errors import KeelError
@@ -24,6 +22,7 @@ from keel.mesh.handlers import worker
 from keel.mesh.node import selfrecord, specfile, store
 from keel.mesh.reconcile import damage, sync, tend
 from keel.ports import Host, Units
+from keel.recordtypes import replace
 from keel.system.channelserver import inherited_sockets
 from keel.system.workerserver import WorkerServer
 from keel.unitnames import SYNC_UNIT, TEND_UNIT

@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
-from msgspec.structs import replace
 
 from keel.errors import EtcdError, Internal
 from keel.parallel import in_parallel
@@ -30,7 +29,7 @@ from keel.ports.etcdanswers import MAX_ERROR_WORDS, Answer, StatusAnswer, parse_
 from keel.ports.etcderrors import Alarm, Cause, GrpcCode, cause_of
 from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
 from keel.ports.httpanswer import TooLarge, read_answer
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record, replace
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
@@ -41,7 +40,8 @@ GRPC_SHARE = 0.75
 NOT_DECIDED = "not_decided"
 
 
-class ClientFiles(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class ClientFiles:
     """PEM files: keel's client credential, the member's own, and the trusted roots."""
 
     client: Path
@@ -49,7 +49,8 @@ class ClientFiles(PublicRecord, frozen=True, kw_only=True):
     trust: Path
 
 
-class Ports(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Ports:
     """Where etcd listens; other ones in tests only."""
 
     client: int = CLIENT_PORT
@@ -106,7 +107,7 @@ class GatewayClient:
         added = self._post("cluster/member/add", request, timeout_seconds).member
         if added is None or not added.learner:
             raise Internal(f"etcd added {peer_url} as a voter instead of a learner")
-        return added
+        return added.to_member()
 
     def promote(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
         self._post("cluster/member/promote", {"ID": str(member_id)}, timeout_seconds)

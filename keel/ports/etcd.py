@@ -12,20 +12,14 @@ from typing import TYPE_CHECKING, TypeAlias
 from msgspec import Struct
 
 from keel.ports.etcdids import address_of_url
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record
 
 if TYPE_CHECKING:
     from keel.mesh.etcdclient import GatewayClient
 
-_JSON_NAMES = {
-    "id": "ID",
-    "peer_urls": "peerURLs",
-    "client_urls": "clientURLs",
-    "learner": "isLearner",
-}
 
-
-class EtcdMember(PublicRecord, frozen=True, kw_only=True, rename=_JSON_NAMES):
+@public_record
+class EtcdMember:
     """A member as etcd lists it; one that never started has no name and no client URLs."""
 
     id: int
@@ -39,7 +33,8 @@ class EtcdMember(PublicRecord, frozen=True, kw_only=True, rename=_JSON_NAMES):
         return address_of_url(self.peer_urls[0]) if self.peer_urls else None
 
 
-class EtcdStatus(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class EtcdStatus:
     """One etcd's own status, which needs no quorum. `members` is the linearizable list that
     GatewayClient.look adds: None without a leader, on a learner, or after a timeout."""
 

@@ -6,11 +6,11 @@ from typing import Annotated, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct, field
-from msgspec.structs import asdict
 
 from keel.errors import EtcdError
 from keel.ports.etcd import EtcdMember, EtcdStatus, KeyValue
 from keel.ports.etcderrors import GrpcCode
+from keel.recordtypes import fields_of
 
 MAX_ERROR_WORDS = 300
 
@@ -24,12 +24,23 @@ class Header(Struct, frozen=True, kw_only=True):
     revision: Number = 0
 
 
+class Member(Struct, frozen=True, kw_only=True):
+    id: int = field(name="ID")
+    name: str = ""
+    peer_urls: tuple[str, ...] = field(default=(), name="peerURLs")
+    client_urls: tuple[str, ...] = field(default=(), name="clientURLs")
+    learner: bool = field(default=False, name="isLearner")
+
+    def to_member(self) -> EtcdMember:
+        return EtcdMember(**fields_of(self))
+
+
 class Answer(Struct, frozen=True, kw_only=True):
     """The answer to any call but status; the fields of other calls keep their defaults."""
 
     header: Header = Header()
-    member: EtcdMember | None = None
-    members: tuple[EtcdMember, ...] = ()
+    member: Member | None = None
+    listed: tuple[Member, ...] = field(default=(), name="members")
     kvs: tuple[KeyValue, ...] = ()
     count: Number = 0
     responses: tuple[object, ...] = ()
@@ -37,6 +48,10 @@ class Answer(Struct, frozen=True, kw_only=True):
     compact_revision: Number = 0
     grantedTTL: Number = 0
     etcdcluster: str = ""
+
+    @property
+    def members(self) -> tuple[EtcdMember, ...]:
+        return tuple(member.to_member() for member in self.listed)
 
 
 class StatusAnswer(Struct, frozen=True, kw_only=True, rename="camel"):
@@ -52,7 +67,7 @@ class StatusAnswer(Struct, frozen=True, kw_only=True, rename="camel"):
     errors: tuple[str, ...] = ()
 
     def to_status(self) -> EtcdStatus:
-        fields = asdict(self)
+        fields = fields_of(self)
         header: Header = fields.pop("header")
         return EtcdStatus(member_id=header.member_id, cluster_id=header.cluster_id, **fields)
 

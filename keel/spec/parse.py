@@ -15,10 +15,10 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import SpecError
+from keel.recordtypes import replace
 from keel.spec import model
 from keel.types import Endpoint, Mode, parse_name, parse_wg_key
 

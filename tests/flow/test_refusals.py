@@ -3,7 +3,6 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from msgspec.structs import replace
 
 from keel.errors import Exit, KeelError, PeerError, Refused
 from keel.mesh.invite.files import load_invites
@@ -14,6 +13,7 @@ from keel.mesh.lifecycle import create, inviter, joiner
 from keel.mesh.membership.keypairs import signing_pair
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
+from keel.recordtypes import replace
 from keel.types import Capability, NodeName, Nonce, Secret
 from tests import records
 from tests.cases import cases

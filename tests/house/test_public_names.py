@@ -1,5 +1,6 @@
 """Other programs import these names: each goes on working with the arguments that it ever took."""
 
+import copy
 import dataclasses
 import importlib
 import inspect
@@ -8,8 +9,9 @@ from functools import reduce
 from pathlib import Path
 
 import pytest
+from msgspec import Struct
 
-from keel.mesh.etcdmsg import Probe
+from keel.mesh.etcdmsg import AskPlace, Probe, Tell
 from keel.mesh.etcdstate import Cluster, Queue, Stage
 
 NAMES = (Path(__file__).parent / "public-names.txt").read_text().splitlines()
@@ -38,6 +40,7 @@ def test_a_public_name_takes_what_it_ever_took(line):
         return
     name, bracket, listed = line.removesuffix(")").partition("(")
     assert found(name) is not None
+    assert Struct not in getattr(found(name), "__mro__", ())
     if not bracket:
         return
     now = inspect.signature(found(name)).parameters
@@ -54,14 +57,18 @@ def test_a_public_name_takes_what_it_ever_took(line):
     assert needed <= old
 
 
-def test_a_public_record_is_a_dataclass_to_others():
+def test_a_public_record_is_a_frozen_dataclass():
     asked = Probe(of_me=True)
     assert dataclasses.is_dataclass(Probe)
     assert dataclasses.asdict(asked) == {"of_me": True}
     assert dataclasses.replace(asked, of_me=False) == Probe()
+    assert {asked, copy.deepcopy(asked), Probe()} == {Probe(of_me=True), Probe()}
+    assert Tell() != AskPlace()
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        asked.of_me = False
     queue = dataclasses.replace(Queue(), entries=())
     entries, extra = dataclasses.fields(queue)
     assert (entries.default, entries.kw_only, extra.default_factory) == ((), True, dict)
-    assert pprint.pformat(queue, width=1) == repr(queue)
+    assert pprint.pformat(queue, width=1) == repr(queue) == "Queue(entries=(), extra={})"
     with pytest.raises(ValueError, match="formation"):  # the record's own checks run
         dataclasses.replace(Cluster(), stage=Stage.FORMED)

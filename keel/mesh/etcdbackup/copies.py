@@ -10,8 +10,6 @@ import hashlib
 from datetime import datetime
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from keel import codec
 from keel.errors import BadValue, DeadlinePassed, ProcFailed, Refused, StateCorrupt
 from keel.mesh.etcdbackup import retention, snapshots
@@ -19,7 +17,7 @@ from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
 from keel.mesh.node import store
 from keel.outcome import Done, Incomplete
 from keel.ports import Host
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, replace
 from keel.spec.model import Backup, DirectoryCopy, SnapshotCopy
 from keel.types import Secret, WgKey
 

@@ -15,7 +15,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord
 from keel.spec.model import Spec
 from keel.unitnames import BACKUP_UNIT
 

@@ -20,7 +20,7 @@ from keel.mesh.node import store
 from keel.ports import Deadline, Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.etcderrors import Alarm, Cause, cause_of
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord
 from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from cryptography import x509
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import EtcdError, Refused
 from keel.mesh import etcdpki
@@ -24,6 +23,7 @@ from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.types import LOCALHOST, Secret
 
 NEW_DIRECTORY = "name a new directory; if a command that was cut off wrote this one, it is whole"

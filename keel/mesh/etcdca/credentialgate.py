@@ -6,7 +6,6 @@ operator acknowledges them. The member stores both facts, so they survive a lost
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdca import credentials
@@ -18,6 +17,7 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
 from keel.ports import Host
+from keel.recordtypes import replace
 
 COMMAND = "keel mesh etcd credentials"
 

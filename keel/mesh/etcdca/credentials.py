@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import TypeVar, cast
 
 from cryptography import x509
-from msgspec.structs import replace
 
 from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
@@ -32,6 +31,7 @@ from keel.mesh.node import setaside
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Access, Host
+from keel.recordtypes import replace
 from keel.types import NodeName, Secret, SigningKey
 
 T = TypeVar("T")

@@ -6,8 +6,6 @@ Both ways may run at once, because the signer answers the same key with the same
 from collections.abc import Callable
 from datetime import timedelta
 
-from msgspec.structs import replace
-
 from keel.errors import PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
@@ -25,6 +23,7 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.types import SigningKey
 
 ENROLL = "enroll"

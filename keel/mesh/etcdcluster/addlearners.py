@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdca import signing
@@ -38,6 +37,7 @@ from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.ports.etcderrors import NAMELESS
 from keel.ports.etcdids import id_text
+from keel.recordtypes import replace
 from keel.types import EtcdMemberId, SigningKey
 
 SCALING = "the cluster's growth"

@@ -7,8 +7,6 @@ confirmed its join, nobody else gets the record.
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 
-from msgspec.structs import replace
-
 from keel import codec
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.etcdca import signing
@@ -38,6 +36,7 @@ from keel.mesh.node import clockcheck, selfrecord, store, units
 from keel.mesh.node.store import Node, others
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host, Meanwhile
+from keel.recordtypes import replace
 from keel.types import EtcdMemberId, FormationId, SigningKey
 
 CLUSTER = "cluster"

@@ -7,12 +7,12 @@ expired unconfirmed, or was given up by each of its members that is still in the
 from datetime import datetime
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.mesh.etcdstate import bootstraps
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, BootstrapMember
 from keel.outcome import Waiting
 from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
+from keel.recordtypes import replace
 from keel.types import FormationId, MeshId, Nonce, SigningKey
 
 BOOTSTRAP = "the bootstrap of the cluster"

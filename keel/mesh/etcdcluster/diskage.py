@@ -8,8 +8,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable
 
-from msgspec.structs import replace
-
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdcluster import resetrecord
@@ -21,6 +19,7 @@ from keel.mesh.node import selfrecord, store
 from keel.mesh.node.store import Node, others
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Deadline, Host
+from keel.recordtypes import replace
 from keel.unitnames import SYNC_UNIT
 
 COUNT_SECONDS = 3600.0

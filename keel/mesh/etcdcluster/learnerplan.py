@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.mesh.etcdcluster import learnerpromotion
 from keel.mesh.etcdcluster.bootstrapplan import Candidate
@@ -16,6 +15,7 @@ from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, unhealthy_voters
 from keel.mesh.etcdstate import Queue, Queued, Wanted
 from keel.mesh.etcdstate.learnerlog import LearnerLog, PendingLearner, RetiredMember
 from keel.outcome import Waiting
+from keel.recordtypes import replace
 from keel.types import EtcdMemberId, SigningKey
 
 NEVER_STARTED = timedelta(hours=1)

@@ -7,8 +7,6 @@ member give up data that has served. The tend repeats it until the signer's reco
 
 from datetime import timedelta
 
-from msgspec.structs import replace
-
 from keel.errors import PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
@@ -24,6 +22,7 @@ from keel.mesh.node import clockcheck, removed, selfrecord, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 from keel.unitnames import ETCD_UNIT

@@ -10,7 +10,6 @@ from datetime import timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import broadcast
@@ -34,6 +33,7 @@ from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host, attempts, etcdids
 from keel.ports.etcd import DataState, EtcdMember
+from keel.recordtypes import replace
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unitnames import ETCD_UNIT
 

@@ -7,8 +7,6 @@ from the signer that handed over. Only what a trusted root signed is believed.
 
 from collections.abc import Iterable, Mapping
 
-from msgspec.structs import replace
-
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdca import credentials, credentialsigning, renew, revocation, signing, stalesigner
@@ -24,6 +22,7 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.recordtypes import replace
 
 WHAT = "every signature of the signer"
 NEEDS_MAJORITY = (

@@ -10,7 +10,7 @@ from ipaddress import IPv6Address
 
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcdids import METRICS_PORT, address_of_url, client_url, member_name, peer_url
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record
 from keel.types import LOCALHOST
 
 QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024  # a snapshot travels at 43 KB/s to 0.75 MB/s on a bad link
@@ -29,7 +29,8 @@ _STATE = "ETCD_INITIAL_CLUSTER_STATE"
 _OWN_URL = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 
 
-class EtcdSettings(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class EtcdSettings:
     """What differs between members and starts. `members` are those of the cluster record."""
 
     address: IPv6Address

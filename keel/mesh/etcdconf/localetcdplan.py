@@ -6,13 +6,13 @@ from enum import StrEnum
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, is_behind, matches, state_older
 from keel.outcome import Plan, Step, Waiting
 from keel.ports.etcd import DataState, EtcdStatus, StrayMember
+from keel.recordtypes import replace
 from keel.unitnames import ETCD_UNIT
 
 DATA_LOST = (

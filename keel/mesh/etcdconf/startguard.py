@@ -5,8 +5,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv6Address
 from typing import Protocol
 
-from msgspec.structs import replace
-
 from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
@@ -20,7 +18,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import DataState, EtcdAt, EtcdMember
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, replace
 from keel.spec import etcdoverrides
 from keel.types import Secret
 from keel.unitnames import ETCD_UNIT

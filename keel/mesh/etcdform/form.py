@@ -8,7 +8,6 @@ moved aside if another node's root has won.
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import KeelError, LockHeld, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
@@ -32,6 +31,7 @@ from keel.mesh.reconcile import tend
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.outcome import Done, Incomplete, Plan, Result
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.types import SigningKey
 
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")

@@ -9,11 +9,11 @@ from functools import partial
 from ipaddress import IPv6Address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.mesh.etcdmsg.formmessages import Link, Measured
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports.etcd import ForeignEtcd
+from keel.recordtypes import replace
 from keel.spec.model import MIN_MTU
 from keel.types import parse_version
 

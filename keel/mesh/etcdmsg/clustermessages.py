@@ -13,7 +13,7 @@ from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.records import in_range
 from keel.outcome import Step
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record
 from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"
@@ -25,11 +25,13 @@ class Ask(Struct, frozen=True, kw_only=True):
     """A request without arguments."""
 
 
-class Probe(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Probe:
     of_me: bool = False  # also send `newest_of_you`
 
 
-class ProbeAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class ProbeAnswer:
     capability: Capability
     confirmed: bool
     window_open: bool
@@ -53,12 +55,14 @@ class ProbeAnswer(PublicRecord, frozen=True, kw_only=True):
             in_range(value, "a number of the signer's")
 
 
-class Enroll(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Enroll:
     enrolment: bytes
     admissions: tuple[bytes, ...]  # the chain from the genesis to the member
 
 
-class EnrollAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class EnrollAnswer:
     """The grant, and either a cluster record or `why` there is none."""
 
     grant: Grant
@@ -66,63 +70,75 @@ class EnrollAnswer(PublicRecord, frozen=True, kw_only=True):
     why: str | None = None
 
 
-class TakeGrant(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class TakeGrant:
     """Delivers a grant that the receiver did not request itself."""
 
     grant: Grant
 
 
-class TakeGrantAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class TakeGrantAnswer:
     intermediate: Serial
 
 
-class TakeRecord(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class TakeRecord:
     record: bytes
     introductions: tuple[bytes, ...] = ()  # roster records, for members that have not met yet
 
 
-class TakeRecordAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class TakeRecordAnswer:
     stage: Stage
     epoch: int
 
 
-class GiveUp(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class GiveUp:
     """Asks a member to abandon a formation, unless it saw a leader."""
 
     formation: FormationId
 
 
-class GiveUpAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class GiveUpAnswer:
     statement: bytes  # a GivenUp, read only by a signer of the last release
 
 
-class Revoke(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Revoke:
     revocation: bytes
     records: tuple[bytes, ...] = ()  # the roster records that removed the member
 
 
-class RevokeAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class RevokeAnswer:
     crl_number: int
 
 
-class AskPlace(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class AskPlace:
     """Asks for the sender's position in the queue of learners."""
 
 
-class PlaceAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class PlaceAnswer:
     cluster: bool  # whether a cluster exists
     of: int
     why: str
     place: int | None = None  # from 1; None if the sender is not queued
 
 
-class AskReplace(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class AskReplace:
     """Asks for a new member ID, because the sender lost its data."""
 
     dry_run: bool = False
 
 
-class ReplaceAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class ReplaceAnswer:
     """The signer's plan, and either the new cluster record or what it waits for."""
 
     steps: tuple[Step, ...]
@@ -132,11 +148,13 @@ class ReplaceAnswer(PublicRecord, frozen=True, kw_only=True):
     why: str | None = None
 
 
-class Tell(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Tell:
     """A restored signer asks a member for what it has signed."""
 
 
-class TellAnswer(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class TellAnswer:
     crl: bytes | None = None
     intermediate: bytes | None = None
     record: bytes | None = None

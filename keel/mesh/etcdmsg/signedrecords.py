@@ -11,7 +11,7 @@ from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
 from keel.mesh.membership import dsse, records
 from keel.mesh.membership.keypairs import SigningPair
 from keel.ports.etcdids import cluster_token
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record
 from keel.types import (
     EtcdClusterId,
     EtcdMemberId,
@@ -31,7 +31,8 @@ KIND_GIVEN_UP = "given-up"
 MAX_RECORD_BYTES = 64 * 1024
 
 
-class Enrolment(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Enrolment:
     """A member's request for an intermediate."""
 
     mesh: MeshId
@@ -41,7 +42,8 @@ class Enrolment(PublicRecord, frozen=True, kw_only=True):
     nonce: Nonce
 
 
-class Grant(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Grant:
     """The answer to an enrolment, in DER. It needs no envelope: the root signed its parts."""
 
     mesh: MeshId
@@ -53,7 +55,8 @@ class Grant(PublicRecord, frozen=True, kw_only=True):
     holder: bytes  # the envelope of the signer's statement
 
 
-class ClusterRecord(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class ClusterRecord:
     """The list of etcd's members, by which a node configures its etcd."""
 
     mesh: MeshId
@@ -79,7 +82,8 @@ class ClusterRecord(PublicRecord, frozen=True, kw_only=True):
         records.in_range(self.epoch, "epoch")
 
 
-class Revocation(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Revocation:
     """`by` asks the signer to revoke all certificates of a member."""
 
     mesh: MeshId
@@ -91,7 +95,8 @@ class Revocation(PublicRecord, frozen=True, kw_only=True):
     nonce: Nonce
 
 
-class GivenUp(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class GivenUp:
     """A member's promise that it saw no leader of a formation and will never start it."""
 
     mesh: MeshId

@@ -23,10 +23,9 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 from cryptography.x509.oid import SignatureAlgorithmOID
-from msgspec import Struct
 
 from keel.errors import Internal, PkiRejected
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record
 from keel.types import Fingerprint, MeshId, Secret
 
 Serial = NewType("Serial", str)  # 40 hex digits
@@ -68,13 +67,15 @@ SIGNATURES = {
 }
 
 
-class Generation(Struct, frozen=True, kw_only=True):
+@public_record
+class Generation:
     """The number of a root, which is part of its name and never reused."""
 
     number: int
 
 
-class Authority(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Authority:
     """A CA certificate and its key."""
 
     certificate: x509.Certificate

@@ -11,7 +11,7 @@ from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
 from keel.mesh.etcdpki.profile import BACKDATED, Kind, Template, profile_check, template_for
 from keel.ports.etcdids import member_name
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record
 from keel.types import MeshId, Secret
 
 SERIAL_BYTES = 20
@@ -20,7 +20,8 @@ MAX_CHAIN = 3  # a credential of keel's has one certificate above its leaf, or n
 SERVER_BACKDATED = timedelta(days=1)  # nobody checks the clocks of etcd's clients
 
 
-class Request(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Request:
     """A verified certificate request. Only its key goes into the certificate."""
 
     der: bytes
@@ -28,7 +29,8 @@ class Request(PublicRecord, frozen=True, kw_only=True):
     public: PublicKey
 
 
-class Credential(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class Credential:
     """One end of a TLS connection. `chain` lacks the root."""
 
     leaf: x509.Certificate

@@ -1,14 +1,14 @@
 """formation.json: the signer's log of bootstrap attempts. None is ever removed from it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import field
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import Internal
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, public_record, replace
 from keel.types import EtcdClusterId, FormationId, Nonce, SigningKey
 
 RECORD_LIFE = timedelta(hours=1)
@@ -20,7 +20,8 @@ class BootstrapMember(Struct, frozen=True, kw_only=True):
     key: SigningKey
 
 
-class BootstrapAttempt(StateRecord, frozen=True, kw_only=True):
+@public_record
+class BootstrapAttempt:
     formation: FormationId
     nonce: Nonce
     members: tuple[BootstrapMember, ...]
@@ -31,6 +32,7 @@ class BootstrapAttempt(StateRecord, frozen=True, kw_only=True):
     confirmed: bool = False
     given_up: frozenset[SigningKey] = frozenset()
     over: bool = False
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
 class BootstrapLog(StateRecord, frozen=True, kw_only=True):

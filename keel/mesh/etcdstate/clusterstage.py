@@ -1,11 +1,11 @@
 """This member's stage in the etcd cluster, and the marker that ties etcd's data to it."""
 
+from collections.abc import Mapping
+from dataclasses import field
 from enum import StrEnum
 
-from msgspec.structs import replace
-
 from keel.errors import Refused
-from keel.publicrecord import StateRecord
+from keel.recordtypes import public_record, replace
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, Nonce, RecordHash
 
 
@@ -22,7 +22,8 @@ class RecordState(StrEnum):
     EXISTING = "existing"
 
 
-class Cluster(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Cluster:
     """cluster.json."""
 
     stage: Stage = Stage.IDLE
@@ -34,6 +35,7 @@ class Cluster(StateRecord, frozen=True, kw_only=True):
     cluster_id: EtcdClusterId | None = None
     given_up: tuple[FormationId, ...] = ()
     replaced: EtcdMemberId | None = None  # this node's previous member ID
+    extra: Mapping[str, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         complete = None not in (self.formation, self.nonce, self.record, self.cluster_id)
@@ -43,17 +45,21 @@ class Cluster(StateRecord, frozen=True, kw_only=True):
             raise ValueError("its formation was given up")
 
 
-class Marker(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Marker:
     """Lies beside etcd's data, and names the only start that may use it."""
 
     formation: FormationId
     attempt: int
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-class Lived(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Lived:
     """The disk's age, counted in etcd's starts and hours. A restored disk has a lower count."""
 
     counter: int = 0
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
 def start(

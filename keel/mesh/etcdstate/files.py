@@ -27,7 +27,7 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord
 from keel.types import Fingerprint, NodeName, Secret, parse_hex
 
 T = TypeVar("T")

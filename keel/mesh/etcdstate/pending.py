@@ -1,12 +1,11 @@
 """Records of unfinished work: queued requests, failures, and operations that are under way."""
 
 from collections.abc import Mapping
+from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
-from msgspec.structs import replace
-
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, public_record, replace
 from keel.types import SigningKey
 
 
@@ -19,7 +18,8 @@ class Wanted(StrEnum):
     CONFIRMATION = "confirmation"  # unused, like REVOKE, but an older queue file may have them
 
 
-class Queued(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Queued:
     """A request that could not be served yet. `envelope` is the message to send, if any."""
 
     what: Wanted
@@ -29,26 +29,34 @@ class Queued(StateRecord, frozen=True, kw_only=True):
     attempts: int = 0
     last_try: datetime | None = None
     envelope: bytes | None = None
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-class Queue(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Queue:
     entries: tuple[Queued, ...] = ()
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-class Failure(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Failure:
     code: str
     subject: str
     text: str
     remedy: str
     since: datetime
     last: datetime
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-class Failures(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Failures:
     entries: tuple[Failure, ...] = ()
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-class Restored(StateRecord, frozen=True, kw_only=True):
+@public_record
+class Restored:
     """restored.json: this signer is new or was restored. It signs nothing while the file exists."""
 
     since: datetime
@@ -56,6 +64,7 @@ class Restored(StateRecord, frozen=True, kw_only=True):
     crl_number: int = 0
     heard: tuple[SigningKey, ...] = ()  # the members that have answered
     giver: SigningKey | None = None  # the previous signer, if it handed over its files
+    extra: Mapping[str, object] = field(default_factory=dict)
 
 
 class Reservation(StateRecord, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from keel.mesh.invite.invitestate import InviteState
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.node.store import read_all
 from keel.ports import Host
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord
 from keel.types import InviteId, MeshId, SigningKey
 
 

@@ -14,12 +14,11 @@ from enum import StrEnum
 from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import field
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, replace
 from keel.types import Capability, Endpoint, InviteId, MeshId, NodeName, Secret, SigningKey, WgKey
 
 LIFE = timedelta(hours=24)

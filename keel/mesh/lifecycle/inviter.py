@@ -13,7 +13,6 @@ from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
@@ -29,7 +28,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host
-from keel.publicrecord import PublicRecord
+from keel.recordtypes import public_record, replace
 from keel.spec.model import Spec
 from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
 from keel.unitnames import PASSES_UNIT
@@ -43,7 +42,8 @@ GiveEtcdPart = Callable[[Host, Node, Claim], messages.EtcdPart]
 RelayEnrolment = Callable[[Host, Claim], None]
 
 
-class TokenEtcdInfo(PublicRecord, frozen=True, kw_only=True):
+@public_record
+class TokenEtcdInfo:
     """What a token says about etcd. The joiner pins `root`; the rest are hints."""
 
     hint: EtcdHint = EtcdHint.NONE

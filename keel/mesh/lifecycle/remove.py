@@ -8,7 +8,6 @@ change ends, so that a crash in between leaves the member out.
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.channel import broadcast
@@ -29,6 +28,7 @@ from keel.mesh.node.store import Node, others
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 

@@ -1,7 +1,5 @@
 """`keel mesh trust`: which members' operators this node obeys."""
 
-from msgspec.structs import replace
-
 from keel.errors import Refused
 from keel.mesh.membership import members, truststore as trust
 from keel.mesh.membership.members import Member
@@ -10,6 +8,7 @@ from keel.mesh.node import removed, selfrecord, store, units
 from keel.mesh.wireguard import commitconfirm
 from keel.outcome import Done
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 
 

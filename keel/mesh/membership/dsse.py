@@ -10,11 +10,11 @@ import re
 from typing import TypeVar
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import keypairs
+from keel.recordtypes import replace
 from keel.types import Fingerprint, RecordHash, SigningKey
 
 T = TypeVar("T")

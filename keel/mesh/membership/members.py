@@ -14,13 +14,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv6Address
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.membership.records import Admission, Genesis, SelfRecord
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
+from keel.recordtypes import replace
 from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey
 
 

@@ -8,9 +8,7 @@ peer of this node, and nobody else is told.
 from datetime import datetime
 from enum import StrEnum
 
-from msgspec.structs import replace
-
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, replace
 from keel.types import SigningKey
 
 

@@ -10,10 +10,9 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from msgspec import Struct, field
-from msgspec.structs import asdict, replace
 
 from keel.mesh.monitoring.warningcatalog import Severity, Warning
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, fields_of, replace
 
 REMIND = timedelta(days=1)
 HOLD = timedelta(minutes=5)
@@ -79,7 +78,7 @@ class Notice(Struct, frozen=True):
 
 
 def new_alert(warning: Warning, now: datetime) -> Alert:
-    return Alert(**{**asdict(warning), "since": warning.since or now})
+    return Alert(**{**fields_of(warning), "since": warning.since or now})
 
 
 def update(alerts: Alerts, warnings: Iterable[Warning], now: datetime) -> Alerts:

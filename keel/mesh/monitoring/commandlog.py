@@ -8,7 +8,6 @@ import json
 from datetime import UTC, datetime
 
 from msgspec import Struct
-from msgspec.structs import asdict
 
 from keel.errors import Exit, KeelError
 from keel.mesh.channel import rpc
@@ -19,6 +18,7 @@ from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
+from keel.recordtypes import fields_of
 
 TAG = "keel-command"
 MAX_ENTRIES = 100
@@ -80,7 +80,9 @@ def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
     answers = rpc.poll(host, node, asked, Ask(), TYPED, TypedAnswer)
     logs = {node.name: read(host)}
     logs |= {member.display: answer.commands for member, answer in answers.items()}
-    typed = (Event(node=name, **asdict(command)) for name, log in logs.items() for command in log)
+    typed = (
+        Event(node=name, **fields_of(command)) for name, log in logs.items() for command in log
+    )
     return tuple(typed), tuple(sorted({member.display for member in others(node)} - logs.keys()))
 
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from cryptography import x509
-from msgspec.structs import replace
 
 from keel import codec
 from keel.mesh.etcdcluster.memberlist import Source
@@ -24,6 +23,7 @@ from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import Waiting
 from keel.ports.etcderrors import NAMELESS, Alarm, alarm_in
 from keel.ports.etcdids import PEER_PORT, id_text
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 from keel.types import Mode
 

@@ -8,10 +8,9 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.ports import WgDevice, WgPeerState
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, replace
 from keel.types import Endpoint, WgKey
 
 DOWN_SECONDS = 45.0

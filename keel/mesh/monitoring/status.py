@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import PeerError, Refused
@@ -23,6 +22,7 @@ from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 

@@ -4,8 +4,6 @@ about the mesh. Pure."""
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from msgspec.structs import replace
-
 from keel import codec
 from keel.mesh.etcdpki import certs
 from keel.mesh.lifecycle import removalpolicy
@@ -17,6 +15,7 @@ from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warningcatalog import Warning, warn
 from keel.mesh.node.pendingchange import PendingChange
 from keel.ports import CHANNEL_PORT, etcdids
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 from keel.types import Capability
 

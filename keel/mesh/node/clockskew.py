@@ -7,10 +7,9 @@ against the monotonic one, and the verdict follows at once, without asking again
 from datetime import datetime, timedelta
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord, replace
 
 LIMIT = timedelta(seconds=300)  # the channel refuses messages beyond that
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord
 
 SILENT_SECONDS = 900.0  # three periods of the tend's timer
 

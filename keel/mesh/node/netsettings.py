@@ -3,11 +3,10 @@
 An edit of the spec takes effect only as a confirmed change. Until then the timers go by this file.
 """
 
-from msgspec.structs import replace
-
 from keel.mesh.node import store
 from keel.mesh.node.pendingchange import Settings, settings_of
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 
 

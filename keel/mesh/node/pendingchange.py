@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
 
-from keel.publicrecord import StateRecord
+from keel.recordtypes import StateRecord
 from keel.spec.model import Spec
 from keel.types import Endpoint, Nonce, SigningKey
 

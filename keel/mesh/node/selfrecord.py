@@ -1,13 +1,12 @@
 """Keeps this node's self record in line with its spec, its keys and its trust roots."""
 
-from msgspec.structs import replace
-
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, truststore
 from keel.mesh.membership.records import KINDS, MAX_ENDPOINTS, SELF, VERSIONS, SelfRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec.model import Spec, capability
 from keel.types import Capability, Endpoint, SigningKey
 

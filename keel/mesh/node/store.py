@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TypeVar
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
@@ -25,6 +24,7 @@ from keel.mesh.membership.truststore import TrustStore
 from keel.mesh.node.pendingchange import PendingChange
 from keel.paths import Paths
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.types import MeshId, Secret, SigningKey, parse_wg_key
 
 T = TypeVar("T")
@@ -273,7 +273,7 @@ def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
         return None
 
 
-def save_anyway(host: Host, path: Path, record: Struct) -> None:
+def save_anyway(host: Host, path: Path, record: object) -> None:
     """Write a file that is needed to report a full disk, to /run if the disk refuses it."""
     spare = host.paths.run / path.name
     try:

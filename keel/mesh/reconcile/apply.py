@@ -1,7 +1,6 @@
 """`keel spec apply` and `keel diff`: make this node match its spec, first the mesh, then etcd."""
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import Refused
 from keel.mesh.etcdcluster import restart
@@ -17,6 +16,7 @@ from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
 from keel.unitnames import ENABLED_UNITS, ETCD_UNIT

@@ -9,8 +9,6 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh import etcdstate
@@ -22,6 +20,7 @@ from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import setaside, store
 from keel.ports import Host
+from keel.recordtypes import replace
 from keel.types import Secret
 
 Rebuild = Callable[[Host, StateCorrupt], bytes | None]

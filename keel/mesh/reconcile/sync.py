@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import KeelError, PeerError
 from keel.mesh.channel import broadcast, catchup, exchange, rpc
@@ -25,6 +24,7 @@ from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.wireguard import commitconfirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
+from keel.recordtypes import replace
 from keel.spec.model import Spec
 from keel.types import Endpoint, RecordHash
 from keel.unitnames import CHANNEL_SOCKET

@@ -7,8 +7,6 @@ import traceback
 from collections.abc import Callable
 from functools import cached_property
 
-from msgspec.structs import replace
-
 from keel.errors import Internal, KeelError, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.etcdbackup import daily
@@ -34,6 +32,7 @@ from keel.mesh.reconcile.damage import run_with_repair
 from keel.mesh.rotation import member, signer
 from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
+from keel.recordtypes import replace
 from keel.unitnames import FAST_TIMER
 
 STAGES = {

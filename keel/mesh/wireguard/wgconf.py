@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 from ipaddress import IPv6Interface
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from keel.errors import BadValue
 from keel.ports import WgDevice, WgPeer, WgPeerState
+from keel.recordtypes import replace
 from keel.spec.model import MIN_MTU
 from keel.types import Endpoint, WgKey, parse_wg_key
 

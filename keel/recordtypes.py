@@ -1,0 +1,53 @@
+"""The two kinds of record: dataclasses for other programs, msgspec.Structs for keel alone.
+
+A pass defines hundreds of records, and a Struct is much quicker to define.
+"""
+
+import dataclasses
+from collections.abc import Mapping
+from typing import Any, TypeVar, dataclass_transform
+
+from msgspec import Struct, field, structs
+
+T = TypeVar("T")
+
+
+@dataclass_transform(frozen_default=True, kw_only_default=True)
+def public_record(cls: type[T]) -> type[T]:
+    """Make a frozen, keyword-only dataclass. All share three methods: compiling those for each,
+    and a docstring from its signature, would more than double the time."""
+    for name, method in (("__eq__", _eq), ("__hash__", _hash), ("__repr__", _repr)):
+        setattr(cls, name, method)
+    cls.__doc__ = cls.__doc__ or cls.__name__
+    return dataclasses.dataclass(frozen=True, kw_only=True, eq=False, repr=False)(cls)
+
+
+def _eq(record: object, other: object) -> Any:
+    return fields_of(record) == fields_of(other) if type(other) is type(record) else NotImplemented
+
+
+def _hash(record: object) -> int:
+    return hash(tuple(fields_of(record).values()))
+
+
+def _repr(record: object) -> str:
+    fields = ", ".join(f"{name}={value!r}" for name, value in fields_of(record).items())
+    return f"{type(record).__qualname__}({fields})"
+
+
+def fields_of(record: Any) -> dict[str, Any]:
+    names = record.__struct_fields__ if isinstance(record, Struct) else record.__dataclass_fields__
+    return {name: getattr(record, name) for name in names}
+
+
+def replace(record: T, /, **changes: object) -> T:
+    """A changed copy of a record of either kind."""
+    if isinstance(record, Struct):
+        return structs.replace(record, **changes)
+    return type(record)(**fields_of(record) | changes)
+
+
+class StateRecord(Struct, frozen=True, kw_only=True):
+    """A state file's record. `extra` keeps fields that a newer release wrote (keel.codec, C2)."""
+
+    extra: Mapping[str, object] = field(default_factory=dict)
