@@ -68,7 +68,7 @@ def _write(stream: TextIO, text: str) -> OSError | None:
         stream.write(text)
         stream.flush()
     except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())  # or Python exits with 120
+        os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())  # later writes would fail too
         return error
     return None
 
@@ -90,8 +90,7 @@ def _exit(status: int, output: str = "") -> NoReturn:
     elif error is not None:
         status = _output_lost(os.strerror(error.errno or 0).lower())
     _write(sys.stderr, "")
-    gc.freeze()  # the collection at exit would cost a tenth of a pass
-    sys.exit(status)
+    os._exit(status)  # all is flushed; freeing every object would cost a tenth of a pass
 
 
 def _report(error: Any) -> int:

@@ -51,13 +51,10 @@ def test_the_guard_of_a_permitted_bootstrap_imports_no_library():
     assert python(code).stdout == "[]\n"
 
 
-def test_a_command_seeks_no_garbage():
-    code = (
-        "import atexit, gc, sys; sys.argv = ['keel', '--version'];"
-        "atexit.register(lambda: print(gc.isenabled(), gc.get_freeze_count() > 0));"
-        "from keel.__main__ import entry; entry()"
-    )
-    assert python(code).stdout.splitlines() == [f"keel {keel.VERSION}", "False True"]
+def test_buffered_output_survives_the_exit(tmp_path):
+    source = "import sys\ndef run():\n print(end='a'); print(end='b', file=sys.stderr); return 3"
+    done = guarded(tmp_path, source)
+    assert (done.returncode, done.stdout, done.stderr) == (3, "a", "b")
 
 
 def guarded(directory, source, *argv):
