@@ -4,7 +4,6 @@ harmed."""
 import json
 
 import pytest
-from msgspec.structs import force_setattr
 
 from keel.cli import status
 from keel.errors import PeerError, Refused
@@ -65,7 +64,7 @@ def forged(reply, values):
     """What this keel itself would not say."""
     copy = replace(reply)
     for name, value in values.items():
-        force_setattr(copy, name, value)
+        object.__setattr__(copy, name, value)
     return copy
 
 
