@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from keel.errors import DiskTrouble, StateCorrupt
-from keel.system.disk import Disk, open_descriptor
+from keel.system.disk import Disk
 
 if TYPE_CHECKING:
     from keel.ports import Access
@@ -42,15 +42,14 @@ class DurableFiles:
 
     def read(self, path: Path, *, max_bytes: int = 1 << 20) -> bytes | None:
         """The bytes, or None when there is no such file (F4)."""
-        with disk_errors(path):
-            try:
-                return _read(path, max_bytes)
-            except FileNotFoundError:
-                return None
-            except OSError as error:
-                if error.errno == errno.ELOOP:
-                    raise StateCorrupt(path, "is a symbolic link") from error
-                raise
+        try:
+            return _read(path, max_bytes)
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            if error.errno == errno.ELOOP:
+                raise StateCorrupt(path, "is a symbolic link") from error
+            raise DiskTrouble(path, error.errno or errno.EIO) from error
 
     def write(
         self, path: Path, data: bytes, *, mode: int = 0o600, owner: str | None = None
@@ -193,19 +192,20 @@ def _is_alive(pid: int) -> bool:
 
 def _read(path: Path, max_bytes: int) -> bytes:
     data = b""
-    with open_descriptor(path, os.O_RDONLY | os.O_NONBLOCK) as descriptor:
-        try:
-            info = os.fstat(descriptor)
-            if not stat.S_ISREG(info.st_mode):
-                raise StateCorrupt(path, "is not a regular file")
-            size = min(info.st_size, max_bytes) + 4096  # files in /proc claim to be empty
-            while len(data) <= max_bytes and (part := os.read(descriptor, size)):
-                data += part
-        except OSError as error:
-            if error.errno not in _DAMAGED:
-                raise
-            problem = os.strerror(error.errno).lower()
-            raise StateCorrupt(path, f"cannot be read: {problem}") from error
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
+    try:
+        info = os.fstat(descriptor)
+        if not stat.S_ISREG(info.st_mode):
+            raise StateCorrupt(path, "is not a regular file")
+        size = min(info.st_size, max_bytes) + 4096  # files in /proc claim to be empty
+        while len(data) <= max_bytes and (part := os.read(descriptor, size)):
+            data += part
+    except OSError as error:
+        if error.errno not in _DAMAGED:
+            raise
+        raise StateCorrupt(path, f"cannot be read: {os.strerror(error.errno).lower()}") from error
+    finally:
+        os.close(descriptor)
     if len(data) > max_bytes:
         raise StateCorrupt(path, f"is larger than the {max_bytes} bytes allowed here")
     return data
