@@ -1,16 +1,15 @@
 """Settings for all tests."""
 
-import functools
 import gc
 import os
 import tempfile
 from collections import Counter
-from pathlib import Path, PosixPath
+from pathlib import Path
 
 from _pytest.terminal import TerminalReporter
-from cryptography.hazmat.primitives import serialization
 from hypothesis import settings
-from nacl import bindings
+
+from tests import memo
 
 # Machines are shared and noisy: no test fails for taking long, and a run is the same every time.
 settings.register_profile("keel", deadline=None, derandomize=True)
@@ -31,34 +30,8 @@ def _in_memory() -> None:
         os.environ["TMPDIR"] = tempfile.tempdir = str(MEMORY)
 
 
-def _cache_path_joins() -> None:
-    """Share the result of `path / "name"`. Simulated nodes build the same few hundred paths in
-    every pass, and pathlib parses each new one again: a tenth of the flow tests' time."""
-    join = PosixPath.__truediv__
-
-    @functools.lru_cache(maxsize=4096)
-    def cached(path: str, name: str) -> Path:
-        return PosixPath(path, name)
-
-    PosixPath.__truediv__ = lambda path, name: (
-        cached(str(path), name) if type(name) is str else join(path, name)
-    )
-
-
-def _cache_key_loading() -> None:
-    """Share what the libraries derive from a private key's bytes. Every simulated pass loads its
-    node's few keys again, which is another tenth."""
-    for module, name in (
-        (serialization, "load_pem_private_key"),
-        (bindings, "crypto_scalarmult_base"),
-        (bindings, "crypto_sign_seed_keypair"),
-    ):
-        setattr(module, name, functools.lru_cache(maxsize=256)(getattr(module, name)))
-
-
 _in_memory()
-_cache_key_loading()
-_cache_path_joins()
+memo.install()
 gc.set_threshold(50_000)
 
 

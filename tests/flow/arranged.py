@@ -137,7 +137,7 @@ def _keep(arrange: Callable[[Path], T], held: tuple[object, ...] = ()) -> _Kept[
     with tempfile.TemporaryDirectory(prefix="keel-arranged-") as disks:
         home = Path(disks)
         _Moving(objects, home, held).dump(arrange(home))
-        entries = tuple(_entry(home, path) for path in sorted(home.rglob("*")))
+        entries = tuple(_entry(home, path) for path in sorted(home.rglob("*"), key=str))
     CARRIED.clear()  # whoever happens to ask first does not pay for it
     CARRIED.update(carried)
     return _Kept(entries, objects.getvalue())
@@ -175,7 +175,7 @@ def _entry(home: Path, path: Path) -> _Entry:
     elif not path.is_dir():
         assert path.is_file(), path
         content = path.read_bytes()
-    return _Entry(str(path.relative_to(home)), stat.S_IMODE(found.st_mode), content)
+    return _Entry(str(path).removeprefix(f"{home}/"), stat.S_IMODE(found.st_mode), content)
 
 
 class _Moving(pickle.Pickler):
@@ -183,12 +183,12 @@ class _Moving(pickle.Pickler):
 
     def __init__(self, file: io.BytesIO, home: Path, held: tuple[object, ...]) -> None:
         super().__init__(file, protocol=pickle.HIGHEST_PROTOCOL)
-        self._home = home
+        self._home = f"{home}/"
         self._places = {id(one): place for place, one in enumerate(held)}
 
     def persistent_id(self, obj: object) -> str | int | None:
-        if isinstance(obj, Path) and obj.is_relative_to(self._home):
-            return str(obj.relative_to(self._home))
+        if isinstance(obj, Path) and f"{obj}/".startswith(self._home):  # relative_to is slow
+            return f"{obj}/".removeprefix(self._home)
         return self._places.get(id(obj))
 
 
