@@ -3,15 +3,15 @@
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from enum import StrEnum
-from ipaddress import IPv6Address
 
 from cryptography import x509
 from msgspec import Struct
 
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.etcdca import credentials, enrol, signerexport
-from keel.mesh.etcdcluster import memberlist, memberplace, quorumpolicy
+from keel.mesh.etcdcluster import memberlist, memberplace
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
+from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
 from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdmsg.credentialmessages import Program
@@ -19,15 +19,15 @@ from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import signer_member, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import signerview
 from keel.mesh.node import selfrecord
 from keel.mesh.node.store import Node, others
 from keel.mesh.rotation.member import load_summary
 from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import Waiting
-from keel.ports import Host, UnitState, etcdids
+from keel.ports import Host, UnitState
 from keel.ports.etcd import EtcdStatus
+from keel.recordtypes import replace
 from keel.types import EtcdClusterId, FormationId, SigningKey
 
 OPERATOR = "the operator"
@@ -59,25 +59,13 @@ class Role(StrEnum):
 Roles = Mapping[SigningKey, Role]
 
 
-class ListedMember(Struct, frozen=True, kw_only=True):
-    """An entry of etcd's member list, matched with the mesh's `member` at its address."""
-
-    id: int
-    name: str
-    address: IPv6Address | None
-    learner: bool
-    member: Member | None
-    removed_from_mesh: bool
-    role: Role | None  # None when it did not answer the ping
-
-
 class EtcdReport(Struct, frozen=True, kw_only=True):
     phase: Phase
     roles: Roles
     waiting: tuple[Waiting, ...]
     failures: tuple[Failure, ...]
     known: MemberList = MemberList()
-    members: tuple[ListedMember, ...] = ()
+    members: tuple[ClusterMember, ...] = ()  # without `health`: status goes by `roles`
     cluster_id: EtcdClusterId | None = None
     formation: FormationId | None = None
     signer: str | None = None
@@ -97,6 +85,10 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
 
+    def role_of(self, member: ClusterMember) -> Role | None:
+        """None when it did not answer the ping."""
+        return self.roles.get(member.key) if member.key else None
+
     @property
     def in_cluster(self) -> bool:
         return self.phase in (Phase.VOTER, Phase.LEARNER)
@@ -110,8 +102,8 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
         return self.voters // 2 + 1
 
     @property
-    def silent_voters(self) -> list[ListedMember]:
-        return [m for m in self.members if not m.learner and m.role is not Role.VOTER]
+    def silent_voters(self) -> list[ClusterMember]:
+        return [m for m in self.members if not m.learner and self.role_of(m) is not Role.VOTER]
 
     @property
     def spare_voters(self) -> int:
@@ -196,7 +188,7 @@ def _collect(
         waiting=() if phase is Phase.REMOVED else tuple(waiting),
         failures=failures.entries,
         known=known,
-        members=tuple(sorted(_match_members(node, known, roles), key=lambda m: m.name)),
+        members=_identify(node, known),
         cluster_id=state.cluster.cluster_id,
         formation=state.cluster.formation,
         signer=signer.display if signer else None,
@@ -217,22 +209,10 @@ def _collect(
     )
 
 
-def _match_members(node: Node, known: MemberList, roles: Roles) -> Iterator[ListedMember]:
-    removed = quorumpolicy.removed_addresses(node.roster, node.view)
-    for entry in known.members:
-        member = node.view.by_address(entry.address) if entry.address else None
-        name = entry.name or str(entry.address or etcdids.id_text(entry.id))
-        if entry.address in removed:
-            name = node.name_of(removed[entry.address])
-        yield ListedMember(
-            id=entry.id,
-            name=member.display if member else name,
-            address=entry.address,
-            learner=entry.learner,
-            member=member,
-            removed_from_mesh=entry.address in removed,
-            role=roles.get(member.key) if member else None,
-        )
+def _identify(node: Node, known: MemberList) -> tuple[ClusterMember, ...]:
+    """Sorted by name. A stranger that never started has none, and is shown by its address."""
+    named = (replace(entry, name=entry.name or str(entry.address or "")) for entry in known.members)
+    return tuple(sorted(memberlist.identify(node, named, {}), key=lambda member: member.name))
 
 
 def _phase(state: State, status: EtcdStatus | None, known: MemberList, capable: bool) -> Phase:

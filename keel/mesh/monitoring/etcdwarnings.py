@@ -10,10 +10,11 @@ from cryptography import x509
 
 from keel import codec
 from keel.mesh.etcdcluster.memberlist import Source
+from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
 from keel.mesh.etcdconf import localetcdplan
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
 from keel.mesh.monitoring import etcdstatus
-from keel.mesh.monitoring.etcdstatus import EtcdReport, ListedMember, Phase, Role
+from keel.mesh.monitoring.etcdstatus import EtcdReport, Phase, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warningcatalog import ALARMS, Warning, of_failure, warn
@@ -94,7 +95,7 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:
     needed = f"{etcd.quorum} of {etcd.voters} voters are needed"
     if not etcd.known.leader and (etcd.status is not None or etcd.spare_voters < 0):
         return [*warnings, _no_quorum(mesh, etcd, needed)]
-    causes = [_why_silent(voter, mesh) for voter in etcd.silent_voters]
+    causes = [_why_silent(voter, mesh, etcd) for voter in etcd.silent_voters]
     warnings += [warn(code, subject=name) for code, name in causes if code == "etcd-voter-silent"]
     if etcd.voters < SAFE_VOTERS:
         remedy = (
@@ -144,7 +145,7 @@ def _why_down(etcd: EtcdReport) -> Warning:
 
 
 def _alarms(etcd: EtcdReport) -> Iterator[Warning]:
-    names = {member.id: member.name for member in etcd.members}
+    names: dict[int, str] = {member.id: member.name for member in etcd.members}
     alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors if etcd.status else ())))
     if (NAMELESS, Alarm.CORRUPT) in alarms:
         del alarms[NAMELESS, Alarm.CORRUPT]
@@ -164,13 +165,13 @@ def _alarms(etcd: EtcdReport) -> Iterator[Warning]:
 def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> Warning:
     """Without a leader no voter serves, so blame only the unreachable ones if they explain it."""
     blamed = [voter for voter in etcd.silent_voters if voter.address != mesh.node.address]
-    unreachable = [voter for voter in blamed if voter.role is None]
+    unreachable = [voter for voter in blamed if etcd.role_of(voter) is None]
     how, remedy = "not serving", ""
     if etcd.voters - len(unreachable) < etcd.quorum:
         how, blamed = "silent", unreachable
     if mesh.cut_off:
         remedy = "the others may still serve: see `keel mesh status` on another member"
-    elif all(_why_silent(voter, mesh)[0] == "etcd-voter-silent" for voter in blamed):
+    elif all(_why_silent(voter, mesh, etcd)[0] == "etcd-voter-silent" for voter in blamed):
         remedy = (
             "their nodes answer on the mesh: `keel mesh etcd status` on each of them; or a firewall"
             f" shuts TCP port {PEER_PORT} on the overlay"
@@ -179,22 +180,22 @@ def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> Warning:
     return warn("etcd-no-quorum", detail=f"{needed}; {how}: {names}", remedy=remedy)
 
 
-def _why_silent(voter: ListedMember, mesh: MeshReport) -> tuple[str, str]:
+def _why_silent(voter: ClusterMember, mesh: MeshReport, etcd: EtcdReport) -> tuple[str, str]:
     """Code and subject of the warning that explains this voter's silence."""
     if voter.address == mesh.node.address:
         return "etcd-down", ""
-    if voter.removed_from_mesh:
+    if voter.removed:
         return "etcd-still-listed", voter.name
-    if voter.member is None:
+    if voter.key is None:
         return _unknown_member_code(mesh), voter.name
-    if voter.member.key in mesh.node.blocked:
+    if voter.key in mesh.node.blocked:
         return "member-blocked", voter.name
-    report = next(report for report in mesh.members if report.member == voter.member)
+    report = next(report for report in mesh.members if report.member.key == voter.key)
     if report.small_packets_only:
         return "path-mtu", voter.name
     if report.state is not Liveness.UP:
         return f"member-{report.state.value}", voter.name
-    if voter.role is None and report.clock_offset and abs(report.clock_offset) >= clockskew.LIMIT:
+    if etcd.role_of(voter) is None and abs(report.clock_offset or timedelta()) >= clockskew.LIMIT:
         return "clock-off", voter.name
     return "etcd-voter-silent", voter.name
 
@@ -208,11 +209,11 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Warning]:
     # The signer's record lists only members that keel added, and may be newer than this roster.
     if etcd.known.source is not Source.RECORD:
         for entry in etcd.members:
-            may_be_joining = entry.learner and entry.address and entry.address in mesh.node.prefix
-            if not (entry.member or entry.removed_from_mesh or may_be_joining):
+            may_be_joining = entry.learner and entry.address in mesh.node.prefix
+            if not (entry.key or entry.removed or may_be_joining):
                 yield warn(_unknown_member_code(mesh), subject=entry.name, detail=id_text(entry.id))
     for entry in etcd.members:
-        if entry.removed_from_mesh:
+        if entry.removed:
             yield warn("etcd-still-listed", subject=entry.name)
     if etcd.disk_restored:
         yield warn("restored")
@@ -283,7 +284,7 @@ def _effect_on_quorum(warning: Warning, mesh: MeshReport, etcd: EtcdReport) -> s
     """The text to append if the warning explains a voter's silence."""
     if not etcd.in_cluster or etcd.refuses_keel or not etcd.known.leader:
         return ""
-    causes = {_why_silent(voter, mesh) for voter in etcd.silent_voters}
+    causes = {_why_silent(voter, mesh, etcd) for voter in etcd.silent_voters}
     code = "etcd-down" if warning.code in LOCAL_CAUSES else warning.code
     if (code, warning.subject) not in causes:
         return ""

@@ -119,11 +119,11 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
                 "name": m.name,
                 "id": etcdids.id_text(m.id) if m.id else None,
                 "role": "learner" if m.learner else "voter",
-                "healthy": m.role in (Role.VOTER, Role.LEARNER) and m.id not in etcd.corrupt_ids,
-                "answers": m.role is not None,
-                "address": m.address,
+                "healthy": role in (Role.VOTER, Role.LEARNER) and m.id not in etcd.corrupt_ids,
+                "answers": role is not None,
+                "address": None if m.address.is_unspecified else m.address,
             }
-            for m in listed
+            for m, role in zip(listed, map(etcd.role_of, listed), strict=True)
         ],
         "certificates": [
             {
