@@ -17,7 +17,7 @@ from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
-from keel.mesh.etcdstate.signer import signer_member, signer_of
+from keel.mesh.etcdstate.signer import lost, signer_member, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import signerview
 from keel.mesh.node import selfrecord
@@ -69,7 +69,8 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     cluster_id: EtcdClusterId | None = None
     formation: FormationId | None = None
     signer: str | None = None
-    lost_signer: signerview.LostSigner | None = None
+    lost_signer: str | None = None  # removed, and without a successor
+    first_expiry: tuple[datetime, str] | None = None  # asked for only when the signer is lost
     successor: str | None = None
     """The signer's name, on a former signer that still has the root's key."""
     root_unexported: bool = False
@@ -173,10 +174,11 @@ def _collect(
     phase = _phase(state, local.status, known, capable)
     signer = signer_member(state)
     signer_name = signer.display if signer else "a signer of the etcd root"
-    lost = signerview.find_lost(state, [key for key in roles if roles[key] is not Role.NONE])
+    with_etcd = [key for key in roles if roles[key] is not Role.NONE]
+    gone = lost(state) if with_etcd else None  # without a cluster, a new root will do
     waiting = [*_local_waits(state, local, unit)] if capable else []
     waiting += enrol.pending_requests(state)
-    if not (waiting or lost) and (wait := _admission_wait(state, phase, roles, signer_name)):
+    if not (waiting or gone) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
     if known.leader:  # that a learner waits for its vote shows in its role
         over = (localetcdplan.A_LEADER, localetcdplan.A_VOTE)
@@ -192,7 +194,8 @@ def _collect(
         cluster_id=state.cluster.cluster_id,
         formation=state.cluster.formation,
         signer=signer.display if signer else None,
-        lost_signer=lost,
+        lost_signer=node.name_of(gone) if gone else None,
+        first_expiry=signerview.first_expiry(state, with_etcd) if gone else None,
         successor=signer_name if moved and host.files.names(host.paths.roots) else None,
         root_unexported=stage is Stage.FORMED and signerexport.is_overdue(state),
         rotation=load_summary(host),

@@ -220,12 +220,12 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Warning]:
 
 
 def _signer(etcd: EtcdReport) -> Iterator[Warning]:
-    if lost := etcd.lost_signer:
+    if etcd.lost_signer:
         detail = "when the first one ends no member says just now"
-        if lost.first_expiry is not None:
-            when, whose = lost.first_expiry
+        if etcd.first_expiry is not None:
+            when, whose = etcd.first_expiry
             detail = f"the first one ends {codec.format_time(when)}, that of {whose}"
-        yield warn("signer-lost", subject=lost.name, detail=detail)
+        yield warn("signer-lost", subject=etcd.lost_signer, detail=detail)
     if etcd.root_unexported:
         yield warn("signer-unexported")
     if etcd.successor is not None:

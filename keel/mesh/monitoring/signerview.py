@@ -46,7 +46,7 @@ def describe_signer(host: Host, node: Node) -> SignerView:
     answers = broadcast.ping(host, node, (member,)) if member is not None and not here else {}
     capable = [other.key for other in others(node) if other.capable]
     export = signerexport.last_export(host)
-    ends, ends_of = _first_expiry(state, capable) or (None, None)
+    ends, ends_of = first_expiry(state, capable) or (None, None)
     return SignerView(
         signer=node.name_of(key),
         here=here,
@@ -60,21 +60,7 @@ def describe_signer(host: Host, node: Node) -> SignerView:
     )
 
 
-class LostSigner(Struct, frozen=True, kw_only=True):
-    name: str
-    first_expiry: tuple[datetime, str] | None
-
-
-def find_lost(state: State, in_cluster: Collection[SigningKey]) -> LostSigner | None:
-    """The signer that was removed without a successor. None without a cluster: a new root does."""
-    key = signer.lost(state)
-    if key is None or not in_cluster:
-        return None
-    name = state.node.name_of(key)
-    return LostSigner(name=name, first_expiry=_first_expiry(state, in_cluster))
-
-
-def _first_expiry(state: State, keys: Collection[SigningKey]) -> tuple[datetime, str] | None:
+def first_expiry(state: State, keys: Collection[SigningKey]) -> tuple[datetime, str] | None:
     """When the first intermediate expires, and whose. Each member reports only its own."""
     host, node, own = state.host, state.node, state.intermediate
     expiries = [(own[1].certificate.not_valid_after_utc, node.name)] if own else []

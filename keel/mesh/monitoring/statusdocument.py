@@ -113,7 +113,7 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
         "quorum": etcd.quorum if listed else None,
         "fault_tolerance": max(0, etcd.spare_voters) if listed else None,
         "holder": etcd.signer,
-        "holder_removed": etcd.lost_signer.name if etcd.lost_signer else None,
+        "holder_removed": etcd.lost_signer,
         "members": [
             {
                 "name": m.name,
