@@ -98,12 +98,8 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:
     causes = [_why_silent(voter, mesh, etcd) for voter in etcd.silent_voters]
     warnings += [warn(code, subject=name) for code, name in causes if code == "etcd-voter-silent"]
     if etcd.voters < SAFE_VOTERS:
-        remedy = (
-            "invite another capable node, or make a member capable; `keel mesh etcd form` on the"
-            " signer brings the ready ones in"
-        )
         detail = f"{needed} and no more are healthy"
-        warnings.append(warn("etcd-no-fault-tolerance", detail=detail, remedy=remedy))
+        warnings.append(warn("etcd-no-fault-tolerance", detail=detail))
     return warnings
 
 

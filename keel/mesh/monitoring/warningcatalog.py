@@ -185,7 +185,8 @@ KINDS: Mapping[str, Kind] = {
     ),
     "etcd-no-fault-tolerance": _warning(
         "etcd has no fault tolerance: {detail}",
-        "start the members that are off, or mend their network; etcd goes on by itself",
+        "invite another capable node, or make a member capable; `keel mesh etcd form` on the"
+        " signer brings the ready ones in",
     ),
     "restored": _critical(
         "this disk was put back or copied: its peers know a later state of it",
