@@ -13,12 +13,11 @@ from keel.mesh.node import store
 from keel.mesh.reconcile import tend
 from keel.mesh.rotation import signer
 from keel.mesh.rotation.phases import Phase, RotationStatus
-from keel.outcome import Plan
+from keel.outcome import Plan, Planned
 from keel.ports import Host
+from keel.recordtypes import replace
 
-COMMAND = "keel mesh etcd rotate-ca"
 START, DROP_OLD, ROLLBACK = "start", "drop-old", "rollback"
-SCHEMA = "keel.rotation/1"
 FOLLOW = flag("--follow", "stay until it is a person's turn, or over")
 
 
@@ -57,25 +56,20 @@ def rotate_ca(
     if algorithm is not None and step not in (None, START):
         raise UsageError(f"--algorithm goes with `{START}`")
     node, kind = store.require(host), None if algorithm is None else certs.Algorithm(algorithm)
-    if step == START:
-        signer.start(host, node, algorithm=kind, two_voters=two_voters, dry_run=dry_run)
-    elif step == DROP_OLD:
-        signer.drop_old(host, node, dry_run=dry_run)
-    elif step == ROLLBACK:
-        signer.roll_back(host, node, dry_run=dry_run)
-    rotation = (
-        _follow(host) if follow and not dry_run else signer.fetch_status(host, store.require(host))
-    )
-    if rotation.phase is Phase.IDLE and (step is None or dry_run):
+    acting, plan = replace(host, dry_run=dry_run), None
+    try:
+        if step == START:
+            signer.start(acting, node, algorithm=kind, two_voters=two_voters)
+        elif step == DROP_OLD:
+            signer.drop_old(acting, node)
+        elif step == ROLLBACK:
+            signer.roll_back(acting, node)
+    except Planned as stop:  # caught here, to show the plan below the rotation's status
+        plan = stop.plan
+    rotation = _status(host, follow=follow and not dry_run)
+    if step is None and rotation.phase is Phase.IDLE:
         plan = signer.preview(host, store.require(host), kind)
-        again = rotation.record is not None and rotation.record.direction is records.Direction.BACK
-        suffix = " again, as before the last rotation" if again else ""
-        text = f"no rotation is open: root g{_generation(rotation)} signs{suffix}"
-        return _with_plan(rotation, text, START, plan)
-    if dry_run and step is not None:
-        hint = f"hint: {signer.NEXT[rotation.phase]}"
-        return _with_plan(rotation, _text(rotation), step, signer.ENDS[step], hint)
-    return _report(rotation)
+    return _report(rotation, plan, step or START)
 
 
 @changes(
@@ -89,15 +83,15 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     seconds. Programs elsewhere need new certificates afterwards. Typed again it goes on. For a
     stolen member, `keel mesh remove` it."""
     signer.replace_now(host, store.require(host), typed=confirm)
-    return _report(_follow(host) if follow else signer.fetch_status(host, store.require(host)))
+    return _report(_status(host, follow=follow))
 
 
-def _follow(host: Host) -> RotationStatus:
-    """Run tend passes until the rotation is over or needs the operator."""
+def _status(host: Host, *, follow: bool) -> RotationStatus:
+    """With `follow`, run tend passes until the rotation is over or needs the operator."""
     while True:
         rotation = signer.fetch_status(host, store.require(host))
         manual = rotation.waiting and all(wait.remedy for wait in rotation.waiting)
-        if manual or rotation.phase in (Phase.IDLE, Phase.SWITCHED):
+        if not follow or manual or rotation.phase in (Phase.IDLE, Phase.SWITCHED):
             host.console.end()
             return rotation
         left = "; ".join(wait.text for wait in rotation.waiting)
@@ -107,19 +101,22 @@ def _follow(host: Host) -> RotationStatus:
         host.clock.sleep(0.5)
 
 
-def _with_plan(rotation: RotationStatus, text: str, step: str, plan: Plan, *notes: str) -> Report:
-    text += f"\n`{COMMAND} {step}` would do this:\n{render.plan_text(plan)}"
-    steps = render.plan_fields(plan)["steps"]
-    return report(SCHEMA, text, **_fields(rotation), steps=steps, notes=notes)
-
-
-def _report(rotation: RotationStatus) -> Report:
-    return report(
-        SCHEMA,
-        _text(rotation),
-        **_fields(rotation),
-        notes=(f"hint: {signer.NEXT[rotation.phase]}",),
-    )
+def _report(rotation: RotationStatus, plan: Plan | None = None, step: str = START) -> Report:
+    """Where the rotation stands, and the `plan` of what `step` would do."""
+    record, waiting = rotation.record, rotation.waiting
+    since, signs = (None, 1) if record is None else (record.time, record.signs)
+    commands = [{"command": wait.remedy or None} for wait in waiting]
+    rows = [a | b for a, b in zip(render.waiting_rows(waiting), commands, strict=True)]
+    fields: dict[str, Any] = {"since": since, "signs": signs, "waiting": rows}
+    text, notes = _text(rotation), [f"hint: {signer.NEXT[rotation.phase]}"]
+    if plan is not None:
+        if rotation.phase is Phase.IDLE:
+            again = record is not None and record.direction is records.Direction.BACK
+            suffix = " again, as before the last rotation" if again else ""
+            text, notes = f"no rotation is open: root g{signs} signs{suffix}", []
+        text += f"\n`keel mesh etcd rotate-ca {step}` would do this:\n{render.plan_text(plan)}"
+        fields["steps"] = render.plan_fields(plan)["steps"]
+    return report("keel.rotation/1", text, phase=rotation.phase, **fields, notes=notes)
 
 
 def _text(rotation: RotationStatus) -> str:
@@ -131,18 +128,3 @@ def _text(rotation: RotationStatus) -> str:
         if wait.remedy:
             lines.append(f"  {wait.waiting_for}# {wait.remedy}")
     return "\n".join(lines)
-
-
-def _generation(rotation: RotationStatus) -> int:
-    return 1 if rotation.record is None else rotation.record.signs
-
-
-def _fields(rotation: RotationStatus) -> dict[str, Any]:
-    waiting = rotation.waiting
-    commands = [{"command": wait.remedy or None} for wait in waiting]
-    return {
-        "phase": rotation.phase,
-        "since": None if rotation.record is None else rotation.record.time,
-        "signs": _generation(rotation),
-        "waiting": [a | b for a, b in zip(render.waiting_rows(waiting), commands, strict=True)],
-    }

@@ -46,16 +46,10 @@ NEXT = {
     Phase.ROLLING_BACK: "it goes on by itself, but certificates that are used elsewhere have to be"
     " made again; `keel mesh etcd rotate-ca --follow` shows how",
 }
-ENDS = {
-    "drop-old": Plan.of(
-        (True, "restart", "every member", "each etcd loads the new root alone, one at a time"),
-        (True, "destroy", "the old root's key", "there is no way back from then on"),
-    ),
-    "rollback": Plan.of(
-        (True, "renew", "every member", "the old root signs again, without restarts"),
-        (True, "destroy", "the new root's key", "once nobody needs it"),
-    ),
-}
+ROLLBACK = Plan.of(
+    (True, "renew", "every member", "the old root signs again, without restarts"),
+    (True, "destroy", "the new root's key", "once nobody needs it"),
+)
 
 
 def fetch_status(host: Host, node: Node) -> RotationStatus:
@@ -105,24 +99,18 @@ def advance(state: State) -> StepResult:
 
 
 def start(
-    host: Host,
-    node: Node,
-    *,
-    algorithm: Algorithm | None = None,
-    two_voters: bool = False,
-    dry_run: bool = False,
+    host: Host, node: Node, *, algorithm: Algorithm | None = None, two_voters: bool = False
 ) -> None:
     """Make a new root, and have every member trust it beside the old one."""
     record = files.load_signing_record(host)
-    preview(host, node, algorithm)
+    plan = preview(host, node, algorithm)
     if len(_etcd_members(host, node)) == 2 and not two_voters:
         raise Refused(
             "rotation-two-voters",
             "etcd has two members, and each restart stops writing for seconds",
             "`keel mesh etcd rotate-ca start --two-voters` when that is fine now",
         )
-    if dry_run:
-        return
+    host.begin(plan)
     daily.before_change(host)
     with _deciding(host, record) as node:
         old = signing.require_signer(host).certificate
@@ -168,7 +156,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     )
 
 
-def drop_old(host: Host, node: Node, *, dry_run: bool = False) -> None:
+def drop_old(host: Host, node: Node) -> None:
     status = _require_open(host, node)
     record = status.record
     if record is None or status.phase is not Phase.SWITCHED or status.waiting:
@@ -179,14 +167,16 @@ def drop_old(host: Host, node: Node, *, dry_run: bool = False) -> None:
             "`keel mesh etcd rotate-ca` shows when it is time; a member that is gone for good goes"
             " by `keel mesh remove`",
         )
-    if dry_run:
-        return
+    host.begin(
+        (True, "restart", "every member", "each etcd loads the new root alone, one at a time"),
+        (True, "destroy", "the old root's key", "there is no way back from then on"),
+    )
     with _deciding(host, record) as node:
         new = roots(record)[0]
         decide(host, node, signs=generation_of(new), roots=(new,))
 
 
-def roll_back(host: Host, node: Node, *, dry_run: bool = False) -> None:
+def roll_back(host: Host, node: Node) -> None:
     """Return to the old root. This needs neither the new root's key nor any member's answer."""
     record = files.load_signing_record(host)
     if record is None or record.ed25519 != node.key or len(record.roots) == 1:
@@ -196,6 +186,7 @@ def roll_back(host: Host, node: Node, *, dry_run: bool = False) -> None:
                 "the old root is gone already, and there is no way back to it",
                 "let it end; then `keel mesh etcd rotate-ca start` makes another root",
             )
+        host.begin(ROLLBACK)  # it is under way, and the tend ends it
         return
     old = roots(record)[-1]
     if files.load_generation(host, generation_of(old)) is None:
@@ -205,7 +196,8 @@ def roll_back(host: Host, node: Node, *, dry_run: bool = False) -> None:
             "`keel mesh etcd rotate-ca drop-old` once all your programs work",
         )
     signing.refuse_unready(host)
-    if dry_run or record.direction is Direction.BACK:
+    host.begin(ROLLBACK)
+    if record.direction is Direction.BACK:
         return
     with _deciding(host, record) as node:
         decide(host, node, signs=generation_of(old), roots=roots(record), direction=Direction.BACK)
