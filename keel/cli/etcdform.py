@@ -94,7 +94,8 @@ def reset(
         saved = reset_flow.save_only(host, dry_run=dry_run)
         if isinstance(saved, Plan):
             return render.plan_report(saved)
-        return report("keel.snapshot/1", str(saved.file), path=str(saved.file), keys=saved.keys)
+        file, note = saved
+        return report("keel.snapshot/1", str(file), path=str(file), keys=note.keys)
     node = store.require(host)
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))
@@ -115,11 +116,11 @@ def _survey(survey: reset_flow.Survey) -> Report:
     """Each member's Raft log, then the plan of the reset or its refusal."""
     names = ("name", "state", "term", "index", "revision", "records", "written")
     rows = []
-    for member in survey.members:
-        log = member.log
+    for member, state in survey.states.items():
+        log = survey.logs.get(member)
         position = (log.term, log.index, log.revision, log.records) if log else ("",) * 4
         written = codec.format_time(log.written) if log else ""
-        rows.append([member.name, member.state, *map(str, position), written])
+        rows.append([member.display, state, *map(str, position), written])
     headers = ("MEMBER", "STATE", "TERM", "INDEX", "REVISION", "RECORDS", "LAST WRITTEN")
     steps = ("", render.plan_text(survey.plan)) if survey.plan else ()
     return render.refusable(

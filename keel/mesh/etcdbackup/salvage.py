@@ -10,8 +10,6 @@ from datetime import UTC, datetime
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from msgspec import Struct
-
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdbackup import raftlog, snapshots
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
@@ -26,14 +24,6 @@ COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
 SPARE_BYTES = 128 << 20
 MAX_FILE_BYTES = 256 << 20  # etcd starts a new log file after the entry that passes 64 MB
-
-
-class Salvaged(Struct, frozen=True, kw_only=True):
-    """`keys`: how many exist; None if etcd refused to count."""
-
-    file: Path
-    revision: int
-    keys: int | None
 
 
 def inspect_data(host: Host) -> LogAnswer:
@@ -57,7 +47,7 @@ def inspect_data(host: Host) -> LogAnswer:
     )
 
 
-def salvage(host: Host) -> Salvaged:
+def salvage(host: Host) -> tuple[Path, snapshots.SnapshotNote]:
     """Make a snapshot of all of this member's data. Its etcd has to be stopped."""
     with snapshots.locked(host, "a snapshot of etcd's data", LOCK_SECONDS):
         host.files.remove(host.paths.salvaged_data)  # left by an interrupted run
@@ -74,8 +64,7 @@ def salvage(host: Host) -> Salvaged:
                 # with its users enabled etcd refuses the count, but has applied the log
                 with host.open_member(work) as etcd, suppress(EtcdError):
                     keys = etcd.count_keys().count
-            file, note = snapshots.adopt(host, work / _DATABASE, EtcdClusterId(log.cluster), keys)
-    return Salvaged(file=file, revision=note.revision, keys=keys)
+            return snapshots.adopt(host, work / _DATABASE, EtcdClusterId(log.cluster), keys)
 
 
 def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> None:

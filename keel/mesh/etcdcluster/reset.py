@@ -6,6 +6,7 @@ command or the tend completes it.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
 
 from msgspec import Struct
 
@@ -13,7 +14,8 @@ from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import salvage
-from keel.mesh.etcdbackup.salvage import REVISION_BUMP, Salvaged
+from keel.mesh.etcdbackup.salvage import REVISION_BUMP
+from keel.mesh.etcdbackup.snapshots import SnapshotNote
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, resetrecord
 from keel.mesh.etcdconf import localetcd, localstatus
@@ -50,18 +52,11 @@ SWITCH = Plan.of(
 """What is left once the signer has signed."""
 
 
-class MemberLog(Struct, frozen=True, kw_only=True):
-    """`log` is None for a member that is silent or has no data."""
-
-    name: str
-    state: str
-    log: LogAnswer | None
-
-
 class Survey(Struct, frozen=True, kw_only=True):
-    """Each member's log, and the plan of the reset or its refusal."""
+    """Each member's state and log, and the plan of the reset or its refusal."""
 
-    members: tuple[MemberLog, ...] = ()
+    states: Mapping[Member, str] = {}
+    logs: Mapping[Member, LogAnswer | None] = {}  # none of a member that is silent or has no data
     plan: Plan = Plan()
     refusal: Refused | None = None
 
@@ -86,24 +81,18 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     me = next(m for m in node.view.members if m.key == node.key)
     listed = [m for m in node.view.members if m.address in record.members or m == me]
     logs = {} if leaders else _read_logs(host, node, me, [m for m in listed if m in answers])
-    members = tuple(
-        MemberLog(
-            name=m.display,
-            state="dead" if m in gone else "answers" if m in (me, *answers) else "silent",
-            log=logs.get(m),
-        )
-        for m in listed
-    )
+    answering = (me, *answers)
+    states = {m: "dead" if m in gone else "answers" if m in answering else "silent" for m in listed}
     try:
         resetrecord.refuse_living(leaders)
         _refuse_answers(me, listed, gone, answers, logs)
         _refuse_logs(me, {m: log for m, log in logs.items() if log is not None})
         _refuse_without_signer(State(host, node), answers)
     except Refused as refusal:
-        return Survey(members=members, refusal=refusal)
+        return Survey(states=states, logs=logs, refusal=refusal)
     sign = (True, "sign-record", "the signer", "it ends the old cluster for whoever returns")
     add = ((m != me, "add-learner", m.display, "when it answers; by the tend") for m in listed)
-    return Survey(members=members, plan=Plan.of(SAVE, sign, SWITCH, *add))
+    return Survey(states=states, logs=logs, plan=Plan.of(SAVE, sign, SWITCH, *add))
 
 
 def _refuse_answers(
@@ -193,7 +182,7 @@ def resume(state: State) -> StepResult:
     return done("the cluster was reset to this member")
 
 
-def save_only(host: Host, *, dry_run: bool = False) -> Salvaged | Plan:
+def save_only(host: Host, *, dry_run: bool = False) -> tuple[Path, SnapshotNote] | Plan:
     """Save all of this member's log as a snapshot, and leave etcd as it was."""
     if localstatus.sees_leader(host):
         raise Refused(
@@ -247,14 +236,14 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
         raise refusal
     was_active = _stop(host)
     try:
-        saved = salvage.salvage(host)
-        host.console.say(f"all that this member holds is in {saved.file}")
+        file, note = salvage.salvage(host)
+        host.console.say(f"all that this member holds is in {file}")
         formation = FormationId(host.random.bytes(8).hex())
-        salvage.make_data(host, saved.file, node.address, cluster_token(node.mesh, formation))
+        salvage.make_data(host, file, node.address, cluster_token(node.mesh, formation))
         raw = _ask_signer(host, node, formation)
         with store.locked(host):
             savereceived.verify(State(host, node), without_cluster(files.load_cluster(host)), raw)
-            begun = Reset(record=raw, revision=saved.revision + REVISION_BUMP, keys=saved.keys)
+            begun = Reset(record=raw, revision=note.revision + REVISION_BUMP, keys=note.keys)
             host.save(host.paths.etcd_reset, begun)
     except KeelError:
         if was_active:
