@@ -78,12 +78,14 @@ class MailChannel(Struct, frozen=True, kw_only=True):
     to: str
 
 
-class CommandChannel(_Redacted, frozen=True, kw_only=True):
+class CommandTarget(_Redacted, frozen=True, kw_only=True):
+    """A program that gets an alert, or a snapshot, on its stdin."""
+
     type: str = "command"
     argv: tuple[str, ...]
 
 
-AlertChannel = WebhookChannel | MailChannel | CommandChannel
+AlertChannel = WebhookChannel | MailChannel | CommandTarget
 
 
 class Monitor(Struct, frozen=True, kw_only=True):
@@ -95,12 +97,7 @@ class DirectoryCopy(Struct, frozen=True, kw_only=True):
     path: str
 
 
-class CommandCopy(_Redacted, frozen=True, kw_only=True):
-    type: str = "command"
-    argv: tuple[str, ...]
-
-
-SnapshotCopy = DirectoryCopy | CommandCopy
+SnapshotCopy = DirectoryCopy | CommandTarget
 
 
 class Backup(Struct, frozen=True, kw_only=True):

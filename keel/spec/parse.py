@@ -213,12 +213,12 @@ _channel = partial(
     _tagged,
     webhook=(model.WebhookChannel, "url", _url),
     mail=(model.MailChannel, "to", _mail_address),
-    command=(model.CommandChannel, "argv", _argv),
+    command=(model.CommandTarget, "argv", _argv),
 )
 _copy = partial(
     _tagged,
     directory=(model.DirectoryCopy, "path", _directory),
-    command=(model.CommandCopy, "argv", _argv),
+    command=(model.CommandTarget, "argv", _argv),
 )
 READERS: Mapping[str, Reader] = {
     "installation.mode": partial(_choice, Mode),

@@ -6,8 +6,7 @@ from keel.errors import SpecError
 from keel.spec.edit import set_etcd_overlay
 from keel.spec.model import (
     Backup,
-    CommandChannel,
-    CommandCopy,
+    CommandTarget,
     DirectoryCopy,
     MailChannel,
     Monitor,
@@ -78,7 +77,7 @@ def test_every_key_is_read():
         channels=(
             WebhookChannel(url="https://alerts.example/keel"),
             MailChannel(to="ops@example.org"),
-            CommandChannel(argv=("/usr/bin/logger", "-t", "keel")),
+            CommandTarget(argv=("/usr/bin/logger", "-t", "keel")),
         )
     )
     assert spec.backup == Backup(
@@ -86,7 +85,7 @@ def test_every_key_is_read():
         limit_mb=100,
         copies=(
             DirectoryCopy(path="/mnt/far"),
-            CommandCopy(argv=("/usr/bin/ssh", "far", "cat")),
+            CommandTarget(argv=("/usr/bin/ssh", "far", "cat")),
         ),
         recipient="AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=",
     )
@@ -250,7 +249,7 @@ def test_what_a_channel_of_the_monitor_is_reached_by_is_in_no_repr():
     raw = b"monitor: {channels: [{type: webhook, url: 'https://h.example/T0k3n'},"
     raw += b" {type: command, argv: [/bin/page, T0k3n]}]}"
     shown = repr(parse_spec(raw))
-    assert "CommandChannel" in shown
+    assert "CommandTarget" in shown
     assert "T0k3n" not in shown
 
 

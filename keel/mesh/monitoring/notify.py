@@ -23,7 +23,7 @@ from keel.mesh.node import lastpass, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.ports import Host
-from keel.spec.model import AlertChannel, CommandChannel, MailChannel, Spec, WebhookChannel
+from keel.spec.model import AlertChannel, CommandTarget, MailChannel, Spec, WebhookChannel
 from keel.unitnames import ALERT_UNIT
 
 STATUS_INTERVAL_SECONDS = 60.0
@@ -141,7 +141,7 @@ def _identify(channel: AlertChannel) -> tuple[str, str]:
             return f"webhook {_short_hash(url)}", f"webhook to {urlsplit(url).hostname}"
         case MailChannel(to=to):
             return f"mail {to}", f"mail to {to}"
-        case CommandChannel(argv=argv):
+        case CommandTarget(argv=argv):
             return f"command {argv[0]} {_short_hash(' '.join(argv))}", f"command {argv[0]}"
 
 
@@ -161,7 +161,7 @@ def _send(
                 subject += f" and {len(notices) - 1} more"
             text = "\n\n".join(f"{notice.text}\n  do: {notice.alert.remedy}" for notice in notices)
             host.alerts.mail(to, subject, text, timeout_seconds=SEND_SECONDS)
-        case CommandChannel(argv=argv):
+        case CommandTarget(argv=argv):
             host.alerts.command(argv, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
 
 
