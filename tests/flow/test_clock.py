@@ -207,7 +207,7 @@ def test_no_leaf_and_no_root_is_made_under_a_wrong_clock(world, tmp_path):
     other.create("z")
     save_highest_time(node.host, other.net.clock.now() + YEAR)
     with pytest.raises(Refused) as root:
-        signing.make_root(node.host, other.loaded("z"))
+        signing.publish_first_root(node.host)
     assert {leaf.value.rule, root.value.rule} == {"clock-off"}
 
 

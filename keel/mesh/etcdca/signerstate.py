@@ -12,8 +12,9 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import PkiRejected, Refused
+from keel.mesh.etcdca import stalesigner
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import Restored, files
+from keel.mesh.etcdstate import files
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.types import MeshId, Secret, SigningKey
@@ -84,8 +85,7 @@ def install(host: Host) -> None:
     state = _load_staged(host)
     if state is None:
         return
-    if files.load_restored(host) is None:  # `signer replace` writes its own
-        host.save(host.paths.signer_restored, Restored(since=host.clock.now(), giver=state.signer))
+    stalesigner.suspend_signing(host, giver=state.signer)  # `signer replace` has done so already
     for file in state.files:  # the keys come last: with them this node can sign
         target = host.paths.etcd / file.name
         host.files.make_dir(target.parent)

@@ -24,8 +24,10 @@ from keel.types import MeshId, SigningKey
 MAX_UNEXPIRED = 16  # intermediates per member, so that none can flood the ledger and the CRL
 
 
-def make_root(host: Host, node: Node) -> None:
-    """Make the first root, an empty CRL and the signer's statement, where they are missing."""
+def publish_first_root(host: Host) -> Node:
+    """Make the first root, an empty CRL and the signer's statement, where they are missing. Hold
+    the lock, so that nobody sees the root without its roster record."""
+    node = store.require(host)
     files.prepare(host)
     check_first_key(State(host, node))  # a lost root is not made again: nobody would trust it
     make_generation(host, node, 1)
@@ -37,12 +39,6 @@ def make_root(host: Host, node: Node) -> None:
     if files.load_statement_envelope(host) is None:
         named = records.Generation(number=1, root=certs.fingerprint(authority.certificate))
         host.files.write(host.paths.signer_statement, sign_statement(node, authority, 1, (named,)))
-
-
-def publish_first_root(host: Host) -> Node:
-    """Hold the lock, so that nobody sees the root without its roster record."""
-    node = store.require(host)
-    make_root(host, node)
     return store.merge_locked(host, node, (files.load_statement_envelope(host) or b"",))[0]
 
 

@@ -56,10 +56,10 @@ def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Membe
     ]
 
 
-def suspend_signing(host: Host) -> None:
+def suspend_signing(host: Host, *, giver: SigningKey | None = None) -> None:
     """Stop signing until the members were asked. Hold the lock."""
     if files.load_restored(host) is None:
-        host.save(host.paths.signer_restored, Restored(since=host.clock.now()))
+        host.save(host.paths.signer_restored, Restored(since=host.clock.now(), giver=giver))
 
 
 def load_claims(host: Host) -> dict[SigningKey, float]:
