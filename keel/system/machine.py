@@ -21,6 +21,7 @@ from keel import BUILT
 from keel.errors import BadValue, DeadlinePassed, ProcFailed
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline, Processes
+from keel.system.disk import open_descriptor
 from keel.types import Endpoint
 
 TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
@@ -130,16 +131,13 @@ class LinuxMachine:
     def sync_seconds(self, directory: Path) -> float | None:
         """The median of a small durable write there; None where it cannot be measured."""
         try:
-            file = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
-        except OSError:
-            return None  # not every file system has files without a name
-        try:
-            took = [self._sync(file)]
-            while len(took) < SYNCS and sum(took) < ENOUGH_SECONDS:
-                took.append(self._sync(file))
-            return sorted(took)[len(took) // 2]
-        finally:
-            os.close(file)
+            with open_descriptor(directory.resolve(), os.O_TMPFILE | os.O_WRONLY) as file:
+                took = [self._sync(file)]
+                while len(took) < SYNCS and sum(took) < ENOUGH_SECONDS:
+                    took.append(self._sync(file))
+        except OSError:  # the disk is full, or its file system has no files without a name
+            return None
+        return sorted(took)[len(took) // 2]
 
     def free_bytes(self, directory: Path) -> int:
         info = os.statvfs(directory)

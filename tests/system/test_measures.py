@@ -60,8 +60,10 @@ def test_the_disk_is_measured_without_a_trace(tmp_path):
     assert (before.st_mtime_ns, before.st_ctime_ns) == (after.st_mtime_ns, after.st_ctime_ns)
 
 
-def test_where_no_file_without_a_name_can_be_nothing_is_said():
+def test_where_nothing_can_be_written_nothing_is_said(tmp_path, monkeypatch):
     assert gauge().sync_seconds(Path("/proc")) is None
+    monkeypatch.setattr(os, "fdatasync", lambda _: os.close(-1))  # fails, as on a full disk
+    assert gauge().sync_seconds(tmp_path) is None
 
 
 @cases(
