@@ -35,7 +35,6 @@ class Cause(StrEnum):
     NOT_A_LEARNER = "not-a-learner"  # promoted already, or never one: the list tells which
     ALREADY_THERE = "already-there"
     GONE = "gone"
-    FULL = "full"
     COMPACTED = "compacted"
     LEARNER_CANNOT = "learner-cannot"  # a learner does not serve this call
     BARRED = "barred"
@@ -88,6 +87,5 @@ _TABLE = (
     (GrpcCode.PRECONDITION, "not enough started members", Cause.UNHEALTHY),
     (GrpcCode.NOT_FOUND, "member not found", Cause.GONE),
     (GrpcCode.UNKNOWN, "CommonName of client sending a request", Cause.BARRED),
-    (GrpcCode.EXHAUSTED, "database space exceeded", Cause.FULL),
     (GrpcCode.OUT_OF_RANGE, "required revision has been compacted", Cause.COMPACTED),
 )

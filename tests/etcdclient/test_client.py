@@ -347,11 +347,7 @@ def test_alarms_are_told_from_other_errors(said, alarm):
             '{"code":14,"message":"etcdserver: rpc not supported for learner"}',
             Cause.LEARNER_CANNOT,
         ),
-        (
-            429,
-            '{"error":"x","code":8,"message":"etcdserver: mvcc: database space exceeded"}',
-            Cause.FULL,
-        ),
+        (429, '{"error":"x","code":8,"message":"mvcc: database space exceeded"}', Cause.OTHER),
         (500, '{"error":{"grpc_code":13,"message":"boom"}}', Cause.OTHER),
         (400, "CommonName of client sending a request will be ignored", Cause.BARRED),
         (500, '{"code":"14","message":7}', Cause.OTHER),
