@@ -19,7 +19,7 @@ class SnapshotDisk:
     """Raises DiskTrouble, never OSError."""
 
     def seal(self, path: Path) -> bool:
-        """Sync the file; whether it ends with its own SHA-256, as etcd's snapshots do."""
+        """Sync the file, and check that it ends with its own SHA-256, as etcd's snapshots do."""
         with files.disk_errors(path), disk.open_descriptor(path, os.O_RDONLY) as descriptor:
             os.fsync(descriptor)
             size = os.fstat(descriptor).st_size

@@ -120,7 +120,7 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
         if isinstance(leaf, Waiting):
             raise _not_now(leaf)
         contents = credentials.render_files(files.load_roots(host), leaf, key)
-        staged = stage_directory(host, to, contents)
+        staged = _stage_directory(host, to, contents)
         untried = _try_with_etcd(host, staged / "tried.pem", contents)
         if note.leaf is None or note.leaf.issuer != leaf.issuer:
             note = replace(note, acknowledged=False)
@@ -155,7 +155,7 @@ def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str
     return ""
 
 
-def stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path:
+def _stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path:
     """Write the files beside `to`, so that one rename makes them all appear."""
     staged = to.with_name(f".{to.name}.keel")
     host.files.remove(staged)
@@ -242,7 +242,7 @@ def issue_offline(
         life=OFFLINE_LIFE,
     )
     contents = credentials.render_files(trusted, leaf, key)
-    host.files.rename(stage_directory(host, to, contents), to)
+    host.files.rename(_stage_directory(host, to, contents), to)
     return leaf, root.certificate, export.time
 
 

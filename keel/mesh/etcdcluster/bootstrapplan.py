@@ -32,7 +32,7 @@ class BootstrapView(Struct, frozen=True, kw_only=True):
     log: bootstraps.BootstrapLog
     candidates: tuple[Candidate, ...]  # the earliest granted first
     joiner: BootstrapMember | None = None  # being admitted right now; counts as granted last
-    signer_ready: bool = True
+    signer_ready: bool = True  # it has its own grant
     sees_leader: bool = False  # any member's etcd does
     change_pending: bool = False
     removed: frozenset[SigningKey] = frozenset()

@@ -46,7 +46,7 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     members: tuple[Database, ...]
     installed: dict[str, str]
     own: Database
-    gets: str
+    gets: str  # the version that this member runs afterwards
     packages: tuple[str, ...]  # what apt is to install; none when the program is there already
 
     @property

@@ -75,12 +75,12 @@ def _update(
     return replace(log, formations=attempts)
 
 
-def note_leader(log: BootstrapLog, formation: BootstrapAttempt) -> BootstrapLog:
-    """Record that a formation elected a leader. Adds it to a log that is too old to list it."""
-    if any(attempt.formation == formation.formation for attempt in log.formations):
-        return replace(log, formed=formation.formation)
+def note_leader(log: BootstrapLog, attempt: BootstrapAttempt) -> BootstrapLog:
+    """Record that an attempt elected a leader. Adds it to a log that is too old to list it."""
+    if any(logged.formation == attempt.formation for logged in log.formations):
+        return replace(log, formed=attempt.formation)
     past = _update(log, lambda _: True, over=True).formations
-    return replace(log, formed=formation.formation, formations=(*past, formation))
+    return replace(log, formed=attempt.formation, formations=(*past, attempt))
 
 
 def attempt_of(log: BootstrapLog, formation: FormationId | None) -> BootstrapAttempt:
@@ -95,10 +95,10 @@ def _newest(log: BootstrapLog) -> BootstrapAttempt | None:
 
 
 def still_members(
-    formation: BootstrapAttempt, removed: frozenset[SigningKey]
+    attempt: BootstrapAttempt, removed: frozenset[SigningKey]
 ) -> tuple[BootstrapMember, ...]:
-    return tuple(member for member in formation.members if member.key not in removed)
+    return tuple(member for member in attempt.members if member.key not in removed)
 
 
-def is_given_up(formation: BootstrapAttempt, removed: frozenset[SigningKey]) -> bool:
-    return all(member.key in formation.given_up for member in still_members(formation, removed))
+def is_given_up(attempt: BootstrapAttempt, removed: frozenset[SigningKey]) -> bool:
+    return all(member.key in attempt.given_up for member in still_members(attempt, removed))

@@ -79,8 +79,8 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 def _take_status(
     state: State, failures: Failures, now: datetime
 ) -> tuple[list[Warning], list[Gauge]]:
-    """The tend's failures are always among the warnings, because they are raised at once: also
-    where status folds one into another warning, or fails itself."""
+    """Warnings and gauges. A failure of the tend alerts at once, so it is added even where status
+    has folded it into another warning, or has itself failed."""
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
