@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.x509 import ReasonFlags
 from hypothesis import given, settings, strategies as st
 
 from keel.errors import Internal, PkiRejected
@@ -121,11 +122,19 @@ def _impostor():
     return Authority(certificate=make.rebuilt(ROOT.certificate, changes, signer=key), key=key)
 
 
-def _without_number():
+KEY_ID, NUMBER = (one.value for one in x509.load_der_x509_crl(_crl()).extensions)
+OTHER_KEY_ID = x509.AuthorityKeyIdentifier(bytes(20), None, None)
+
+
+def _signed(*serials, extensions=(KEY_ID, NUMBER), days=1, digest=hashes.SHA256, critical=False):
+    """By the root, though keel would not make it so. `critical` is about the entries' reasons."""
     now = make.NOW.replace(tzinfo=None)
-    builder = x509.CertificateRevocationListBuilder(ROOT.certificate.subject, now, now)
-    made = builder.sign(certs.load_key(ROOT.key), hashes.SHA256())
-    return made.public_bytes(serialization.Encoding.DER)
+    reason = [x509.Extension(x509.CRLReason.oid, critical, x509.CRLReason(ReasonFlags.superseded))]
+    entries = [x509.RevokedCertificateBuilder(serial, now, reason).build() for serial in serials]
+    listed = [x509.Extension(value.oid, False, value) for value in extensions]
+    name, ends = ROOT.certificate.subject, now + timedelta(days=days)
+    builder = x509.CertificateRevocationListBuilder(name, now, ends, listed, entries)
+    return builder.sign(certs.load_key(ROOT.key), digest()).public_bytes(serialization.Encoding.DER)
 
 
 @cases(
@@ -135,7 +144,14 @@ def _without_number():
         "PEM": (b"-----BEGIN X509 CRL-----\n", "crl-form"),
         "a certificate": (certs.der(ROOT.certificate), "crl-form"),
         "something behind it": (_crl() + b"\0", "crl-form"),
-        "no number": (_without_number(), "crl-form"),
+        "another digest": (_signed(digest=hashes.SHA384), "crl-algorithm"),
+        "no life": (_signed(days=0), "crl-dates"),
+        "no number": (_signed(extensions=[KEY_ID]), "crl-extensions"),
+        "another key's": (_signed(extensions=[OTHER_KEY_ID, NUMBER]), "crl-key-identifier"),
+        "number 0": (_signed(extensions=[KEY_ID, x509.CRLNumber(0)]), "crl-number"),
+        "a serial twice": (_signed(1, 1), "crl-entry"),
+        "a critical reason": (_signed(1, critical=True), "crl-entry"),
+        "the root's serial": (_signed(ROOT.certificate.serial_number), "crl-root"),
         "too large": (bytes(crls.MAX_CRL_BYTES + 1), "crl-size"),
         "another root's": (_crl(root=TWO), "crl-signer"),
         "a member's own": (_crl(root=INTERMEDIATE), "crl-signer"),

@@ -5,7 +5,7 @@ compares only serials. A CRL past its nextUpdate stays in force and only causes 
 """
 
 import functools
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from itertools import chain
@@ -17,7 +17,7 @@ from msgspec import Struct
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Authority, Serial
-from keel.mesh.etcdpki.profile import BACKDATED
+from keel.mesh.etcdpki.profile import BACKDATED, MAX_SERIAL_BITS
 from keel.types import Fingerprint
 
 CRL_LIFE = timedelta(days=30)
@@ -97,6 +97,9 @@ def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
             # A BIT STRING with unused bits would be a second encoding of the same signature.
             raise PkiRejected("crl-form", got="unused bits in the signature", expected="none")
         signer = _find_signer(crl, roots)
+        for check, holds, expected in _rules(crl, signer, roots):
+            if not holds:
+                raise PkiRejected(check, got="a CRL that keel does not make", expected=expected)
         return Crl(
             der=raw,
             number=crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number,
@@ -105,6 +108,29 @@ def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
             signer=certs.fingerprint(signer),
             revoked=tuple(_read_entry(entry) for entry in crl),
         )
+
+
+def _rules(
+    crl: x509.CertificateRevocationList, signer: x509.Certificate, roots: Sequence[x509.Certificate]
+) -> Iterator[tuple[str, bool, str]]:
+    """Yield each rule's name, whether it holds, and what it expects. etcd gets these very bytes."""
+    algorithm = certs.SIGNATURES[certs.algorithm_of(signer)]
+    yield "crl-algorithm", crl.signature_algorithm_oid == algorithm, "its root's algorithm"
+    ends = crl.next_update_utc
+    yield "crl-dates", ends is not None and ends > crl.last_update_utc, "a later nextUpdate"
+    present = {type(entry.value): entry.critical for entry in crl.extensions}
+    wanted = {x509.CRLNumber: False, x509.AuthorityKeyIdentifier: False}
+    yield "crl-extensions", present == wanted, "CRL number and key identifier, neither critical"
+    key_id = crl.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+    own = certs.find_extension(signer, x509.AuthorityKeyIdentifier)  # a root is its own issuer
+    yield "crl-key-identifier", key_id == own, "the signer's key identifier"
+    number = crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
+    yield "crl-number", 0 < number < 1 << MAX_SERIAL_BITS, "a number from 1, in 20 octets"
+    serials = {entry.serial_number for entry in crl}
+    sound = len(serials) == len(crl) and all(0 < one < 1 << MAX_SERIAL_BITS for one in serials)
+    critical = any(extension.critical for entry in crl for extension in entry.extensions)
+    yield "crl-entry", sound and not critical, "each serial once, and no critical extension"
+    yield "crl-root", serials.isdisjoint(root.serial_number for root in roots), "no root's serial"
 
 
 def is_crl(raw: bytes) -> bool:
