@@ -235,9 +235,10 @@ def test_a_grant_is_refused(case):
         (make.holder_statement(make.root(generation=2)), "holder-signature"),
         (by_member(HOLDER, ENROLMENT, pair("a")), "holder-signature"),
         (make.holder_statement(mesh="0" * 32), "holder-other-mesh"),
+        (seal_by_root(HOLDER, statement(5), make.root()), "holder-roots"),
         (make.holder_statement(epoch=4), "holder-old"),
     ],
-    ids=["form", "kind", "body", "another root", "a member", "another mesh", "epoch"],
+    ids=["form", "kind", "body", "another root", "a member", "another mesh", "no root", "epoch"],
 )
 def test_a_signer_statement_is_refused(raw, rule):
     roots = [make.root().certificate]
@@ -324,6 +325,7 @@ def malformed_members():
 
 
 OF_OTHERS = make.sealed(make.record(make.formation("abe"), names="abe"))
+OF_TWO = make.sealed(make.record(make.formation("ac"), names="ac"))
 BEGUN, FORMED = at(cluster_of(FIRST)), at(cluster_of(FIRST, formed=True))
 STRANGE_ID = EtcdClusterId(7)
 OTHER_ID = make.sealed(replace(LATER, cluster_id=STRANGE_ID))
@@ -337,6 +339,10 @@ RECORDS = {
     "a member": (by_member(KIND_CLUSTER, FIRST, pair("a")), RECORD_CONTEXT, "record-signature"),
     "signer's epoch": (changed(), dict(RECORD_CONTEXT, current=statement(2)), "holder-old"),
     "another signer": (changed(), dict(RECORD_CONTEXT, current=statement(1, "b")), "holder-tie"),
+    "names another root": (changed(root=STRANGER), RECORD_CONTEXT, "record-root"),
+    "token": (make.sealed(replace(LATER, token=SECOND.token)), RECORD_CONTEXT, "record-token"),
+    "a bootstrap of two": (OF_TWO, RECORD_CONTEXT, "record-size"),
+    "lives longer": (changed(expires=NOW + 2 * HOUR), RECORD_CONTEXT, "record-life"),
     "another ID": (changed(cluster_id=STRANGE_ID), RECORD_CONTEXT, "record-cluster-id"),
     "not the one held": (OTHER_ID, BEGUN, "record-cluster-id"),
     "names others": (OF_OTHERS, RECORD_CONTEXT, "record-not-for-me"),

@@ -12,13 +12,13 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, MAX_RECORD_BYTES, ClusterRecord, Grant
-from keel.mesh.etcdpki import bundle, chain, crls
-from keel.mesh.etcdpki.certs import PublicKeyHash, mesh_of, parse_certificate, verify_root_signature
+from keel.mesh.etcdpki import bundle, certs, chain, crls
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
+from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
 from keel.mesh.membership import dsse
-from keel.mesh.membership.records import HOLDER, RESET, ResetRecord, SignerRecord
+from keel.mesh.membership.records import HOLDER, RESET, Generation, ResetRecord, SignerRecord
 from keel.mesh.node import clockskew
-from keel.ports.etcdids import bootstrap_cluster_id
+from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import Fingerprint, MeshId
 
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
@@ -49,7 +49,7 @@ def check_grant(
     *,
     mesh: MeshId,
     address: IPv6Address,
-    key: PublicKeyHash,
+    key: certs.PublicKeyHash,
     pinned: frozenset[Fingerprint],
     trusted: bool,
     current: SignerRecord | None,
@@ -71,7 +71,7 @@ def check_grant(
             "get a new invite from the signer, or `keel mesh trust add --root` its node here",
         )
     with _rejected_as("grant-chain"):
-        intermediate = parse_certificate(grant.intermediate)
+        intermediate = certs.parse_certificate(grant.intermediate)
         root = chain.issuer_of(intermediate, roots)
         chain.check_grant(intermediate, root, mesh=mesh, address=address, key=key, now=now)
     with _rejected_as("grant-crl"):
@@ -150,19 +150,25 @@ def decode_envelope(kind: str, raw: bytes) -> dsse.Envelope:
 
 def is_signed_by(envelope: dsse.Envelope, root: x509.Certificate) -> bool:
     message, signatures = dsse.message(envelope), dsse.root_signatures(envelope)
-    return any(verify_root_signature(root, message, signature) for _, signature in signatures)
+    return any(certs.verify_root_signature(root, message, value) for _, value in signatures)
 
 
 def _check_cluster_id(record: ClusterRecord, cluster: Cluster) -> None:
     """The ID follows from the bootstrap and never changes: another one means a second cluster."""
+    if record.token != cluster_token(record.mesh, record.formation):
+        raise Refused("record-token", "the cluster token is not its formation's", ASK_SIGNER)
     expected = [cluster.cluster_id] if cluster.formation == record.formation else []
     if record.state is RecordState.NEW:
+        if len(record.members) != BOOTSTRAP_SIZE:
+            raise Refused("record-size", f"a bootstrap has {BOOTSTRAP_SIZE} members", ASK_SIGNER)
         expected.append(bootstrap_cluster_id(record.members, record.token))
     if any(cluster_id not in (None, record.cluster_id) for cluster_id in expected):
         raise Refused("record-cluster-id", "the cluster ID is not the bootstrap's", ASK_SIGNER)
 
 
 def _check_dates(record: ClusterRecord, now: datetime) -> None:
+    if record.expires - record.issued != RECORD_LIFE:
+        raise Refused("record-life", "a cluster record lives for an hour", ASK_SIGNER)
     if record.issued > now + clockskew.LIMIT:
         raise Refused(
             "record-from-future",
@@ -216,7 +222,8 @@ def _rejected_as(rule: str) -> Iterator[None]:
 
 def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.Certificate]) -> T:
     envelope = decode_envelope(kind, raw)
-    if not any(is_signed_by(envelope, root) for root in roots):
+    root = next((root for root in roots if is_signed_by(envelope, root)), None)
+    if root is None:
         raise Refused(
             f"{PREFIXES[kind]}-signature",
             f"no root that this node trusts signed the message of {kind}",
@@ -226,8 +233,14 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
         body = codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
     except BadValue as error:
         raise _malformed(kind, error.summary()) from error
-    if body.mesh != mesh_of(roots[0]):
+    if body.mesh != certs.mesh_of(root):
         raise Refused(f"{PREFIXES[kind]}-other-mesh", "it is signed for another mesh", SEE_STATUS)
+    signed_by = Generation(number=certs.generation_of(root), root=certs.fingerprint(root))
+    match body:
+        case SignerRecord() if signed_by not in body.generations:
+            raise Refused("holder-roots", "the signer statement lacks its own root", SEE_STATUS)
+        case ClusterRecord() if body.root != signed_by.root:
+            raise Refused("record-root", "the cluster record names another root", ASK_SIGNER)
     return body
 
 
