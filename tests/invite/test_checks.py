@@ -95,6 +95,11 @@ def test_an_expiry_that_nobody_denies_is_told(raw):
     assert _denied(raw, now=LATE).rule == "join-expired"
 
 
+def test_an_invite_that_the_last_release_froze_stays_frozen():
+    assert _validate(sealed(), records.replace(UNUSED, extra={"bad_macs": 9}))
+    assert _denied(sealed(), records.replace(UNUSED, extra={"bad_macs": 10})).rule == "join-frozen"
+
+
 def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguard_key():
     assert _validate(
         sealed(),

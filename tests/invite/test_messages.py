@@ -92,6 +92,8 @@ GOOD = _seal()
         "another kind": (_framed(open_request(REQUEST, KEYS).envelope), "answer-signature"),
         "no envelope": (_framed(b"{}"), "answer-form"),
         "another body": (_forged(REFUSAL), "answer-form"),
+        "signed for another request": (_forged(_answer(request="0" * 64)), "answer-other"),
+        "signed for another invite": (_forged(_answer(invite="0" * 32)), "answer-other"),
         "neither yes nor no": (_forged(_answer(admitted=None)), "answer-form"),
     },
 )

@@ -167,6 +167,9 @@ def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: b
         raise _bad("answer-signature", "the answer is not signed by the inviter") from error
     except BadValue as error:
         raise _bad("answer-form", f"the answer makes no sense: {error.summary()}") from error
+    # Whoever has the token can put a new MAC around an answer that was signed for another.
+    if (answer.invite, answer.request) != (keys.invite, message_hash(request)):
+        raise _bad("answer-other", "the answer belongs to another request or invite")
     if answer.refusal is not None:
         raise answer.refusal.as_error()
     if answer.admitted is None:
