@@ -163,6 +163,9 @@ def test_a_damaged_file_of_the_time_is_begun_again_once_somebody_vouches_for_it(
     node = alone.net.nodes["a"]
     node.paths.clock.write_bytes(b"")
     node.machine.ntp = False
+    assert highest(alone, "a") is None
+    with raises(Refused, "clock-off"):
+        alone.invite("a")
     alone.sync("a")
     assert highest(alone, "a") is None
     assert not clock_is_off(alone.host("a"))

@@ -43,8 +43,9 @@ def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> N
 
 
 def advance_highest_time(host: Host) -> None:
-    """Advance the highest time seen, if the members or NTP confirm the clock."""
-    highest, now = load_highest_time(host), host.clock.now()
+    """Advance the highest time seen, if the members or NTP confirm the clock. Raises StateCorrupt,
+    so that the sync replaces a damaged file."""
+    highest, now = host.load(HighestTime, host.paths.clock), host.clock.now()
     if highest is not None and now - highest.time < clockskew.LIMIT:
         return
     verdict = judge_clock(host)
@@ -59,13 +60,16 @@ def save_highest_time(host: Host, now: datetime) -> None:
 
 
 def load_highest_time(host: Host) -> HighestTime | None:
-    return host.load(HighestTime, host.paths.clock)
+    """None also if the file is damaged, which `judge_clock` holds against the clock."""
+    return store.load_hint(host, HighestTime, host.paths.clock)
 
 
 def judge_clock(host: Host) -> Verdict:
+    existed, highest = host.files.exists(host.paths.clock), load_highest_time(host)
     return clockskew.judge(
         store.load_hint(host, Offsets, host.paths.clocks),
-        load_highest_time(host),
+        highest,
+        damaged=existed and highest is None,
         now=host.clock.now(),
         monotonic=host.clock.monotonic(),
         earliest=host.machine.earliest_time(),

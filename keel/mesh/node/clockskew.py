@@ -57,6 +57,7 @@ def judge(
     now: datetime,
     monotonic: float,
     earliest: datetime,
+    damaged: bool = False,
 ) -> Verdict:
     """Judge by the members that answered since the boot, or else by `highest`. No clock is right
     before `earliest`, when keel was built."""
@@ -65,6 +66,8 @@ def judge(
         why = f"the clock is before {built}, when this version of keel was built"
         return Verdict(why=why, remedy=SET_RIGHT)
     if offsets is None or offsets.monotonic > monotonic:
+        if damaged:
+            return Verdict(why="no member was heard, and clock.json is damaged", remedy=ACCEPT)
         if highest is None or now >= highest.time:
             return Verdict()
         seen = codec.time_text(highest.time)
