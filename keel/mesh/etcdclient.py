@@ -79,7 +79,7 @@ class GatewayClient:
         return answer.to_status()
 
     def look(self, *, timeout_seconds: float = 20.0) -> EtcdStatus:
-        """The status and, if this voter has a leader, the members, on one connection."""
+        """The status and, if this voter has a leader, the members; on one connection if it can."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         status, members = None, None
         try:
@@ -88,7 +88,10 @@ class GatewayClient:
                 status = answer.to_status()
                 if status.leader and not status.learner:
                     path, request = "cluster/member/list", {"linearizable": True}
-                    members = self._call(sock, path, request, deadline, Answer).members
+                    try:
+                        members = self._call(sock, path, request, deadline, Answer).members
+                    except (ConnectionError, ssl.SSLError):  # closed after the first answer
+                        members = self.members(timeout_seconds=deadline.remaining(self._clock))
         except EtcdError:
             if status is None:
                 raise

@@ -143,15 +143,16 @@ def test_a_status_is_read_with_its_64_bit_numbers(gateway):
 MEMBERS = f'{{{HEADER}, "members":[{STARTED}]}}'
 
 
-def test_a_look_asks_for_status_and_linearizable_list_on_one_connection(gateway):
-    gateway.each = 2
+@pytest.mark.parametrize(("each", "connections"), [(2, 1), (1, 2)], ids=["kept open", "closed"])
+def test_a_look_asks_for_status_and_linearizable_list(gateway, each, connections):
+    gateway.each = each
     gateway.says(STATUS.encode())
     gateway.says(MEMBERS.encode())
     found = gateway.client.look()
     assert found.leader == 18202867056464259622
     assert found.members is not None
     assert [one.learner for one in found.members] == [False]
-    assert gateway.connections == 1
+    assert gateway.connections == connections
     first, asked_with, body = asked(gateway)
     assert first == "POST /v3/cluster/member/list HTTP/1.0"
     assert asked_with["grpc-timeout"] == "15000m"
