@@ -35,6 +35,11 @@ def results(world):
 def test_every_step_says_one_sentence_in_the_order_of_the_list(world):
     steps = world.tend("a")
     assert [one.name for one in steps] == list(tend.STEPS)
+    assert set(tend.STEPS) >= {  # programs know these from the JSON of the last release
+        *("memory", "credentials", "claims", "renewal", "revocation", "crl", "birth", "etcd"),
+        *("served", "superseded", "relay", "expulsion", "membership", "replacement", "place"),
+        *("lived", "alerts"),
+    }
     assert all(one.text and "\n" not in one.text for one in steps)
 
 

@@ -231,6 +231,8 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     "roots": lambda this: member.follow(this.state),
     "rotation": lambda this: signer.advance(this.state),
     "served": lambda this: renew.check_served(this.state),
+    # Programs know this step, and it clears a failure that the last release kept under its name.
+    "superseded": lambda _: nothing("an intermediate that was renewed is left to expire"),
     "relay": lambda this: enrol.relay(this.state),
     "programs": lambda this: credentials.maintain(this.state),
     "expulsion": lambda this: memberremoval.take_out_removed(this.state),
