@@ -22,6 +22,7 @@ from keel.unitnames import CHANNEL_SOCKET
 from tests.cases import cases
 from tests.cli.test_manual import VERBS
 from tests.flow.arranged import given
+from tests.flow.removing import sign
 from tests.flow.test_alerting import CHANNELS, two_with_alert_channels
 from tests.flow.test_pending_change import (
     edit,
@@ -180,6 +181,9 @@ def test_a_cancelled_invite_of_one_that_is_alone_tells_nobody(fresh):
     assert found == [("cancel-invite", token.invite), ("sign-removal", "d")]
     fresh.open_window("a", "d")
     assert refused_alike(fresh, "a", f"mesh invite --cancel {token.invite}") == "window-open"
+    fresh.undo("a")
+    sign(fresh, "a", "a")
+    assert refused_alike(fresh, "a", f"mesh invite --cancel {token.invite}") == "signer-not-live"
 
 
 def test_a_creation_shows_its_steps(fresh):
@@ -515,10 +519,12 @@ def test_a_sync_leaves_what_waits(world):
     assert shown(world, "a", SYNC) == [FIREWALL, ("exchange-records", "c")]
 
 
-def test_a_sync_shows_which_invites_are_forgotten(world):
+def test_a_sync_shows_which_invites_end_and_which_are_forgotten(world):
     token = world.invite("a", life=timedelta(minutes=1))
-    world.net.clock.sleep(86461)
-    assert ("forget-invite", token.invite) in shown(world, "a", SYNC)
+    for seconds, action in ((61, "end-invite"), (86400, "forget-invite")):
+        world.net.clock.sleep(seconds)
+        found = shown(world, "a", SYNC)
+        assert [step for step, subject in found if subject == token.invite] == [action]
     world.sync("a")
     assert load_invites(world.host("a")) == ()
 

@@ -8,7 +8,7 @@
      after this disk is restored from an older backup.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
@@ -135,6 +135,9 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
         cancelled = invitestate.cancel_invite(state, host.clock.now())
         claim, others = state.claim, list_names(store.others(node))
         removes = claim is not None and node.view.by_key(claim.ed25519) is None
+        if removes and node.me is None:
+            text = "this node was removed from the mesh: nobody would heed what it signs"
+            raise Refused("signer-not-live", text, removed.refusal(host).remedy())
         why = "it claimed the invite and is no member yet"
         host.begin(
             (True, "cancel-invite", state.invite, "nobody joins with it any more"),
@@ -208,22 +211,25 @@ def confirm(
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     """Close the invites that expired, delete those that are due, and return the rest. Hold the
     lock."""
-    invites, now = files.load_invites(host), host.clock.now()
-    expired = [i for i in invites if i.phase in invitestate.OPEN and now >= i.expires]
-    if expired and _clock_is_sure(host, node):
-        for state in expired:
-            closed = replace(state, phase=Phase.EXPIRED, closed=state.expires)
-            host.save(host.paths.invite(state.invite), closed)
-    due = due_to_forget(host, node, invites)
-    for state in due:
+    invites = files.load_invites(host)
+    expired, old = due_to_end(host, node, invites)
+    for state in expired:
+        closed = replace(state, phase=Phase.EXPIRED, closed=state.expires)
+        host.save(host.paths.invite(state.invite), closed)
+    for state in old:
         host.files.remove(host.paths.invite(state.invite))
-    return tuple(state for state in invites if state not in due)
+    return tuple(state for state in invites if state not in old)
 
 
-def due_to_forget(host: Host, node: Node, invites: Iterable[InviteState]) -> list[InviteState]:
-    """The invites that ended a day ago; none while the clock is wrong or in doubt."""
-    due = [state for state in invites if invitestate.may_forget(state, host.clock.now())]
-    return due if due and _clock_is_sure(host, node) else []
+def due_to_end(
+    host: Host, node: Node, invites: Sequence[InviteState]
+) -> tuple[list[InviteState], list[InviteState]]:
+    """The invites to close, and those that ended a day ago; none while the clock is in doubt."""
+    now = host.clock.now()
+    old = [state for state in invites if invitestate.may_forget(state, now)]
+    lapsed = (i for i in invites if i.phase in invitestate.OPEN and now >= i.expires)
+    expired = [state for state in lapsed if state not in old]
+    return (expired, old) if (expired or old) and _clock_is_sure(host, node) else ([], [])
 
 
 def _clock_is_sure(host: Host, node: Node) -> bool:

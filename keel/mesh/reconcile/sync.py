@@ -91,14 +91,15 @@ def plan(host: Host, spec: Spec) -> Plan:
     if undo := commitconfirm.plan_undo_abandoned(host):
         return undo
     node, spec = store.require(host), netsettings.in_force(host, spec)
-    ended = inviter.due_to_forget(host, node, load_invites(host))
-    invites = tuple(invite for invite in load_invites(host) if invite not in ended)
+    expired, ended = inviter.due_to_end(host, node, stored := load_invites(host))
+    invites = tuple(invite for invite in stored if invite not in ended)
     names = list_names(others(node))
     joining = load_pending_join(host, node.mesh) is not None
     peer_names = tunnel.peer_names(node, invites, host.clock.now())
     device = host.wireguard.show(spec.network.wireguard.interface)
     outdated = selfrecord.due(host, spec, node) is not None
     before = [(True, "forget-invite", state.invite, "it ended a day ago") for state in ended]
+    before += [(True, "end-invite", state.invite, "its time is over") for state in expired]
     after = [(not listens(host), "start", CHANNEL_SOCKET, "the channel does not listen")]
     for peer in _peers_to_renew(host, spec, node, invites, device) if device else ():
         why = f"silent; it is tried at {peer.endpoint}" if peer.endpoint else "idle"
