@@ -26,6 +26,7 @@ from tests.flow.removing import sign
 from tests.flow.test_alerting import CHANNELS, two_with_alert_channels
 from tests.flow.test_pending_change import (
     edit,
+    left_by_last_release,
     mesh_of,
     open_removal,
     open_reset,
@@ -366,6 +367,9 @@ def test_a_confirmation_shows_the_settings_that_stay_and_an_undoing_what_goes(wo
         ("keep-settings", "port, mtu"),
     ]
     assert shown(world, "a", "network undo") == [("undo-change", what)]
+    left_by_last_release(world, "confirmed")
+    assert shown(world, "a", SYNC) == [("keep-settings", "port, mtu")]
+    left_by_last_release(world, "armed")
     assert typed(world, "a", "network undo")[:2] == (0, f"{what} undone")
 
 

@@ -1,5 +1,6 @@
 """The network window on whole nodes: armed, confirmed, undone, whatever dies in between."""
 
+import json
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -264,6 +265,27 @@ def test_what_was_confirmed_stays_and_is_not_reported_to_be_undone(world, change
     assert seen(world, "a") == armed
     assert not store.change_is_pending(world.host("a"))
     assert not [text for text in world.net.nodes["a"].console.said if "removal of b was" in text]
+
+
+def left_by_last_release(world, stage):
+    path = world.net.nodes["a"].paths.pending_change
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"stage": stage}))
+
+
+@pytest.mark.parametrize(("stage", "rule"), [("confirmed", "confirmed"), ("undoing", "undone")])
+@pytest.mark.parametrize("change", OPEN)
+def test_what_the_last_release_had_decided_is_finished_so(world, change, stage, rule):
+    before, stays = seen(world, "a"), stage == "confirmed"
+    OPEN[change](world)
+    armed = seen(world, "a")
+    left_by_last_release(world, stage)
+    with raises(Refused, f"window-{rule}"):
+        (world.undo if stays else world.confirm)("a")
+    if stays:
+        rebooted(world)
+    world.sync("a")
+    assert seen(world, "a") == (armed if stays else before)
+    assert not store.change_is_pending(world.host("a"))
 
 
 def test_a_confirmation_while_it_is_being_undone_is_refused_and_sync_ends_it(world):

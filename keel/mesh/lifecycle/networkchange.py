@@ -15,19 +15,24 @@ from keel.spec.model import Spec
 def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
     """Make the pending change permanent. The value is None for a change of settings."""
     pending = commitconfirm.require_pending(host)
-    confirms = (True, "confirm", pendingchange.describe(pending), "no timer undoes it any more")
-    match pending.change:
-        case pendingchange.PeerRemoval() as change:
-            host.begin(confirms, remove.plan_confirmed(host, change))
-            done = remove.carry_out(host, spec, pending, change)
-            return Done(value=done.value, changed=done.changed)
-        case pendingchange.SettingsChange() as change:
-            names = pendingchange.differences(change.before, change.after)
-            keeps = (True, "keep-settings", ", ".join(names), "they hold from here on")
-            host.begin(confirms, keeps)
-            with commitconfirm.committing(host, spec, pending):
-                netsettings.save(host, change.after)
-            return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
+    host.begin(plan_confirm(host, pending))
+    change = pending.change
+    if isinstance(change, pendingchange.PeerRemoval):
+        done = remove.carry_out(host, spec, pending, change)
+        return Done(value=done.value, changed=done.changed)
+    with commitconfirm.committing(host, spec, pending):
+        netsettings.save(host, change.after)
+    names = pendingchange.differences(change.before, change.after)
+    return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
+
+
+def plan_confirm(host: Host, pending: pendingchange.PendingChange) -> Plan:
+    change, what = pending.change, pendingchange.describe(pending)
+    confirms = (pending.stage != "confirmed", "confirm", what, "no timer undoes it any more")
+    if isinstance(change, pendingchange.PeerRemoval):
+        return Plan.of(confirms, remove.plan_confirmed(host, change))
+    names = ", ".join(pendingchange.differences(change.before, change.after))
+    return Plan.of(confirms, (True, "keep-settings", names, "they hold from here on"))
 
 
 def mesh_up(host: Host, spec: Spec) -> None:

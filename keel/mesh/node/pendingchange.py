@@ -71,6 +71,7 @@ class PendingChange(StateRecord, frozen=True, kw_only=True):
     witnesses: tuple[SigningKey, ...]
     removing: PeerRemoval | None = None
     resetting: SettingsChange | None = None
+    stage: str | None = None  # only the last release writes it: armed, confirmed or undoing
 
     def __post_init__(self) -> None:
         if (self.removing is None) == (self.resetting is None):

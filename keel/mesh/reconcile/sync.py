@@ -61,6 +61,10 @@ def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
 def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     if undone := commitconfirm.undo_abandoned(host, spec):
         host.console.say(f"{undone} was undone: its command and its timer are gone")
+    if commitconfirm.stage_of(host) == "confirmed":
+        from keel.mesh.lifecycle import networkchange  # seldom needed, and loads much
+
+        networkchange.confirm(host, spec)
     spec = netsettings.in_force(host, spec)
     node = _reconcile_local(host, spec)
     if selfrecord.is_capable(host, spec):
@@ -87,9 +91,13 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
 
 
 def plan(host: Host, spec: Spec) -> Plan:
-    """What a pass would do before any member answers. An undo that is due is shown alone."""
+    """What a pass would do before any member answers. A change to be ended is shown alone."""
     if undo := commitconfirm.plan_undo_abandoned(host):
         return undo
+    if commitconfirm.stage_of(host) == "confirmed":
+        from keel.mesh.lifecycle import networkchange  # seldom needed, and loads much
+
+        return networkchange.plan_confirm(host, commitconfirm.require_pending(host))
     node, spec = store.require(host), netsettings.in_force(host, spec)
     expired, ended = inviter.due_to_end(host, node, stored := load_invites(host))
     invites = tuple(invite for invite in stored if invite not in ended)

@@ -139,6 +139,9 @@ def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]
 
 def require_pending(host: Host, expected: PendingChange | None = None) -> PendingChange:
     pending = store.load_pending_change(host)
+    if pending is not None and pending.stage == "undoing":
+        text = f"{pendingchange.describe(pending)} was not confirmed in time and is being undone"
+        raise Refused("window-undone", text, "`keel mesh sync`, then give the command again")
     if pending is None or (expected is not None and pending.id != expected.id):
         store.require(host)  # where no mesh is, it was never there
         raise Refused(
@@ -151,6 +154,9 @@ def require_pending(host: Host, expected: PendingChange | None = None) -> Pendin
 
 def undo(host: Host, spec: Spec) -> Done[None]:
     with store.locked(host):
+        if stage_of(host) == "confirmed":
+            text = "the change is confirmed, and what follows from it is under way"
+            raise Refused("window-confirmed", text, "`keel network confirm`, then change it back")
         host.begin(_plan_undo(host))
         what = _undo(host, spec)
     return Done(value=None, changed=() if what is None else (f"{what} undone",))
@@ -220,5 +226,14 @@ def _is_committed(host: Host, change: Change) -> bool:
     return node.view.by_key(change.subject) is None or is_blocked(node.trust, change.subject)
 
 
+def stage_of(host: Host) -> str | None:
+    """None without a change. One is past `armed` only where the last release was interrupted."""
+    if not store.change_is_pending(host):
+        return None
+    pending = store.load_hint(host, PendingChange, host.paths.pending_change)
+    return (pending and pending.stage) or "armed"
+
+
 def _is_abandoned(host: Host) -> bool:
-    return store.change_is_pending(host) and not host.units.scheduled(UNDO_UNIT)
+    stage = stage_of(host)
+    return stage == "undoing" or (stage == "armed" and not host.units.scheduled(UNDO_UNIT))
