@@ -6,6 +6,7 @@ from collections.abc import Callable
 from keel import codec
 from keel.errors import KeelError, LockHeld
 from keel.mesh.etcdca import enrol, signing
+from keel.mesh.etcdcluster import bootstrap
 from keel.mesh.etcdconf import localetcd
 from keel.mesh.etcdmsg import Grant, savereceived
 from keel.mesh.etcdpki import certs, crls
@@ -19,6 +20,7 @@ from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle.inviter import TokenEtcdInfo
 from keel.mesh.lifecycle.joiner import Joined
+from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import selfrecord, store
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import tend
@@ -33,7 +35,13 @@ LoadSpec = Callable[[], Spec]
 
 def doors() -> Handlers:
     """The channel's handlers for messages about etcd."""
-    return Handlers(etcd=etcd.kinds())
+    return Handlers(
+        etcd=etcd.kinds(),
+        give_etcd_part=bootstrap.admit,
+        confirming=enrol.queue_relay,
+        joined=bootstrap.confirm_join,
+        own_role=etcdstatus.own_role,
+    )
 
 
 def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:

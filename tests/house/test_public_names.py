@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from msgspec import Struct
 
+from keel.mesh.etcd import doors
 from keel.mesh.etcdmsg import AskPlace, Probe, Tell
 from keel.mesh.etcdstate import Cluster, Queue, Stage
 
@@ -64,6 +65,8 @@ def test_a_public_record_is_a_frozen_dataclass():
     assert dataclasses.replace(asked, of_me=False) == Probe()
     assert {asked, copy.deepcopy(asked), Probe()} == {Probe(of_me=True), Probe()}
     assert Tell() != AskPlace()
+    hooks = {"etcd", "give_etcd_part", "confirming", "joined", "own_role"}
+    assert {field.name for field in dataclasses.fields(doors())} >= hooks
     with pytest.raises(dataclasses.FrozenInstanceError):
         asked.of_me = False
     queue = dataclasses.replace(Queue(), entries=())

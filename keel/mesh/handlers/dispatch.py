@@ -1,38 +1,41 @@
 """The server side of the channel: authenticates a request and hands it to its handler."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import field
 from functools import partial
 from ipaddress import IPv6Address
-
-from msgspec import Struct, field
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import catchup, exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
 from keel.mesh.channel.handlertypes import Handler, Request
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
-from keel.mesh.etcdca import enrol
-from keel.mesh.etcdcluster import bootstrap
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import roster
-from keel.mesh.monitoring import etcdstatus
 from keel.mesh.node import lastpass, selfrecord, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
+from keel.recordtypes import public_record
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
 JOIN = "join"  # etcd's part of a join is limited like a kind of message
 
 
-class Handlers(Struct, frozen=True, kw_only=True):
-    """The handlers of the messages about etcd, by kind, and the limits of all kinds."""
+@public_record
+class Handlers:
+    """The handlers of the messages about etcd by kind, etcd's part in a join and in a hello, and
+    the limits of all kinds."""
 
     etcd: Mapping[str, Handler]
+    give_etcd_part: inviter.GiveEtcdPart
+    confirming: inviter.RelayEnrolment
+    joined: Callable[[Host, SigningKey], None]
+    own_role: Callable[[Host], str]
     limits: ConcurrencyLimits = field(default_factory=ConcurrencyLimits)
 
 
@@ -89,7 +92,7 @@ def _handle(
     bound = handlers.etcd[kind].bound if kind in handlers.etcd else QUICK
     with handlers.limits.taken(kind, sender, bound, host.clock.monotonic()):
         if isinstance(body, Hello):
-            return _hello(host, spec, sender, body)
+            return _hello(host, spec, handlers, sender, body)
         if isinstance(body, RosterRequest):
             if body.records:
                 node, _ = merge_records(host, spec, body.records, sender)
@@ -106,19 +109,21 @@ def _handle(
 def _etcd_part(handlers: Handlers, host: Host, node: Node, claim: Claim) -> EtcdPart:
     """A joiner that the limit refuses becomes a member anyway, and its tend asks for the rest."""
     with handlers.limits.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
-        return bootstrap.admit(host, node, claim)
+        return handlers.give_etcd_part(host, node, claim)
 
 
-def _hello(host: Host, spec: Spec, sender: SigningKey, body: Hello) -> HelloAnswer:
+def _hello(
+    host: Host, spec: Spec, handlers: Handlers, sender: SigningKey, body: Hello
+) -> HelloAnswer:
     """A claimant's first hello confirms its join; a member's brings its newest self record."""
-    if inviter.confirm(host, spec, sender, body.record, enrol.queue_relay):
-        bootstrap.confirm_join(host, sender)
+    if inviter.confirm(host, spec, sender, body.record, handlers.confirming):
+        handlers.joined(host, sender)
         units.kick_sync(host)
     elif body.record is not None:
         merge_records(host, spec, (body.record,), sender)
     capable = selfrecord.is_capable(host, spec)
     return HelloAnswer(
         digest=roster.digest(store.require(host).roster),
-        etcd=etcdstatus.own_role(host),
+        etcd=handlers.own_role(host),
         tend_silent_seconds=lastpass.silent_seconds(host) if capable else None,
     )
