@@ -4,8 +4,10 @@ from datetime import timedelta
 
 import pytest
 
-from keel.errors import Exit, Refused
+from keel.errors import Exit, PeerError, Refused
+from keel.mesh.channel import rpc
 from keel.mesh.etcdca import revocation
+from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import Event, granted_to, live_grant
@@ -16,11 +18,13 @@ from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
 from keel.mesh.node.clockcheck import save_highest_time
 from keel.outcome import Result, Waiting
+from keel.types import MeshId
 from keel.unitnames import SYNC_UNIT, TEND_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.held import crl
 from tests.flow.removing import sign
 from tests.flow.world import World
+from tests.raises import raises
 from tests.records import replace
 
 
@@ -173,6 +177,23 @@ def test_only_the_signer_revokes(world):
 
 
 # --- a removal is the request
+
+
+@pytest.mark.parametrize("fault", ["malformed", "signature", "other-mesh", "not-yours"])
+def test_a_request_is_refused_by_its_fault(world, fault):
+    host, b, d = world.host("b"), world.loaded("b"), world.loaded("d")
+    body = Revocation(
+        mesh=MeshId("0" * 32) if fault == "other-mesh" else b.mesh,
+        address=d.address,
+        ed25519=d.key,
+        by=d.key if fault == "signature" else b.key,
+        reason=Reason.CESSATION,
+        time=host.clock.now(),
+        nonce=host.nonce(),
+    )
+    request = Revoke(revocation=b"{}" if fault == "malformed" else b.seal(KIND_REVOCATION, body))
+    with raises(PeerError, f"revocation-{fault}"):
+        rpc.call(host, b, world.member("b", "a"), revocation.REVOKE, request, RevokeAnswer)
 
 
 def test_whoever_brings_the_removal_is_obeyed_at_once(world):

@@ -1,4 +1,4 @@
-"""Verifies the signer's grants, statements and cluster records. Raises Refused."""
+"""Verifies the signer's grants, statements and cluster records, and revocations. Raises Refused."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -10,8 +10,9 @@ from cryptography import x509
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import BadValue, PkiRejected, Refused
-from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, MAX_RECORD_BYTES, ClusterRecord, Grant
+from keel.errors import BadSignature, BadValue, PkiRejected, Refused
+from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant, Revocation
+from keel.mesh.etcdmsg.signedrecords import KIND_REVOCATION
 from keel.mesh.etcdpki import bundle, certs, chain, crls
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
@@ -24,7 +25,7 @@ from keel.types import Fingerprint, MeshId
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
 
 
-PREFIXES = {KIND_ENROLMENT: "enrolment", HOLDER: "holder", RESET: "reset", KIND_CLUSTER: "record"}
+PREFIXES = {KIND_CLUSTER: "record"}  # the rules of every other kind begin with its own name
 
 ASK_SIGNER = "nothing is changed; let the signer send it again: `keel mesh etcd tend` there"
 ASK_AGAIN = "nothing is changed; run `keel mesh etcd tend` on its sender, with the same keel"
@@ -138,6 +139,22 @@ def check_record(
     return CheckedRecord(record=record, statement=statement, again=again)
 
 
+def check_revocation(raw: bytes, mesh: MeshId) -> None:
+    """Verify that the member it names signed this request for this mesh."""
+    envelope = decode_envelope(KIND_REVOCATION, raw)
+    try:
+        (key,) = dsse.signers(envelope)
+        body = dsse.open_as(Revocation, envelope, KIND_REVOCATION, key)
+    except (BadValue, ValueError) as error:
+        raise _malformed(KIND_REVOCATION, "not a revocation that one member signed") from error
+    except BadSignature:
+        body = None
+    if body is None or body.by != key:
+        raise Refused("revocation-signature", "its author did not sign the revocation", ASK_AGAIN)
+    if body.mesh != mesh:
+        raise Refused("revocation-other-mesh", "the revocation is for another mesh", ASK_AGAIN)
+
+
 def decode_envelope(kind: str, raw: bytes) -> dsse.Envelope:
     try:
         envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
@@ -225,7 +242,7 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
     root = next((root for root in roots if is_signed_by(envelope, root)), None)
     if root is None:
         raise Refused(
-            f"{PREFIXES[kind]}-signature",
+            f"{PREFIXES.get(kind, kind)}-signature",
             f"no root that this node trusts signed the message of {kind}",
             "compare the root's fingerprint in `keel mesh etcd status` here and at the signer",
         )
@@ -234,7 +251,9 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
     except BadValue as error:
         raise _malformed(kind, error.summary()) from error
     if body.mesh != certs.mesh_of(root):
-        raise Refused(f"{PREFIXES[kind]}-other-mesh", "it is signed for another mesh", SEE_STATUS)
+        raise Refused(
+            f"{PREFIXES.get(kind, kind)}-other-mesh", "it is signed for another mesh", SEE_STATUS
+        )
     signed_by = Generation(number=certs.generation_of(root), root=certs.fingerprint(root))
     match body:
         case SignerRecord() if signed_by not in body.generations:
@@ -245,4 +264,4 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
 
 
 def _malformed(kind: str, why: str) -> Refused:
-    return Refused(f"{PREFIXES[kind]}-malformed", why, ASK_AGAIN)
+    return Refused(f"{PREFIXES.get(kind, kind)}-malformed", why, ASK_AGAIN)
