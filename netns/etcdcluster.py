@@ -16,15 +16,17 @@ from netns.process import PATIENCE_SECONDS
 from netns.scenario import Failed, Report
 from netns.topology import Name
 
-ETCDCTL = """\
-env=/run/etcdctl.env
-[ -e $env ] || [ -d /var/lib/keel/etcd/leaf ] || { echo "no certificate yet" >&2; exit 1; }
-[ $env -nt /var/lib/keel/etcd/leaf ] || { keel mesh etcd env >$env.$$ && mv $env.$$ $env; } || exit
+ENV = "/var/tmp/etcdctl.env"
+ETCDCTL = f"""\
+env={ENV}
+newest=$(ls -v /var/lib/keel/etcd/leaf/*/client.pem 2>/dev/null | tail -n 1)
+[ -e $env ] || [ "$newest" ] || {{ echo "no certificate yet" >&2; exit 1; }}
+grep -qsF "$newest" $env || {{ keel mesh etcd env >$env.$$ && mv $env.$$ $env; }} || exit
 . $env
 exec etcdctl "$@"
 """
 """Runs etcdctl as an operator would. Polling is frequent, so `keel mesh etcd env` runs only once
-for each certificate."""
+for each certificate, and what it printed outlasts a boot."""
 TEND = ["sh", "-c", "while keel mesh etcd tend; s=$?; [ $s = 5 ]; do sleep 1; done; exit $s"]
 """One whole pass, after a timer's that may be running."""
 BOOTSTRAP_SECONDS = PATIENCE_SECONDS

@@ -16,13 +16,12 @@ ACKED = "/run/writer-acked"
 STOP = "/run/writer-stop"
 PREFIX = "life-"
 LOOP = f"""\
-eval "$(keel mesh etcd env)"
 number=0
 until [ -e {STOP} ]; do
   number=$((number + 1))
-  reply=$(etcdctl --dial-timeout=2s --command-timeout=15s put {PREFIX}$number $number 2>/dev/null)
-  if [ "$reply" = OK ]; then echo "$number $(date +%s.%N)" >>{ACKED}
-  else eval "$(keel mesh etcd env)"; fi  # its certificate may have been replaced
+  set -- --dial-timeout=2s --command-timeout=15s put {PREFIX}$number $number
+  reply=$(exec 2>/dev/null; {etcdcluster.ETCDCTL})
+  if [ "$reply" = OK ]; then echo "$number $(date +%s.%N)" >>{ACKED}; fi
   sleep 0.2
 done
 """

@@ -24,7 +24,7 @@ KEYS = 20_000
 WRITERS = 10
 ACKED, STOP = "/run/reset-acked", "/run/reset-stop"
 WRITE = f"""\
-. /run/etcdctl.env
+. {etcdcluster.ENV}
 export ETCDCTL_ENDPOINTS="$2"
 number=0
 until [ -e {STOP} ]; do
