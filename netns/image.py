@@ -73,7 +73,10 @@ BARE = Recipe(
         for unit in apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer \\
                 e2scrub_all.timer fstrim.timer systemd-networkd-wait-online.service \\
                 getty.target console-getty.service ldconfig.service \\
-                systemd-journal-catalog-update.service systemd-logind.service; do
+                systemd-journal-catalog-update.service systemd-logind.service \\
+                systemd-tmpfiles-setup-dev-early.service systemd-tmpfiles-setup-dev.service \\
+                systemd-udev-load-credentials.service systemd-remount-fs.service \\
+                systemd-sysusers.service systemd-update-done.service dev-hugepages.mount; do
             ln -sf /dev/null "/etc/systemd/system/$unit"
         done
         mkdir -p /etc/systemd/system-generators /etc/systemd/system.conf.d
