@@ -2,8 +2,9 @@
 coverage of keel/mesh, and runs zlint on every kind of certificate and CRL. Branch coverage doubles
 the time and is left to `make coverage`.
 
-In `make check` these tests run beside the scenarios at normal priority: some wait in real time, and
-a low priority starves them."""
+In `make check` they run beside everything else. The flow tests, whose time is simulated, take only
+the CPU that is left over: a scenario that has to wait for a core costs more, since its members'
+timers go on. The other tests wait in real time, and a low priority would starve them."""
 
 from __future__ import annotations
 
@@ -23,9 +24,15 @@ python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 export COVERAGE_CORE=sysmon
 pytest="python3 -m pytest -n 2 --dist worksteal"
+covered() {
+    $pytest -m "not tools and not slow and not fuzz and not long and not exhaustive" \\
+        --cov --cov-config=tests/coveragerc --cov-append "$@"
+}
+covered --cov-report= --cov-fail-under=0 --ignore=tests/flow tests
+renice -n 19 $$
+[ ! -e /proc/self/autogroup ] || echo 19 > /proc/self/autogroup  # nice counts within a session only
 $pytest -m "not tools and (slow or fuzz)" tests  # first: a long test at the end would run alone
-$pytest -m "not tools and not slow and not fuzz and not long and not exhaustive" \\
-    --cov --cov-config=tests/coveragerc --cov-report=term-missing:skip-covered tests
+covered --cov-report=term-missing:skip-covered tests/flow
 """
 
 

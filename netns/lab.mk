@@ -32,13 +32,16 @@ scenarios: lab-deps ## the scenarios, with their table
 images: lab-deps
 	netns/check --images
 
-# Both steps pair work that mostly waits (etcd-test, scenarios) with work that only computes, so
-# that no core is idle.
-.PHONY: check
+# Work that mostly waits (etcd-test, scenarios) runs beside work that only computes, so that no core
+# is idle; image-test takes what is left over from start to end.
+.PHONY: check check-lab
 check: lab-deps ## everything that has to hold: what CI runs
-	$(MAKE) --jobs=5 --output-sync=target \
+	$(MAKE) --jobs=6 image-test check-lab
+
+check-lab:
+	$(MAKE) --output-sync=target \
 		packages images etcd-test lint lint-certificates lint-alerts lab-test
-	$(MAKE) --jobs=2 image-test scenarios
+	$(MAKE) scenarios
 
 .PHONY: bench
 bench: lab-deps ## keel beside bare etcd in one run (PARTS="bootstrap rejoin" for some); not in CI

@@ -7,12 +7,14 @@ from collections import Counter
 from pathlib import Path
 
 from _pytest.terminal import TerminalReporter
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from tests import memo
 
 # Machines are shared and noisy: no test fails for taking long, and a run is the same every time.
-settings.register_profile("keel", deadline=None, derandomize=True)
+settings.register_profile(
+    "keel", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("keel")
 
 
