@@ -16,17 +16,14 @@ from netns.process import PATIENCE_SECONDS
 from netns.scenario import Failed, Report
 from netns.topology import Name
 
-ENV = "/var/tmp/etcdctl.env"
-ETCDCTL = f"""\
-env={ENV}
-newest=$(ls -v /var/lib/keel/etcd/leaf/*/client.pem 2>/dev/null | tail -n 1)
-[ -e $env ] || [ "$newest" ] || {{ echo "no certificate yet" >&2; exit 1; }}
-grep -qsF "$newest" $env || {{ keel mesh etcd env >$env.$$ && mv $env.$$ $env; }} || exit
-. $env
-exec etcdctl "$@"
+ENV = """\
+newest=$(ls -v /var/lib/keel/etcd/leaf/*/client.pem | tail -n 1)
+[ "$newest" ] || exit
+export ETCDCTL_ENDPOINTS='https://[::1]:2379' ETCDCTL_CACERT=/var/lib/keel/etcd/trust.pem
+export ETCDCTL_CERT="$newest" ETCDCTL_KEY="$newest" GOMAXPROCS=1 GOGC=off
 """
-"""Runs etcdctl as an operator would. Polling is frequent, so `keel mesh etcd env` runs only once
-for each certificate, and what it printed outlasts a boot."""
+"""Shell lines that set what `keel mesh etcd env` prints, without a start of keel for each poll."""
+ETCDCTL = f'{ENV}exec etcdctl "$@"\n'
 TEND = ["sh", "-c", "while keel mesh etcd tend; s=$?; [ $s = 5 ]; do sleep 1; done; exit $s"]
 """One whole pass, after a timer's that may be running."""
 BOOTSTRAP_SECONDS = PATIENCE_SECONDS

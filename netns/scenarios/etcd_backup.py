@@ -23,7 +23,7 @@ KEYS = 200
 BATCH = 100
 """etcd takes 128 changes in one transaction."""
 FILL = f"""\
-. {etcdcluster.ENV}
+{etcdcluster.ENV}\
 for first in $(seq 0 {BATCH} {KEYS - 1}); do
     {{
         echo

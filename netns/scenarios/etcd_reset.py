@@ -24,7 +24,7 @@ KEYS = 20_000
 WRITERS = 10
 ACKED, STOP = "/run/reset-acked", "/run/reset-stop"
 WRITE = f"""\
-. {etcdcluster.ENV}
+{etcdcluster.ENV}\
 export ETCDCTL_ENDPOINTS="$2"
 number=0
 until [ -e {STOP} ]; do
@@ -68,7 +68,6 @@ def run(lab: Lab, report: Report) -> None:
 
 def destroyed_under_a_writer(lab: Lab, report: Report) -> set[str]:
     """Destroy the leader and a follower under load; returns the acknowledged batches."""
-    etcdcluster.query(lab, A, "endpoint", "status")  # which leaves etcdctl's settings there
     moved = lab.exec(A, ["keel", "mesh", "etcd", "leader", B])
     report.note(moved.stdout.strip())
     for name in (A, B, C):
