@@ -98,7 +98,7 @@ class Lab:
             )
         ):
             for member in everyone:
-                self._machine(member).create(layers, mode)
+                self.machine(member).create(layers, mode)
             self._power_on(everyone)
 
     def down(self) -> None:
@@ -251,7 +251,7 @@ class Lab:
             target = _snapshot(snapshot)
             target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             scratch = Path(tempfile.mkdtemp(prefix=f".{snapshot}.", dir=target.parent))
-            machines = [self._machine(name) for name in current.members]
+            machines = [self.machine(name) for name in current.members]
             running = [machine for machine in machines if machine.leader()]
             try:
                 for machine in running:
@@ -284,7 +284,7 @@ class Lab:
             )
         ):
             for name in saved.members:
-                machine = self._machine(name)
+                machine = self.machine(name)
                 copy(source / name, machine.disk / "upper")
                 machine.mount(saved.layers)
             self._power_on(saved.members)
@@ -365,13 +365,9 @@ class Lab:
 
     def machine(self, name: Name) -> Machine:
         """One appliance. Raises LabError for a name that isn't in the lab."""
-        members = self.state().members
-        if name not in members:
-            raise LabError(f"no appliance {name!r}\nhint: there are {', '.join(members)}")
-        return self._machine(name)
-
-    def _machine(self, name: Name) -> Machine:
         current = self.state()
+        if name not in current.members:
+            raise LabError(f"no appliance {name!r}\nhint: there are {', '.join(current.members)}")
         return Machine(
             node=self._node(current, name), instance=self.instance, anchor_pid=current.anchor_pid
         )
@@ -407,7 +403,7 @@ class Lab:
     def _power_on(self, which: Sequence[Name]) -> None:
         current = self.state()
         link = self._link(current)
-        machines = [self._machine(name) for name in which]
+        machines = [self.machine(name) for name in which]
         for machine in machines:
             self._power_off(machine)
             machine.add_namespace()

@@ -82,7 +82,7 @@ def started(pid: int) -> str:
 
 
 def alive(state: State) -> bool:
-    return bool(started(state.anchor_pid)) and started(state.anchor_pid) == state.anchor_started
+    return bool(state.anchor_started) and started(state.anchor_pid) == state.anchor_started
 
 
 @contextlib.contextmanager
