@@ -9,6 +9,9 @@ PY := $(VENV)/bin/python
 ALL := not slow and not fuzz and not long and not exhaustive
 FAST := not lives and $(ALL)
 
+# Without cached bytecode, every process of the tests and of the lab would compile its modules.
+unexport PYTHONDONTWRITEBYTECODE
+
 -include netns/lab.mk tests/etcdpki/pki.mk tests/monitoring/alerts.mk
 
 .PHONY: help
@@ -22,9 +25,6 @@ $(VENV)/done: pyproject.toml
 
 .PHONY: venv
 venv: $(VENV)/done ## the pinned Python environment of developers, cached outside the checkout
-
-# Without cached bytecode, each worker takes twice as long to collect the tests.
-test lives slow coverage kill kill-all fuzz: export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: test
 test: venv ## the fast tests (about a minute): unit, flow, lint of docs
