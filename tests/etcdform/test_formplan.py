@@ -146,16 +146,21 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
     ),
     "formed, a ready one is not in it, and another has no certificate": (
         signer(enrolled("b"), peer("d"), begun=True, formed=True),
-        ["enrol d"],
+        ["enrol d", "queue-learner b", "queue-learner d"],
         ["the place of b", "the place of d"],
     ),
     "formed, a silent one stops nobody": (
         signer(enrolled("b"), silent("d"), begun=True, formed=True),
-        [],
+        ["queue-learner b"],
         ["the place of b"],
     ),
     "formed, no trust is needed of whoever has its certificate": (
         signer(enrolled("b", trusts_you=False), begun=True, formed=True),
+        ["queue-learner b"],
+        ["the place of b"],
+    ),
+    "formed, whose data has served gets in no line": (
+        signer(enrolled("b", stage=Stage.FORMED, formation=F1), formed=True, formations={F1}),
         [],
         ["the place of b"],
     ),

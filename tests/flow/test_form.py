@@ -382,7 +382,9 @@ def test_on_a_formed_cluster_the_ready_get_in_line_while_a_voter_is_down(tmp_pat
             del cluster.members[number]
     world.net.nodes[founders[1]].units.stop("etcd.service")
     host.files.remove(host.paths.etcd_queue)
+    assert [(s.action, s.subject) for s in world.plan_form("a").steps] == [("queue-learner", later)]
     assert isinstance(world.form("a"), Done)
+    assert not world.plan_form("a").steps
     line = [q.subject for q in files.load_queue(host).entries if q.what is Wanted.LEARNER]
     assert line == [world.loaded(later).key]
     world.net.nodes["a"].units.stop("etcd.service")

@@ -21,7 +21,7 @@ from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, ProbeAnswer, TakeGrant, formme
 from keel.mesh.etcdmsg.formmessages import RESERVE, EnrolledAnswer, Reserve, ReserveAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
-from keel.mesh.etcdstate import Stage, files, reservationfile, signer
+from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile, signer
 from keel.mesh.etcdstate.bootstraps import current_attempt
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find
@@ -249,6 +249,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         formed=formed,
         peers=peers,
         listed=frozenset(memberlist.addresses(listed.members)),
+        queued=frozenset(e.subject for e in state.queue.entries if e.what is Wanted.LEARNER),
         without=without,
         other_signer=node.name_of(signs) if signs and signs != node.key else None,
         reserved_for=node.name_of(unexpired.by) if unexpired and unexpired.by != node.key else None,

@@ -36,6 +36,7 @@ class Action(StrEnum):
     GRANT_SELF = "grant-self"
     ENROL = "enrol"
     BOOTSTRAP = "give-birth"
+    QUEUE_LEARNER = "queue-learner"
 
 
 class Peer(Struct, frozen=True, kw_only=True):
@@ -67,6 +68,7 @@ class FormView(Struct, frozen=True, kw_only=True):
     formed: bool
     peers: tuple[Peer, ...]
     listed: frozenset[IPv6Address] = frozenset()  # etcd's members
+    queued: frozenset[SigningKey] = frozenset()  # in line as learners
     without: frozenset[SigningKey] = frozenset()
     other_signer: str | None = None  # the signer's name, if that is another node
     reserved_for: str | None = None  # the name of another node that has reserved this one
@@ -85,7 +87,11 @@ def decide(view: FormView) -> Plan:
     ready = sorted(filter(is_capable, view.peers), key=lambda peer: peer.name)
     if view.formed:
         missing = [peer for peer in ready if peer.address not in view.listed]
-        return Plan.of(_enrol(view, missing), _queue(missing))
+        # The tend that ends a form queues them, except those whose data has served.
+        fresh = (peer for peer in missing if peer.answer and peer.answer.stage is not Stage.FORMED)
+        why = "it is ready and not in the cluster"
+        line = ((new.key not in view.queued, Action.QUEUE_LEARNER, new.name, why) for new in fresh)
+        return Plan.of(_enrol(view, missing), *line, _queue(missing))
     if 1 + len(ready) < BOOTSTRAP_SIZE:
         unready = _names(peer for peer in view.peers if peer not in ready)
         raise Refused(
