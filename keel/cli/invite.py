@@ -82,7 +82,7 @@ def _row(state: invitestate.InviteState, now: datetime) -> dict[str, str]:
     phase = invitestate.Phase.EXPIRED if late else state.phase
     return {
         "invite": state.invite,
-        "state": phase.value,
+        "state": "frozen" if state.frozen and phase in invitestate.OPEN else phase.value,
         "node": state.claim.name if state.claim else "",
         "expires": codec.format_time(state.expires),
     }

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from keel import codec
-from keel.mesh.invite.files import load_invites
+from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.token import encode_token
 from keel.mesh.membership.truststore import with_block
 from keel.mesh.monitoring import alertstate, notify
@@ -133,6 +133,16 @@ def test_an_invite_is_made_by_the_command_alone(world):
     with nothing_happens(world):  # it changes nothing anyway
         listed = typed(world, "a", "mesh invite --list --dry-run")
         assert listed == typed(world, "a", "mesh invite --list")
+
+
+def test_an_invite_that_the_last_release_froze_is_listed_so(world):
+    host, state = world.host("a"), world.make_invite("a", life=timedelta(minutes=1)).state
+    save_invite(host, replace(state, extra={"bad_macs": 10}))
+    for shows in ("frozen", "expired"):
+        assert [state.invite, shows] in [
+            row.split()[:2] for row in typed(world, "a", "mesh invite --list")[1].splitlines()
+        ]
+        world.net.clock.sleep(60)
 
 
 def test_an_invite_is_refused_alike(world):

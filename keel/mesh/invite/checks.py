@@ -104,7 +104,7 @@ def _why_closed(invite: InviteState, key: SigningKey, now: datetime) -> Refused 
     if invite.phase is Phase.EXPIRED or now >= invite.expires:
         ended = codec.format_time(invite.expires)
         return Refused("join-expired", f"the invite expired at {ended}", NEW_INVITE)
-    if invite.extra.get("bad_macs") == 10:  # only the last release counts them, up to ten
+    if invite.frozen:
         return Refused("join-frozen", "the invite is frozen after ten bad MACs", NEW_INVITE)
     if claim and claim.ed25519 != key:
         return Refused(

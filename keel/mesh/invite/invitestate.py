@@ -67,6 +67,10 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         return f"InviteState({self.invite}, {self.phase})"  # without the secret
 
+    @property
+    def frozen(self) -> bool:
+        return self.extra.get("bad_macs") == 10  # only the last release counts them, up to ten
+
     def keys(self, mesh: MeshId, prefix: IPv6Network) -> InviteKeys:
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)
 
