@@ -22,7 +22,7 @@ from keel.types import MeshId
 from keel.unitnames import SYNC_UNIT, TEND_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.held import crl
-from tests.flow.removing import sign
+from tests.flow.removing import finish, sign
 from tests.flow.world import World
 from tests.raises import raises
 from tests.records import replace
@@ -179,7 +179,7 @@ def test_only_the_signer_revokes(world):
 # --- a removal is the request
 
 
-@pytest.mark.parametrize("fault", ["malformed", "signature", "other-mesh", "not-yours"])
+@pytest.mark.parametrize("fault", ["malformed", "signature", "other-mesh", "not-yours", "old"])
 def test_a_request_is_refused_by_its_fault(world, fault):
     host, b, d = world.host("b"), world.loaded("b"), world.loaded("d")
     body = Revocation(
@@ -188,12 +188,26 @@ def test_a_request_is_refused_by_its_fault(world, fault):
         ed25519=d.key,
         by=d.key if fault == "signature" else b.key,
         reason=Reason.CESSATION,
-        time=host.clock.now(),
+        time=host.clock.now() - timedelta(days=1),
         nonce=host.nonce(),
     )
-    request = Revoke(revocation=b"{}" if fault == "malformed" else b.seal(KIND_REVOCATION, body))
+    if fault == "old":
+        sign(world, "b", "d")
+    raw = b"{}" if fault == "malformed" else b.seal(KIND_REVOCATION, body)
+    request = Revoke(revocation=raw, records=tuple(world.loaded("b").roster.raws.values()))
     with raises(PeerError, f"revocation-{fault}"):
         rpc.call(host, b, world.member("b", "a"), revocation.REVOKE, request, RevokeAnswer)
+    world.settle()  # no refusal keeps the pass from revoking a removed member
+    assert chain(world, "d") == (fault == "old")
+
+
+def test_nothing_waits_for_the_revocation_of_what_was_never_granted(world):
+    host, key = world.host("a"), world.loaded("d").key.encode()
+    lines = host.files.read(host.paths.ledger).splitlines(keepends=True)
+    host.files.write(host.paths.ledger, b"".join(line for line in lines if key not in line))
+    sign(world, "b", "d")
+    said = finish(world, "b", "d").holds
+    assert said[-1] == "etcd: the signer revoked nothing: nothing was ever granted to that node"
 
 
 def test_whoever_brings_the_removal_is_obeyed_at_once(world):

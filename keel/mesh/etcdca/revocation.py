@@ -18,10 +18,11 @@ from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdconf import localetcd, localetcdplan
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
+from keel.mesh.etcdmsg.verifygrants import SEE_STATUS
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Authority, Serial
 from keel.mesh.etcdpki.crls import CRL_LIFE, Crl, Reason, Revoked, unite
-from keel.mesh.etcdpki.ledger import Event, GrantLine, expired_serials, live_grant
+from keel.mesh.etcdpki.ledger import Event, GrantLine, expired_serials, granted_to, live_grant
 from keel.mesh.etcdstate import bootstraps, files
 from keel.mesh.etcdstate.signer import signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
@@ -29,7 +30,7 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Phase, claimed_members, open_at
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
-from keel.mesh.node import store, units
+from keel.mesh.node import clockskew, store, units
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
@@ -155,25 +156,33 @@ def handle_revoke(request: Request) -> RevokeAnswer:
     """Handle `revoke`. The envelope's signature is only for a signer of the last release: here the
     authority is the removal in the roster."""
     host, body = request.host, request.body
-    key = dsse.reopen(Revocation, body.revocation).ed25519
+    asked = dsse.reopen(Revocation, body.revocation)
     with store.locked(host):
         signing.require_signer(host)
         node, merged = store.merge_locked(host, store.require(host), body.records)
-        if key not in node.view.removed:
+        if asked.ed25519 not in node.view.removed:
             raise Refused(
                 "revocation-not-yours",
                 "the signer knows of no removal of that node which counts for all",
                 "`keel mesh sync` here: the signer revokes it once it has heard",
             )
-        number = revoke(host, node, key, Reason.CESSATION)
+        grants = granted_to(files.load_ledger(host), asked.ed25519)
+        stale = bool(grants) and grants[-1].time - asked.time > clockskew.LIMIT
+        number = 0 if stale or not grants else revoke(host, node, asked.ed25519, Reason.CESSATION)
     if merged.added:
         units.kick_sync(host)
-    units.kick_tend(host)
+    units.kick_tend(host)  # before a refusal too: it revokes whoever was removed
+    if not grants:
+        raise Refused("revocation-unknown", "nothing was ever granted to that node", SEE_STATUS)
+    if stale:
+        text = "the node was granted anew after this was signed"
+        raise Refused("revocation-old", text, "nothing: the signer's next pass revokes it")
     return RevokeAnswer(crl_number=number)
 
 
 def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
-    """Have the signer revoke a removed member before its next tend. Returns the CRL's number."""
+    """Have the signer revoke a removed member before its next tend. Returns the CRL's number;
+    raises PeerError for a refusal that no waiting ends."""
     what = "the revocation of a removed member's certificates"
     state = State(host, node)
     signer = signer_member(state)
@@ -195,6 +204,8 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
     try:
         return rpc.call(host, node, signer, REVOKE, request, RevokeAnswer).body.crl_number
     except PeerError as error:
+        if error.reason.startswith("revocation-") and error.reason != "revocation-not-yours":
+            raise
         return Waiting(what=what, waiting_for=signer.display, why=error.text)
 
 

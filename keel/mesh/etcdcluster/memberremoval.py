@@ -11,7 +11,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import KeelError, Refused
+from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import revocation
@@ -231,7 +231,10 @@ def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting
         with store.locked(host):
             number = revocation.revoke(host, node, key, Reason.CESSATION)
         return f"etcd: CRL {number} revokes the certificates of {name}"
-    answer = revocation.ask_signer(host, node, key)
+    try:
+        answer = revocation.ask_signer(host, node, key)
+    except PeerError as error:
+        return f"etcd: the signer revoked nothing: {error.text}"
     if isinstance(answer, Waiting):
         return answer
     return f"etcd: the signer's CRL {answer} revokes the certificates of {name}"
