@@ -54,8 +54,8 @@ def credentials(
     chosen = [bool(owner), bool(out or bundle), bool(acknowledge), revoke]
     if sum(chosen) > 1:
         raise UsageError("choose one of --owner, --out, --acknowledge and --revoke")
-    if run is not None and not owner:
-        raise UsageError("--run goes with --owner")
+    if (run is not None and not owner) or (passphrase_file and not bundle):
+        raise UsageError("--run goes with --owner, and --passphrase-file with --bundle")
     if not any(chosen):
         return _list(host, name)
     if name is None:

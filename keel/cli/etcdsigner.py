@@ -37,13 +37,19 @@ def signer(
     writes its keys, encrypted. `move NODE`, on the signer, has that member sign instead. `replace
     --from PATH`, on another member, signs on with the same root when the signer is gone. Nothing
     restarts. Without --from it makes a new root."""
+    if act == "replace" and what:
+        raise UsageError(f"`replace` takes the signer's keys as `--from {what}`")
+    if source and act != "replace":
+        raise UsageError("--from goes with `replace`")
+    if passphrase_file and act != "export" and not source:
+        raise UsageError("--passphrase-file goes with `export` and with `replace --from`")
     if act in ("export", "move"):
         if not what:
             raise UsageError(f"`{act}` needs {'a member' if act == 'move' else 'a new file'}")
         if act == "move":
             return _move(host, what)
         return _export(host, Path(what).absolute(), passphrase_file)
-    if act == "replace" and source:
+    if source:
         return _replace(host, Path(source).absolute(), passphrase_file)
     if act == "replace":
         signerexport.begin_new_root(host, store.require(host))

@@ -487,6 +487,7 @@ def test_bad_options_are_refused_with_what_is_meant(world):
         "--revoke": "name the program",
         "patroni --owner postgres --revoke": "choose one of",
         "patroni --run true": "--run goes with --owner",
+        "patroni --revoke --passphrase-file words": "--passphrase-file with --bundle",
         "Patroni! --owner postgres": "a name has 1 to 63 of",
     }.items():
         status, _, err = typed(world, "b", f"mesh etcd credentials {line}")

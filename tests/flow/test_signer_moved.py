@@ -452,6 +452,9 @@ def test_what_is_missing_is_named(world, tmp_path):
     for line, expected in {
         "move": "`move` needs a member",
         "export": "`export` needs a new file",
+        "replace keys": "--from keys",
+        "replace --passphrase-file words": "--passphrase-file goes with",
+        "export keys --from other": "--from goes with `replace`",
         "export keys": "no terminal to ask for the passphrase",
         f"export keys --passphrase-file {tmp_path}/none": "No such file",
     }.items():
