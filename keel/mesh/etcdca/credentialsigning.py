@@ -37,10 +37,8 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
         authority = files.load_generation(host, record.programs) or authority
     generation = certs.generation_of(authority.certificate)
     ledger, now = files.load_ledger(host), host.clock.now()
-    try:
+    with verifygrants.rejected_as("credential-request", verifygrants.ASK_AGAIN):
         key = etcdpki.check_request(request).key
-    except PkiRejected as error:
-        raise Refused("credential-request", error.summary(), verifygrants.ASK_AGAIN) from error
     if live_grant(ledger, member.key) is None:
         why = f"{member.display} has no intermediate that counts"
         raise Refused("credential-not-granted", why, "run `keel mesh etcd tend` there")

@@ -18,7 +18,7 @@ from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdconf import localetcd, localetcdplan
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
-from keel.mesh.etcdmsg.verifygrants import SEE_STATUS
+from keel.mesh.etcdmsg.verifygrants import SEE_STATUS, open_request
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Authority, Serial
 from keel.mesh.etcdpki.crls import CRL_LIFE, Crl, Reason, Revoked, unite
@@ -28,7 +28,6 @@ from keel.mesh.etcdstate.signer import signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import Phase, claimed_members, open_at
-from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
 from keel.mesh.node import clockskew, store, units
 from keel.mesh.node.store import Node
@@ -153,10 +152,9 @@ def _known_crls(state: State) -> list[Crl]:
 
 
 def handle_revoke(request: Request) -> RevokeAnswer:
-    """Handle `revoke`. The envelope's signature is only for a signer of the last release: here the
-    authority is the removal in the roster."""
+    """Handle `revoke`. The authority is the removal in the roster, whoever signed the request."""
     host, body = request.host, request.body
-    asked = dsse.reopen(Revocation, body.revocation)
+    asked = open_request(Revocation, KIND_REVOCATION, body.revocation, request.node.mesh)
     with store.locked(host):
         signing.require_signer(host)
         node, merged = store.merge_locked(host, store.require(host), body.records)

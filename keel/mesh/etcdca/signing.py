@@ -4,10 +4,10 @@ from collections.abc import Container, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
 
-from keel.errors import BadSignature, BadValue, PkiRejected, Refused
+from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcdmsg import KIND_ENROLMENT, Enrolment, Grant, seal_by_root
-from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN, decode_envelope
+from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN, open_request, rejected_as
 from keel.mesh.etcdpki import Request, certs, check_request, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority, Generation
 from keel.mesh.etcdpki.ledger import Event, Ledger, granted_to, line_of, live_grant, owner_of
@@ -15,7 +15,7 @@ from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invitestate import claimed_members
-from keel.mesh.membership import dsse, records
+from keel.mesh.membership import records
 from keel.mesh.node import clockcheck, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -142,21 +142,8 @@ def check_enrolment(
     now: datetime,
 ) -> tuple[Enrolment, Request]:
     """`admitted` holds the members, and the joiners with an open claim."""
-    envelope = decode_envelope(KIND_ENROLMENT, raw)
-    signers = dsse.signers(envelope)
-    if len(signers) != 1:
-        raise Refused("enrolment-malformed", "one member signs an enrolment", ASK_AGAIN)
-    (key,) = signers
-    try:
-        enrolment = dsse.open_as(Enrolment, envelope, KIND_ENROLMENT, key)
-    except BadSignature as error:
-        raise Refused("enrolment-signature", error.summary(), ASK_AGAIN) from error
-    except BadValue as error:
-        raise Refused("enrolment-malformed", error.summary(), ASK_AGAIN) from error
-    if enrolment.ed25519 != key:
-        raise Refused("enrolment-signature", "the enrolment names another signer", ASK_AGAIN)
-    if enrolment.mesh != mesh:
-        raise Refused("enrolment-other-mesh", "the enrolment is for another mesh", ASK_AGAIN)
+    enrolment = open_request(Enrolment, KIND_ENROLMENT, raw, mesh)
+    key = enrolment.ed25519
     if key in removed:
         raise Refused(
             "enrolment-removed",
@@ -173,10 +160,8 @@ def check_enrolment(
         raise Refused(
             "enrolment-address", "the enrolment is for an address that is not its own", ASK_AGAIN
         )
-    try:
+    with rejected_as("enrolment-request", ASK_AGAIN):
         request = check_request(enrolment.csr)
-    except PkiRejected as error:
-        raise Refused("enrolment-request", error.summary(), ASK_AGAIN) from error
     if owner_of(ledger, request.key) not in (None, enrolment.address):
         raise Refused(
             "enrolment-key-reused",

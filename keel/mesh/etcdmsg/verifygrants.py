@@ -1,4 +1,4 @@
-"""Verifies the signer's grants, statements and cluster records, and revocations. Raises Refused."""
+"""Verifies what the signer sends, and the members' requests to it. Raises Refused."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -11,8 +11,8 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, PkiRejected, Refused
-from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant, Revocation
-from keel.mesh.etcdmsg.signedrecords import KIND_REVOCATION
+from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant
+from keel.mesh.etcdmsg.signedrecords import Enrolment, Revocation
 from keel.mesh.etcdpki import bundle, certs, chain, crls
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
@@ -23,9 +23,7 @@ from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import Fingerprint, MeshId
 
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
-
-
-PREFIXES = {KIND_CLUSTER: "record"}  # the rules of every other kind begin with its own name
+M = TypeVar("M", bound=Enrolment | Revocation)
 
 ASK_SIGNER = "nothing is changed; let the signer send it again: `keel mesh etcd tend` there"
 ASK_AGAIN = "nothing is changed; run `keel mesh etcd tend` on its sender, with the same keel"
@@ -61,7 +59,7 @@ def check_grant(
         raise Refused("grant-other-mesh", "the grant is for another mesh", ASK_SIGNER)
     if grant.address != address:
         raise Refused("grant-not-for-me", "the grant is another member's", ASK_SIGNER)
-    with _rejected_as("grant-roots"):
+    with rejected_as("grant-roots"):
         roots = bundle.from_der(grant.roots)
     offered = bundle.fingerprints(roots)
     vouched_for = trusted and (not pinned or offered & pinned)
@@ -71,11 +69,11 @@ def check_grant(
             "the grant brings a root that neither the invite nor a trust root vouches for",
             "get a new invite from the signer, or `keel mesh trust add --root` its node here",
         )
-    with _rejected_as("grant-chain"):
+    with rejected_as("grant-chain"):
         intermediate = certs.parse_certificate(grant.intermediate)
         root = chain.issuer_of(intermediate, roots)
         chain.check_grant(intermediate, root, mesh=mesh, address=address, key=key, now=now)
-    with _rejected_as("grant-crl"):
+    with rejected_as("grant-crl"):
         crl = crls.read_crl(grant.crl, roots)
     if crl.revokes(intermediate):
         raise Refused(
@@ -132,36 +130,38 @@ def check_record(
     _check_cluster_id(record, cluster)
     if address not in record.members:
         raise Refused("record-not-for-me", "the cluster record does not name this node", SEE_STATUS)
-    again = dsse.record_hash(decode_envelope(KIND_CLUSTER, raw)) == cluster.record
+    again = dsse.record_hash(_decode(KIND_CLUSTER, raw)) == cluster.record
     if not again:
         _check_dates(record, now)
         _check_stage(record, cluster, change_pending)
     return CheckedRecord(record=record, statement=statement, again=again)
 
 
-def check_revocation(raw: bytes, mesh: MeshId) -> None:
-    """Verify that the member it names signed this request for this mesh."""
-    envelope = decode_envelope(KIND_REVOCATION, raw)
+def open_request(cls: type[M], kind: str, raw: bytes, mesh: MeshId) -> M:
+    """Verify that the member it names as its author signed this request for this mesh."""
+    envelope = _decode(kind, raw)
+    signers = dsse.signers(envelope)
+    if len(signers) != 1:
+        raise _refusal(kind, "malformed", f"one member signs a message of {kind}")
     try:
-        (key,) = dsse.signers(envelope)
-        body = dsse.open_as(Revocation, envelope, KIND_REVOCATION, key)
-    except (BadValue, ValueError) as error:
-        raise _malformed(KIND_REVOCATION, "not a revocation that one member signed") from error
-    except BadSignature:
-        body = None
-    if body is None or body.by != key:
-        raise Refused("revocation-signature", "its author did not sign the revocation", ASK_AGAIN)
+        body = dsse.open_as(cls, envelope, kind, signers[0])
+    except (BadSignature, BadValue) as error:
+        fault = "signature" if isinstance(error, BadSignature) else "malformed"
+        raise _refusal(kind, fault, error.summary()) from error
+    if (body.by if isinstance(body, Revocation) else body.ed25519) != signers[0]:
+        raise _refusal(kind, "signature", f"the {kind} names another signer")
     if body.mesh != mesh:
-        raise Refused("revocation-other-mesh", "the revocation is for another mesh", ASK_AGAIN)
+        raise _refusal(kind, "other-mesh", f"the {kind} is for another mesh")
+    return body
 
 
-def decode_envelope(kind: str, raw: bytes) -> dsse.Envelope:
+def _decode(kind: str, raw: bytes) -> dsse.Envelope:
     try:
         envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
     except BadValue as error:
-        raise _malformed(kind, error.summary()) from error
+        raise _refusal(kind, "malformed", error.summary()) from error
     if dsse.kind_of(envelope) != kind:
-        raise _malformed(kind, f"not a message of {kind}")
+        raise _refusal(kind, "malformed", f"not a message of {kind}")
     return envelope
 
 
@@ -230,30 +230,29 @@ def _check_stage(record: ClusterRecord, cluster: Cluster, change_pending: bool) 
 
 
 @contextmanager
-def _rejected_as(rule: str) -> Iterator[None]:
+def rejected_as(rule: str, remedy: str = ASK_SIGNER) -> Iterator[None]:
     try:
         yield
     except PkiRejected as error:
-        raise Refused(rule, error.summary(), ASK_SIGNER) from error
+        raise Refused(rule, error.summary(), remedy) from error
 
 
 def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.Certificate]) -> T:
-    envelope = decode_envelope(kind, raw)
+    envelope = _decode(kind, raw)
     root = next((root for root in roots if is_signed_by(envelope, root)), None)
     if root is None:
-        raise Refused(
-            f"{PREFIXES.get(kind, kind)}-signature",
+        raise _refusal(
+            kind,
+            "signature",
             f"no root that this node trusts signed the message of {kind}",
             "compare the root's fingerprint in `keel mesh etcd status` here and at the signer",
         )
     try:
         body = codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
     except BadValue as error:
-        raise _malformed(kind, error.summary()) from error
+        raise _refusal(kind, "malformed", error.summary()) from error
     if body.mesh != certs.mesh_of(root):
-        raise Refused(
-            f"{PREFIXES.get(kind, kind)}-other-mesh", "it is signed for another mesh", SEE_STATUS
-        )
+        raise _refusal(kind, "other-mesh", "it is signed for another mesh", SEE_STATUS)
     signed_by = Generation(number=certs.generation_of(root), root=certs.fingerprint(root))
     match body:
         case SignerRecord() if signed_by not in body.generations:
@@ -263,5 +262,5 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
     return body
 
 
-def _malformed(kind: str, why: str) -> Refused:
-    return Refused(f"{PREFIXES.get(kind, kind)}-malformed", why, ASK_AGAIN)
+def _refusal(kind: str, fault: str, text: str, remedy: str = ASK_AGAIN) -> Refused:
+    return Refused(f"{'record' if kind == KIND_CLUSTER else kind}-{fault}", text, remedy)

@@ -27,7 +27,7 @@ from keel.mesh.etcdcluster import (
 )
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import measure
-from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived, verifygrants
+from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer
 from keel.mesh.etcdmsg.credentialmessages import RevokeCredential, SignCredential
 from keel.mesh.etcdpki import certs
@@ -62,7 +62,7 @@ def kinds() -> Mapping[str, Handler]:
         credentialmessages.LIST: Handler(Ask, _credentials),
         credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
         ROTATION: Handler(Ask, member.answer),
-        revocation.REVOKE: Handler(etcdmsg.Revoke, _revoke, STARTS_PASS),
+        revocation.REVOKE: Handler(etcdmsg.Revoke, revocation.handle_revoke, STARTS_PASS),
         formmessages.RESERVE: Handler(formmessages.Reserve, _reserve),
         formmessages.ENROLMENT: Handler(Ask, _enrolment),
         formmessages.ENROLLED: Handler(etcdmsg.TakeGrant, _store_form_grant, STARTS_PASS),
@@ -143,11 +143,6 @@ def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
     """Promise never to start a formation whose leader this node never saw."""
     statement = savereceived.give_up(request.host, request.node, request.body.formation)
     return etcdmsg.GiveUpAnswer(statement=statement)
-
-
-def _revoke(request: Request) -> etcdmsg.RevokeAnswer:
-    verifygrants.check_revocation(request.body.revocation, request.node.mesh)
-    return revocation.handle_revoke(request)
 
 
 def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
