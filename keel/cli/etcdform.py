@@ -11,7 +11,7 @@ from keel.mesh.etcdform import form as form_flow, preflight
 from keel.mesh.node import store
 from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
-from keel.recordtypes import fields_of
+from keel.recordtypes import fields_of, replace
 
 
 @changes(
@@ -35,11 +35,8 @@ def form(
     if replace_learner is not None and without:
         raise UsageError("--replace-learner takes no --without")
     if replace_learner is not None:
-        change = addlearners.replace_learner(
-            host, store.require(host), replace_learner, dry_run=dry_run
-        )
-        if isinstance(change, Plan):
-            return render.plan_report(change)
+        acting = replace(host, dry_run=dry_run)
+        change = addlearners.replace_learner(acting, store.require(host), replace_learner)
         return report("keel.form/1", change, changed=[change])
     if dry_run:
         return _preview(form_flow.preview(host, without=without))
@@ -91,10 +88,7 @@ def reset(
     if only_snapshot and dead:
         raise UsageError("--only-snapshot asks nobody else")
     if only_snapshot:
-        saved = reset_flow.save_only(host, dry_run=dry_run)
-        if isinstance(saved, Plan):
-            return render.plan_report(saved)
-        file, note = saved
+        file, note = reset_flow.save_only(replace(host, dry_run=dry_run))
         return report("keel.snapshot/1", str(file), path=str(file), keys=note.keys)
     node = store.require(host)
     if dry_run:

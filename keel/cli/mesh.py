@@ -113,11 +113,9 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
 
 
 @changes("keel mesh up")
-def up(host: Host, *, dry_run: bool) -> Report:
+def up(host: Host) -> Report:
     """Raises the interface with its live members, open claims and invites. keel-mesh.service does
     it at boot."""
-    if dry_run:
-        return render.plan_report(networkchange.plan_mesh_up(host, specfile.read_or_recover(host)))
     damage.run_with_repair(
         host, lambda: networkchange.mesh_up(host, specfile.read_or_recover(host))
     )

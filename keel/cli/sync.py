@@ -1,6 +1,5 @@
 """`keel mesh sync`."""
 
-from keel.cli import render
 from keel.cli.commandtypes import Report, changes, report
 from keel.mesh.node.specfile import read_or_recover
 from keel.mesh.reconcile import damage, sync as sync_flow
@@ -10,11 +9,9 @@ from keel.recordtypes import fields_of
 
 
 @changes("keel mesh sync")
-def sync(host: Host, *, dry_run: bool) -> Report:
+def sync(host: Host) -> Report:
     """Exchanges records with every member, ends what has expired, and puts the interface's peers
     right. keel-mesh-sync.timer does it every minute."""
-    if dry_run:
-        return render.plan_report(sync_flow.plan(host, read_or_recover(host)))
     outcome = damage.run_with_repair(host, lambda: sync_flow.sync(host, read_or_recover(host)))
     value = outcome.value
     notes = (*outcome.missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()

@@ -80,7 +80,10 @@ def _execute(call: parser.Invocation, host: Host) -> Iterable[Report]:
 
     if not command.previews and options.pop("dry_run", False) and not command.read_only(options):
         return [render.plan_report(plan_command(host, lambda dry: list(reports(dry))))]
-    return reports(host)
+    try:
+        return reports(host)
+    except Planned as stop:  # a command that has a preview of its own for other options
+        return [render.plan_report(stop.plan)]
 
 
 def plan_command(host: Host, command: Callable[[Host], object]) -> Plan:

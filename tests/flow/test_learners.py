@@ -29,6 +29,7 @@ from tests.flow.growing import (
     waits,
     waits_for_nothing,
 )
+from tests.flow.test_remove_cli import typed
 from tests.records import replace
 
 pytestmark = pytest.mark.lives
@@ -211,8 +212,8 @@ def test_only_a_silent_learner_that_keeps_another_waiting_is_taken_out_by_hand(w
     assert refused(world, "d") == "replace-learner-nobody-waits"
     world.join("e", world.invite("a"))
     world.timers(*"abce")
-    shown = etcdform.form.run(world.host("a"), replace_learner="d", dry_run=True)
-    assert shown.text.splitlines()[1] == "add-learner e: it is next in line; by the tend"
+    shown = typed(world, "a", "mesh etcd form --replace-learner d --dry-run")[1]
+    assert shown.splitlines()[1] == "add-learner e: it is next in line; by the tend"
     assert learners(world) == ["d"]
     world.etcd.lost_requests["remove"] = 1
     did = etcdform.form.run(world.host("a"), replace_learner="d", dry_run=False)

@@ -33,6 +33,7 @@ from tests.fakes.etcd import UNIT
 from tests.fakes.raftlog import ENTRY, file_of, message
 from tests.flow.growing import three_voters
 from tests.flow.stories_reset import die, led, two_left
+from tests.flow.test_remove_cli import typed
 from tests.flow.test_replace import refused
 from tests.flow.test_rotation import age
 from tests.raises import raises
@@ -187,8 +188,8 @@ def test_without_the_signer_all_is_saved_for_a_new_mesh(world):
     assert refused(lambda: reset(world, "a", "c", at="b")) == "reset-no-signer"
     node, held = world.net.nodes["b"], cluster(world, "b").data
     assert node.units.unit(UNIT).active
-    plan = etcdform.reset.run(node.host, only_snapshot=True, dry_run=True)
-    assert [line.split()[0] for line in plan.text.splitlines()] == ["stop-etcd", "take-snapshot"]
+    plan = typed(world, "b", "mesh etcd reset --only-snapshot --dry-run")[1]
+    assert [line.split()[0] for line in plan.splitlines()] == ["stop-etcd", "take-snapshot"]
     saved = etcdform.reset.run(node.host, only_snapshot=True, dry_run=False)
     with node.host.open_snapshot(Path(saved.text)) as etcd:
         assert etcd.count_keys().count == len(held) == 1

@@ -225,19 +225,19 @@ def test_a_node_whose_leave_was_cut_off_is_asked_for_the_name_it_had(world):
 
 def test_a_sync_says_whom_it_reached_by_name(world):
     world.mesh("a", mode="cloud")
-    alone = cli_sync.sync.run(world.host("a"), dry_run=False).text
+    alone = cli_sync.sync.run(world.host("a")).text
     assert alone == "there is no other member to be asked; 0 new records"
     for name in "bcde":
         world.admit(name, mode="cloud")
-    assert cli_sync.sync.run(world.host("a"), dry_run=False).text.startswith("reached b, c, d, e; ")
+    assert cli_sync.sync.run(world.host("a")).text.startswith("reached b, c, d, e; ")
     world.net.nodes["e"].power_off()
     world.net.nodes["b"].power_off()
-    report = cli_sync.sync.run(world.host("a"), dry_run=False)
+    report = cli_sync.sync.run(world.host("a"))
     assert report.text.startswith("reached c, d; ")
     assert [line.partition(":")[0] for line in report.notes[:2]] == ["b", "e"]
     for name in "cd":
         world.net.nodes[name].power_off()
-    report = cli_sync.sync.run(world.host("a"), dry_run=False)
+    report = cli_sync.sync.run(world.host("a"))
     assert report.text.startswith("reached nobody; ")
 
 

@@ -221,7 +221,7 @@ def _readd(
     return snapshot.etcd.members if is_fresh else _add(host, asker.address, asker.display, snapshot)
 
 
-def replace_learner(host: Host, node: Node, name: str, *, dry_run: bool = False) -> str | Plan:
+def replace_learner(host: Host, node: Node, name: str) -> str:
     """`keel mesh etcd form --replace-learner`: take out a silent learner that blocks the queue."""
     removed.refuse_removed(host, node)
     signing.require_authority(host)
@@ -245,11 +245,10 @@ def replace_learner(host: Host, node: Node, name: str, *, dry_run: bool = False)
             f"nobody waits for the place of {name}",
             "leave it: a learner that is off costs nothing",
         )
-    if dry_run:
-        return Plan.of(
-            (True, "remove-member", name, "it is silent, and others wait"),
-            (True, "add-learner", snapshot.view.line[0].name, "it is next in line; by the tend"),
-        )
+    host.begin(
+        (True, "remove-member", name, "it is silent, and others wait"),
+        (True, "add-learner", snapshot.view.line[0].name, "it is next in line; by the tend"),
+    )
     result = _take_out(host, learner, snapshot)
     if isinstance(result, Waiting):
         return result.text

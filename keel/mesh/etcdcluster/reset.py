@@ -182,7 +182,7 @@ def resume(state: State) -> StepResult:
     return done("the cluster was reset to this member")
 
 
-def save_only(host: Host, *, dry_run: bool = False) -> tuple[Path, SnapshotNote] | Plan:
+def save_only(host: Host) -> tuple[Path, SnapshotNote]:
     """Save all of this member's log as a snapshot, and leave etcd as it was."""
     if localstatus.sees_leader(host):
         raise Refused(
@@ -190,8 +190,7 @@ def save_only(host: Host, *, dry_run: bool = False) -> tuple[Path, SnapshotNote]
             "etcd has a leader: the cluster lives",
             "`keel mesh etcd backup now` takes a snapshot of it",
         )
-    if dry_run:
-        return SAVE
+    host.begin(SAVE)
     with store.between_passes(host):
         was_active = _stop(host)
         try:

@@ -15,24 +15,17 @@ from keel.spec.model import Spec
 def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
     """Make the pending change permanent. The value is None for a change of settings."""
     pending = commitconfirm.require_pending(host)
-    host.begin(plan_confirm(host, pending))
-    change = pending.change
-    if isinstance(change, pendingchange.PeerRemoval):
-        done = remove.carry_out(host, spec, pending, change)
-        return Done(value=done.value, changed=done.changed)
-    with commitconfirm.committing(host, spec, pending):
-        netsettings.save(host, change.after)
-    names = pendingchange.differences(change.before, change.after)
-    return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
-
-
-def plan_confirm(host: Host, pending: pendingchange.PendingChange) -> Plan:
     change, what = pending.change, pendingchange.describe(pending)
     confirms = (pending.stage != "confirmed", "confirm", what, "no timer undoes it any more")
     if isinstance(change, pendingchange.PeerRemoval):
-        return Plan.of(confirms, remove.plan_confirmed(host, change))
-    names = ", ".join(pendingchange.differences(change.before, change.after))
-    return Plan.of(confirms, (True, "keep-settings", names, "they hold from here on"))
+        host.begin(confirms, remove.plan_confirmed(host, change))
+        done = remove.carry_out(host, spec, pending, change)
+        return Done(value=done.value, changed=done.changed)
+    names = pendingchange.differences(change.before, change.after)
+    host.begin(confirms, (True, "keep-settings", ", ".join(names), "they hold from here on"))
+    with commitconfirm.committing(host, spec, pending):
+        netsettings.save(host, change.after)
+    return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
 
 
 def mesh_up(host: Host, spec: Spec) -> None:
@@ -40,6 +33,8 @@ def mesh_up(host: Host, spec: Spec) -> None:
     undone = commitconfirm.undo_abandoned(host, spec)
     if undone is not None:
         host.console.say(f"{undone} was undone")
+    if host.dry_run:
+        host.begin(_plan_mesh_up(host, spec))
     with store.locked(host):
         if host.wireguard.show(spec.network.wireguard.interface) is None:
             catchup.mark_behind(host)
@@ -48,11 +43,7 @@ def mesh_up(host: Host, spec: Spec) -> None:
             lastpass.note_tend(host)  # a container's monotonic clock does not start at zero
 
 
-def plan_mesh_up(host: Host, spec: Spec) -> Plan:
-    """If a change has to be undone, that is the whole plan: its file may be unreadable."""
-    undone = commitconfirm.plan_undo_abandoned(host)
-    if undone:
-        return undone
+def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
     node = store.require(host)
     was_down = host.wireguard.show(spec.network.wireguard.interface) is None
     signs = not was_down and bool(selfrecord.due(host, netsettings.in_force(host, spec), node))

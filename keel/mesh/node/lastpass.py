@@ -41,7 +41,7 @@ def age(host: Host, path: Path) -> float:
 
 
 def note_failed_sync(host: Host, error: KeelError) -> None:
-    if not isinstance(error, LockHeld):  # another command at work is no failure
+    if not (host.dry_run or isinstance(error, LockHeld)):  # another command at work is no failure
         text = f"{error.summary()}\n{error.remedy()}"
         store.save_hint(host, host.paths.sync_failed, text.encode())
 

@@ -66,6 +66,8 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
 
         networkchange.confirm(host, spec)
     spec = netsettings.in_force(host, spec)
+    if host.dry_run:
+        host.begin(_plan(host, spec))
     node = _reconcile_local(host, spec)
     if selfrecord.is_capable(host, spec):
         alertwatch.report_silent_tend(host)
@@ -90,15 +92,9 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     return synced, tuple(errors[name].summary() for name in sorted(errors))
 
 
-def plan(host: Host, spec: Spec) -> Plan:
-    """What a pass would do before any member answers. A change to be ended is shown alone."""
-    if undo := commitconfirm.plan_undo_abandoned(host):
-        return undo
-    if commitconfirm.stage_of(host) == "confirmed":
-        from keel.mesh.lifecycle import networkchange  # seldom needed, and loads much
-
-        return networkchange.plan_confirm(host, commitconfirm.require_pending(host))
-    node, spec = store.require(host), netsettings.in_force(host, spec)
+def _plan(host: Host, spec: Spec) -> Plan:
+    """What a pass would do before any member answers."""
+    node = store.require(host)
     expired, ended = inviter.due_to_end(host, node, stored := load_invites(host))
     invites = tuple(invite for invite in stored if invite not in ended)
     names = list_names(others(node))

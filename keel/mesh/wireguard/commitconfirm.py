@@ -167,17 +167,16 @@ def _plan_undo(host: Host) -> Plan:
     return Plan.of((bool(what), "undo-change", what, "all as it was before"))
 
 
-def plan_undo_abandoned(host: Host) -> Plan:
-    if not _is_abandoned(host):
-        return Plan()
-    why = "interface, peers and firewall by the state below it"
-    return Plan.of(_plan_undo(host), (True, "raise", "interface", why))
-
-
 def undo_abandoned(host: Host, spec: Spec) -> str | None:
-    """Undo a change that has lost its timer, and return its description."""
+    """Undo a change that has lost its timer, and return its description. That is the whole plan of
+    a dry run: its file may be unreadable."""
     with store.locked(host):
-        return _undo(host, spec) if _is_abandoned(host) else None
+        stage = stage_of(host)
+        if stage == "undoing" or (stage == "armed" and not host.units.scheduled(UNDO_UNIT)):
+            why = "interface, peers and firewall by the state below it"
+            host.begin(_plan_undo(host), (True, "raise", "interface", why))
+            return _undo(host, spec)
+    return None
 
 
 def apply_state(host: Host, spec: Spec) -> Node:
@@ -232,8 +231,3 @@ def stage_of(host: Host) -> str | None:
         return None
     pending = store.load_hint(host, PendingChange, host.paths.pending_change)
     return (pending and pending.stage) or "armed"
-
-
-def _is_abandoned(host: Host) -> bool:
-    stage = stage_of(host)
-    return stage == "undoing" or (stage == "armed" and not host.units.scheduled(UNDO_UNIT))
