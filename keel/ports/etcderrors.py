@@ -14,7 +14,6 @@ from keel.errors import EtcdError
 class GrpcCode(IntEnum):
     UNKNOWN = 2
     DEADLINE = 4
-    NOT_FOUND = 5
     EXHAUSTED = 8
     PRECONDITION = 9
     OUT_OF_RANGE = 11
@@ -26,20 +25,14 @@ class GrpcCode(IntEnum):
 class Cause(StrEnum):
     """Why a call failed, as far as a flow has to know."""
 
-    NO_ANSWER = "no-answer"
-    """Nobody listens, TLS was refused, or time ran out: it may or may not have been done."""
-    NO_LEADER = "no-leader"
     UNHEALTHY = "unhealthy"  # a voter is not connected; etcd 3.5.16 then refuses every MemberAdd
     TOO_MANY_LEARNERS = "too-many-learners"
     NOT_IN_SYNC = "not-in-sync"
-    NOT_A_LEARNER = "not-a-learner"  # promoted already, or never one: the list tells which
     ALREADY_THERE = "already-there"
-    GONE = "gone"
     COMPACTED = "compacted"
-    LEARNER_CANNOT = "learner-cannot"  # a learner does not serve this call
     BARRED = "barred"
     """Somebody enabled etcd's user authentication, and keel's certificate names no user."""
-    OTHER = "other"
+    OTHER = "other"  # a change may commit all the same: list before trying again
 
 
 class Alarm(StrEnum):
@@ -65,7 +58,6 @@ def corrupt_members(errors: Iterable[str]) -> frozenset[int]:
 
 
 def cause_of(error: EtcdError) -> Cause:
-    """The cause; a change whose cause is NO_ANSWER may still commit: list before trying again."""
     for code, text, cause in _TABLE:
         if error.grpc_code == code and text in error.message:
             return cause
@@ -73,19 +65,13 @@ def cause_of(error: EtcdError) -> Cause:
 
 
 _TABLE = (
-    (GrpcCode.UNAVAILABLE, "no leader", Cause.NO_LEADER),
     (GrpcCode.UNAVAILABLE, "unhealthy cluster", Cause.UNHEALTHY),
-    (GrpcCode.UNAVAILABLE, "rpc not supported for learner", Cause.LEARNER_CANNOT),
-    (GrpcCode.UNAVAILABLE, "", Cause.NO_ANSWER),
-    (GrpcCode.DEADLINE, "", Cause.NO_ANSWER),
     (GrpcCode.PRECONDITION, "too many learner members", Cause.TOO_MANY_LEARNERS),
     (GrpcCode.PRECONDITION, "in sync with leader", Cause.NOT_IN_SYNC),
-    (GrpcCode.PRECONDITION, "can only promote a learner member", Cause.NOT_A_LEARNER),
     (GrpcCode.PRECONDITION, "Peer URLs already exists", Cause.ALREADY_THERE),
     (GrpcCode.PRECONDITION, "member ID already exist", Cause.ALREADY_THERE),
     (GrpcCode.PRECONDITION, "lease already exists", Cause.ALREADY_THERE),
     (GrpcCode.PRECONDITION, "not enough started members", Cause.UNHEALTHY),
-    (GrpcCode.NOT_FOUND, "member not found", Cause.GONE),
     (GrpcCode.UNKNOWN, "CommonName of client sending a request", Cause.BARRED),
     (GrpcCode.OUT_OF_RANGE, "required revision has been compacted", Cause.COMPACTED),
 )

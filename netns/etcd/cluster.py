@@ -30,7 +30,7 @@ from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.crls import Revoked, new_crl
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import EtcdMember
-from keel.ports.etcderrors import Cause, cause_of
+from keel.ports.etcderrors import GrpcCode
 from keel.ports.etcdids import cluster_token
 from keel.system.clock import SystemClock
 from keel.types import LOCALHOST, FormationId
@@ -50,6 +50,14 @@ PREFIX = "fd0a:1b2c:3d4e::"
 HUB = IPv6Address(f"{PREFIX}ffff")
 NOW = datetime.now(tz=UTC).replace(microsecond=0) - timedelta(minutes=1)
 """The one real clock here: the binary's own can't be set."""
+
+
+def unanswered(error: EtcdError) -> bool:
+    """Nobody listens, TLS was refused, or time ran out."""
+    answers = ("no leader", "unhealthy cluster", "rpc not supported for learner")
+    if error.grpc_code == GrpcCode.UNAVAILABLE:
+        return not any(text in error.message for text in answers)
+    return error.grpc_code == GrpcCode.DEADLINE
 
 
 def address(name: str) -> IPv6Address:
@@ -162,7 +170,7 @@ class Patient(GatewayClient):
             try:
                 return ask()
             except EtcdError as error:
-                if cause_of(error) not in (Cause.NO_ANSWER, Cause.NO_LEADER):
+                if not (unanswered(error) or "no leader" in error.message):
                     raise
                 time.sleep(1)
         return ask()

@@ -44,6 +44,7 @@ from netns.etcd.cluster import (
     from_inside,
     install,
     run,
+    unanswered,
     until,
 )
 from netns.process import SHORT_PATIENCE_SECONDS
@@ -52,10 +53,14 @@ from tests.etcdpki import make as pki
 ABC = [address(name) for name in "abc"]
 
 
-def cause(act: Callable[[], object]) -> Cause:
+def error_of(act: Callable[[], object]) -> EtcdError:
     with pytest.raises(EtcdError) as caught:
         act()
-    return cause_of(caught.value)
+    return caught.value
+
+
+def cause(act: Callable[[], object]) -> Cause:
+    return cause_of(error_of(act))
 
 
 def test_every_variable_is_one_that_this_etcd_knows() -> None:
@@ -107,7 +112,7 @@ def test_the_peer_port_tells_of_a_leader_before_the_client_port_serves(
     network.members["a"].start("abc")
     ask = network.client("a", of="b")
     until(lambda: not from_inside(network.members["b"], ask.had_leader))
-    assert cause(lambda: ask.status(timeout_seconds=2)) is Cause.NO_ANSWER
+    assert unanswered(error_of(lambda: ask.status(timeout_seconds=2)))
     network.members["c"].start("abc")
     until(lambda: from_inside(network.members["b"], ask.had_leader))
 
@@ -205,13 +210,15 @@ def test_a_learner_is_added_refused_promoted_and_removed(cluster: Network) -> No
     assert cause(lambda: client.promote(added.id)) is Cause.NOT_IN_SYNC
     d.start("abcd", RecordState.EXISTING)
     until(lambda: cluster.client("d").status().learner)
-    assert cause(lambda: cluster.client("d").members()) is Cause.LEARNER_CANNOT
+    assert (
+        "rpc not supported for learner" in error_of(lambda: cluster.client("d").members()).message
+    )
 
     def promoted() -> bool:
         try:
             client.promote(added.id)
         except EtcdError as error:
-            return cause_of(error) is Cause.NOT_A_LEARNER
+            return "can only promote" in error.message and cause_of(error) is not Cause.NOT_IN_SYNC
         return True
 
     until(promoted)
@@ -222,7 +229,7 @@ def test_a_learner_is_added_refused_promoted_and_removed(cluster: Network) -> No
         return True
 
     until(removed)
-    assert cause(lambda: client.remove(added.id)) is Cause.GONE
+    assert "member not found" in error_of(lambda: client.remove(added.id)).message
 
 
 def test_without_a_quorum_nothing_is_read_or_written_and_it_says_so(cluster: Network) -> None:
@@ -231,8 +238,8 @@ def test_without_a_quorum_nothing_is_read_or_written_and_it_says_so(cluster: Net
     client = cluster.client("a")
     until(lambda: client.status().leader == 0)
     assert "etcdserver: no leader" in client.status().errors
-    assert cause(lambda: client.get(b"k", timeout_seconds=4)) is Cause.NO_ANSWER
-    assert cause(lambda: client.remove(1, timeout_seconds=4)) is Cause.NO_ANSWER
+    assert unanswered(error_of(lambda: client.get(b"k", timeout_seconds=4)))
+    assert unanswered(error_of(lambda: client.remove(1, timeout_seconds=4)))
 
 
 # who is refused
@@ -252,7 +259,7 @@ def test_no_certificate_another_root_and_tls_1_2_are_refused(
 ) -> None:
     stranger = pki.root(generation=2, now=NOW)
     foreign = with_files(cluster, credential("a", stranger, kind="client"), tmp_path)
-    assert cause(foreign.status) is Cause.NO_ANSWER
+    assert unanswered(error_of(foreign.status))
     trust = cluster.members["a"].files.trust
     for settings in ({}, {"maximum_version": ssl.TLSVersion.TLSv1_2}):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -286,9 +293,9 @@ def test_the_peer_port_is_shut_to_keel_s_client_leaf_and_to_another_member_s_add
     good = GatewayClient(address("b"), a.files, SystemClock())
     assert from_inside(a, good.had_leader)
     no_address = GatewayClient(address("b"), replace(a.files, member=a.files.client), SystemClock())
-    assert cause(lambda: from_inside(a, no_address.had_leader)) is Cause.NO_ANSWER
+    assert unanswered(error_of(lambda: from_inside(a, no_address.had_leader)))
     another = with_files(cluster, credential("c", cluster.root, kind="member"), tmp_path)
-    assert cause(lambda: from_inside(a, another.had_leader)) is Cause.NO_ANSWER
+    assert unanswered(error_of(lambda: from_inside(a, another.had_leader)))
 
 
 def test_a_revoked_intermediate_is_refused_at_once(cluster: Network) -> None:
@@ -297,7 +304,7 @@ def test_a_revoked_intermediate_is_refused_at_once(cluster: Network) -> None:
     client = cluster.client("b", of="a")
     until(lambda: client.status().leader)
     install(cluster.members["b"], cluster.root, revoked, number=2)
-    assert cause(client.status) is Cause.NO_ANSWER
+    assert unanswered(error_of(client.status))
     until(lambda: cluster.client("c", of="a").status().leader)
 
 
@@ -306,10 +313,10 @@ def test_a_program_reads_and_writes_and_is_no_member(cluster: Network, tmp_path:
     program = with_files(cluster, made, tmp_path)
     program.put(b"by", b"a program")
     assert program.get(b"by") == b"a program"
-    assert cause(lambda: from_inside(a, program.had_leader)) is Cause.NO_ANSWER
+    assert unanswered(error_of(lambda: from_inside(a, program.had_leader)))
     revoked = Revoked(serial=serial_of(made.leaf), reason=Reason.CESSATION, at=NOW)
     install(cluster.members["b"], cluster.root, revoked, number=2)
-    assert cause(program.status) is Cause.NO_ANSWER
+    assert unanswered(error_of(program.status))
 
 
 def test_users_that_somebody_enabled_bar_keel_until_its_line_is_typed(cluster: Network) -> None:

@@ -24,7 +24,7 @@ from keel.mesh.etcdpki.crls import Reason, Revoked, new_crl, read_crl
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.outcome import Waiting
 from keel.ports import Host
-from keel.ports.etcderrors import Cause, GrpcCode, cause_of
+from keel.ports.etcderrors import GrpcCode
 from keel.ports.etcdids import member_id
 from keel.system.clock import SystemClock
 from keel.types import LOCALHOST, EtcdMemberId
@@ -37,6 +37,7 @@ from netns.etcd.cluster import (
     credential,
     install,
     panics,
+    unanswered,
     until,
 )
 from netns.process import SHORT_PATIENCE_SECONDS
@@ -94,7 +95,7 @@ def refused(act: Callable[[], object]) -> bool:
     try:
         act()
     except EtcdError as error:
-        return cause_of(error) is Cause.NO_ANSWER
+        return unanswered(error)
     return False
 
 

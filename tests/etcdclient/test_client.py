@@ -321,9 +321,7 @@ def test_alarms_are_told_from_other_errors(said, alarm):
     ("status", "body", "cause"),
     [
         (503, '{"code":14, "message":"etcdserver: unhealthy cluster"}', Cause.UNHEALTHY),
-        (503, '{"code":14, "message":"etcdserver: no leader"}', Cause.NO_LEADER),
-        (503, '{"code":14, "message":"etcdserver: request timed out"}', Cause.NO_ANSWER),
-        (504, '{"code":4, "message":"context deadline exceeded"}', Cause.NO_ANSWER),
+        (503, '{"code":14, "message":"etcdserver: request timed out"}', Cause.OTHER),
         (
             400,
             '{"code":9, "message":"etcdserver: too many learner members in cluster"}',
@@ -335,19 +333,9 @@ def test_alarms_are_told_from_other_errors(said, alarm):
             ' which is in sync with leader"}',
             Cause.NOT_IN_SYNC,
         ),
-        (
-            400,
-            '{"code":9, "message":"etcdserver: can only promote a learner member"}',
-            Cause.NOT_A_LEARNER,
-        ),
+        (400, '{"code":9, "message":"etcdserver: can only promote a learner member"}', Cause.OTHER),
         (400, '{"code":9, "message":"etcdserver: Peer URLs already exists"}', Cause.ALREADY_THERE),
         (400, '{"code":9, "message":"etcdserver: member ID already exist"}', Cause.ALREADY_THERE),
-        (404, '{"code":5, "message":"etcdserver: member not found"}', Cause.GONE),
-        (
-            503,
-            '{"code":14,"message":"etcdserver: rpc not supported for learner"}',
-            Cause.LEARNER_CANNOT,
-        ),
         (429, '{"error":"x","code":8,"message":"mvcc: database space exceeded"}', Cause.OTHER),
         (500, '{"error":{"grpc_code":13,"message":"boom"}}', Cause.OTHER),
         (400, "CommonName of client sending a request will be ignored", Cause.BARRED),
@@ -355,8 +343,8 @@ def test_alarms_are_told_from_other_errors(said, alarm):
         (500, "[]", Cause.OTHER),
     ],
     ids=[
-        "unhealthy", "no leader", "timed out", "deadline", "learners", "not in sync",
-        "no learner", "URL exists", "ID exists", "gone", "a learner", "full, upstream's form",
+        "unhealthy", "timed out", "learners", "not in sync",
+        "no learner", "URL exists", "ID exists", "full, upstream's form",
         "a stream's form", "plain text", "odd types", "no object",
     ],
 )  # fmt: skip
@@ -425,7 +413,6 @@ def test_nobody_there_is_no_answer(tmp_path):
     )
     assert error_of(client.status).grpc_code == GrpcCode.UNAVAILABLE
     assert error_of(client.served).grpc_code == GrpcCode.UNAVAILABLE
-    assert cause_of(error_of(client.status)) is Cause.NO_ANSWER
 
 
 class Hurried(VirtualClock):

@@ -820,7 +820,7 @@ class FakeGateway:
 def _member(process: Process, member_id: int) -> Member:
     found = process.cluster.members.get(member_id)
     if found is None:
-        raise EtcdError(GrpcCode.NOT_FOUND, "etcdserver: member not found")
+        raise EtcdError(5, "etcdserver: member not found")
     return found
 
 
