@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import RESUME, Report, argument, changes, changes_text, flag, report
-from keel.errors import Exit, UsageError
+from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcdcluster import addlearners, reset as reset_flow, upgrade as upgrade_flow
 from keel.mesh.etcdform import form as form_flow, preflight
 from keel.mesh.node import store
@@ -39,7 +39,7 @@ def form(
         change = addlearners.replace_learner(acting, store.require(host), replace_learner)
         return report("keel.form/1", change, changed=[change])
     if dry_run:
-        return _preview(form_flow.preview(host, without=without))
+        return _preview(*form_flow.preview(host, without=without))
     outcome = form_flow.form(host, without=without)
     shows = "`keel mesh etcd status` shows the cluster"
     hint = shows if isinstance(outcome, Done) else outcome.remedy
@@ -56,20 +56,20 @@ def form(
     )
 
 
-def _preview(preview: form_flow.Preview) -> Report:
+def _preview(plan: Plan | Refused, checks: Sequence[preflight.Check]) -> Report:
     """The plan or the refusal, and the verdict of each preflight check."""
-    failed = preflight.failed_checks(preview.checks)
-    rows = [(check.what, check.where, check.value, check.verdict.value) for check in preview.checks]
-    parts = [] if preview.plan is None else [render.plan_text(preview.plan), ""]
+    failed = [check for check in checks if check.verdict is preflight.Verdict.NO_GO]
+    rows = [(check.what, check.where, check.value, check.verdict.value) for check in checks]
+    parts = [render.plan_text(plan), ""] if isinstance(plan, Plan) else []
     parts.append(render.table(("CHECK", "WHERE", "VALUE", "VERDICT"), rows))
     parts += [f"{check.what} {check.where}: {check.remedy}" for check in failed]
     return render.refusable(
-        preview.refusal,
+        plan if isinstance(plan, Refused) else None,
         "keel.form/1",
         "\n".join(parts),
-        **render.plan_fields(preview.plan or Plan()),
-        checks=[fields_of(check) | {"remedy": check.remedy or None} for check in preview.checks],
-        go=not failed and preview.refusal is None,
+        **render.plan_fields(plan if isinstance(plan, Plan) else Plan()),
+        checks=[fields_of(check) | {"remedy": check.remedy or None} for check in checks],
+        go=not failed and isinstance(plan, Plan),
     )
 
 

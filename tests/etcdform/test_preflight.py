@@ -4,7 +4,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcdform.preflight import Examined, Verdict, checks, failed_checks
+from keel.mesh.etcdform.preflight import Examined, Verdict, checks
 from keel.mesh.etcdmsg.formmessages import Link, Measure, Measured
 from keel.ports.etcd import ForeignEtcd
 from keel.types import Capability, Mode
@@ -39,7 +39,7 @@ def verdicts(members):
 
 def test_at_its_limits_everything_is_fit():
     results = checks(pair(LINK))
-    assert not failed_checks(results)
+    assert Verdict.NO_GO not in {check.verdict for check in results}
     assert {check.verdict for check in results} == {Verdict.GO}
     assert all(check.remedy == "" for check in results)
     assert verdicts(pair(LINK)) == {
@@ -100,7 +100,7 @@ def test_beyond_a_limit_one_check_says_no_and_what_to_do(row):
     (bad,) = [check for check in results if check.verdict is Verdict.NO_GO]
     assert (bad.what, bad.value) == (what, value)
     assert bad.remedy
-    assert failed_checks(results)
+    assert Verdict.NO_GO in {check.verdict for check in results}
 
 
 def test_ten_is_newer_than_nine():
@@ -115,7 +115,7 @@ def test_ten_is_newer_than_nine():
 def test_a_disk_that_cannot_be_measured_stops_nobody():
     members = (alone(replace(GOOD, sync_seconds=None)),)
     assert verdicts(members)["disk-sync", "a"] == ("<unknown>", Verdict.UNKNOWN)
-    assert not failed_checks(checks(members))
+    assert Verdict.NO_GO not in {check.verdict for check in checks(members)}
 
 
 def test_a_path_to_whoever_was_not_asked_is_left_out():

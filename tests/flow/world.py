@@ -255,11 +255,10 @@ class World:
         return etcdform.form(self.host(name), without=without)
 
     def plan_form(self, name: str, *without: str) -> Plan:
-        found = etcdform.preview(self.host(name), without=without)
-        if found.refusal is not None:
-            raise found.refusal
-        assert found.plan is not None
-        return found.plan
+        found, _ = etcdform.preview(self.host(name), without=without)
+        if not isinstance(found, Plan):
+            raise found
+        return found
 
     def make_capable(self, name: str) -> None:
         """The operator installs keel-overlay-etcd and sets the mode."""

@@ -7,8 +7,6 @@ moved aside if another node's root has won.
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from msgspec import Struct
-
 from keel.errors import KeelError, LockHeld, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.messages import Answered
@@ -38,23 +36,18 @@ ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.
 """What depends on a root. `roots` is moved last, so that an interrupted move is taken up again."""
 
 
-class Preview(Struct, frozen=True, kw_only=True):
+def preview(
+    host: Host, *, without: Sequence[str] = ()
+) -> tuple[Plan | Refused, tuple[preflight.Check, ...]]:
     """What a dry run shows: the plan or the refusal, and the checks either way."""
-
-    plan: Plan | None
-    refusal: Refused | None
-    checks: tuple[preflight.Check, ...]
-
-
-def preview(host: Host, *, without: Sequence[str] = ()) -> Preview:
     view, by_name = _observe(host, without)
     capable = [by_name[peer.name] for peer in view.peers if formplan.is_capable(peer)]
     silent = [preflight.no_answer(peer.name, peer.why) for peer in formplan.silent(view)]
     checks = (*measure.examine(host, specfile.load(host), store.require(host), capable), *silent)
     try:
-        return Preview(plan=formplan.decide(view), refusal=None, checks=checks)
+        return formplan.decide(view), checks
     except Refused as refusal:
-        return Preview(plan=None, refusal=refusal, checks=checks)
+        return refusal, checks
 
 
 def form(host: Host, *, without: Sequence[str] = ()) -> Done[Plan] | Incomplete[Plan]:

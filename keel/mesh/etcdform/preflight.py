@@ -93,10 +93,6 @@ def no_answer(name: str, why: str) -> Check:
     return _judge([name], "answer", why, False)
 
 
-def failed_checks(results: tuple[Check, ...]) -> tuple[Check, ...]:
-    return tuple(check for check in results if check.verdict is Verdict.NO_GO)
-
-
 def _check_member(member: Examined) -> Iterator[Check]:
     report, ahead, judge = member.measured, member.ahead_seconds, partial(_judge, [member.name])
     if report is None:
