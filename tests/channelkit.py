@@ -2,23 +2,25 @@
 
 import hashlib
 from datetime import UTC, datetime, timedelta
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv6Address
+from types import SimpleNamespace
 
 from msgspec import Struct
 
 from keel.mesh.channel.messages import MESSAGE_KIND, Message
-from keel.mesh.invite.checks import JoinView
 from keel.mesh.invite.invitestate import Claim, InviteState, Phase, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
 from keel.mesh.invite.token import EtcdHint, InviteKeys, Token, derive
 from keel.mesh.membership import dsse
+from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.keypairs import SigningPair, WgPair, signing_pair, wg_pair
+from keel.mesh.membership.members import View
 from keel.types import Capability, Endpoint, Fingerprint, InviteId, MeshId, NodeName, Nonce, Secret
 from tests import records
 
 NOW = datetime(2026, 5, 4, 12, 0, 0, tzinfo=UTC)
 MESH = MeshId("00112233445566778899aabbccddeeff")
-PREFIX = IPv6Network("fd12:3456:789a::/64")
+PREFIX = prefix_of(MESH)
 SECRET = Secret(bytes(range(32)))
 INVITE = InviteId("a0a1a2a3a4a5a6a7a8a9aaabacadaeaf")
 CLAIMED_ADDRESS = IPv6Address("fd12:3456:789a::77")
@@ -89,14 +91,9 @@ def claimed(number: int = 0, key: SigningPair = JOINER, *, name: str = "delta") 
     return records.replace(invite(number), phase=Phase.CLAIMED, claim=claim(key, name=name))
 
 
-def join_view(**changes: object) -> JoinView:
-    view = JoinView(
-        mesh=MESH,
-        prefix=PREFIX,
-        names={NodeName("alpha"): INVITER.public},
-        wireguard={wg("inviter").public: INVITER.public},
-    )
-    return records.replace(view, **changes)  # type: ignore[arg-type]
+def join_view(name="alpha", key=INVITER.public, wireguard="inviter", removed=()) -> View:
+    member = SimpleNamespace(key=key, names={name}, wireguard=wg(wireguard).public)
+    return View(members=(member,), removed=dict.fromkeys(removed, ()), tallies={}, warnings=())
 
 
 def request(key: SigningPair = JOINER, **changes: object) -> JoinRequest:

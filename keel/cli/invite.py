@@ -49,7 +49,7 @@ def invite(
 def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
     etcd_fields = etcd.words(host, store.require(host))
     spec = specfile.load(host)
-    created = inviter.make_invite(host, spec, etcd_fields, life=life).value
+    created = inviter.make_invite(host, spec, etcd_fields, life=life)
     token, expires = created.token.reveal().decode(), codec.format_time(created.state.expires)
     yield report(
         "keel.invite/1",

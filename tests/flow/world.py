@@ -139,7 +139,7 @@ class World:
     def make_invite(self, name: str, *, life: timedelta = timedelta(hours=24)) -> MadeInvite:
         host = self.host(name)
         words = etcd.words(host, store.require(host))
-        return inviter.make_invite(host, self.spec(name), words, life=life).value
+        return inviter.make_invite(host, self.spec(name), words, life=life)
 
     def join(self, name: str, token: Token, *, discard: bool = False) -> Joined:
         return self.joined(name, token, discard=discard).value

@@ -15,9 +15,11 @@ from tests.cases import cases
 from tests.channelkit import (
     JOINER,
     KEYS,
+    MESH,
     MY_ADDRESS,
     NOW,
     OTHER,
+    PREFIX,
     Greeting,
     claimed,
     invite,
@@ -34,13 +36,13 @@ LATE = UNUSED.expires
 
 
 def _authenticate(raw, *states, source=KEYS.address):
-    return authenticate(raw, source=source, invites=states or (UNUSED,), view=join_view())
+    return authenticate(raw, source=source, invites=states or (UNUSED,), mesh=MESH)
 
 
 def _validate(raw, *states, now=SOON, **view):
     state, frame = _authenticate(raw, *states)
     assert frame.keys == KEYS
-    return validate(state, frame, invites=states or (UNUSED,), view=join_view(**view), now=now)
+    return validate(state, frame, states or (UNUSED,), mesh=MESH, view=join_view(**view), now=now)
 
 
 def _denied(raw, *states, **given):
@@ -103,8 +105,9 @@ def test_an_invite_that_the_last_release_froze_stays_frozen():
 def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguard_key():
     assert _validate(
         sealed(),
-        names={NodeName("delta"): JOINER.public},
-        wireguard={wg("delta").public: JOINER.public},
+        name="delta",
+        key=JOINER.public,
+        wireguard="delta",
     )
 
 
@@ -155,7 +158,7 @@ def test_whose_mac_does_not_hold_proves_nothing(raw, source):
             "join-wireguard-key",
         ),
         "an endpoint inside the mesh": (
-            sealed(request(endpoints=(Endpoint.parse("[fd12:3456:789a::9]:1"),))),
+            sealed(request(endpoints=(Endpoint(host=PREFIX[9], port=1),))),
             {},
             "join-endpoint",
         ),
@@ -201,7 +204,7 @@ def test_of_several_faults_the_most_basic_is_told():
         "name": ("alpha", "join-name"),
         "key": (OTHER, "join-key-removed"),
         "wireguard": (wg("inviter").public, "join-wireguard-key"),
-        "endpoints": ((Endpoint.parse("[fd12:3456:789a::9]:1"),), "join-endpoint"),
+        "endpoints": ((Endpoint(host=PREFIX[9], port=1),), "join-endpoint"),
         "time": (NOW.replace(year=1970), "join-clock"),
     }
     wrong = {name: value for name, (value, _) in faults.items()}

@@ -3,12 +3,12 @@
 import base64
 import hashlib
 from datetime import UTC, datetime, timedelta
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, IPv6Network
 
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.invite.token import EtcdHint, Token, encode_token, parse_token
+from keel.mesh.invite.token import EtcdHint, Token, derive, encode_token, parse_token
 from keel.mesh.wireguard.firewall import invite_range
 from keel.types import Endpoint, NodeName
 from tests import records
@@ -160,12 +160,13 @@ def test_the_temporary_address_is_never_a_members():
 
 
 def test_the_vectors_of_the_derived_keys_hold():
+    keys = derive(SECRET, mesh=MESH, invite=INVITE, prefix=IPv6Network("fd12:3456:789a::/64"))
     assert {
         "req": KEYS.request.reveal().hex(),
         "ans": KEYS.answer.reveal().hex(),
         "psk": KEYS.preshared.reveal().hex(),
         "x25519": KEYS.pair.public,
-        "addr": KEYS.address.compressed,
+        "addr": keys.address.compressed,
     } == {
         "req": "f4aca1fca698081f58c364dcbef749b169af110299f8732d2ba23c6ba2b9b99f",
         "ans": "4c8997eadc7a3bb2549b1dbef8fe39ca351fb316f3d2b17095fa8a15f777f557",

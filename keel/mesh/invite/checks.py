@@ -4,11 +4,9 @@ Whoever fails `authenticate` learns nothing. Whoever passes it has the invite's 
 why `validate` refuses.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
-from ipaddress import IPv6Address, IPv6Network
-
-from msgspec import Struct
+from ipaddress import IPv6Address
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
@@ -24,7 +22,9 @@ from keel.mesh.invite.messages import (
 )
 from keel.mesh.invite.token import InviteKeys
 from keel.mesh.membership import dsse
-from keel.types import InviteId, MeshId, NodeName, SigningKey, WgKey, parse_hex
+from keel.mesh.membership.addressing import prefix_of
+from keel.mesh.membership.members import View
+from keel.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
 
 NEW_INVITE = "make a new invite with `keel mesh invite` on a member and join with its token"
 SET_CLOCK = (
@@ -33,23 +33,13 @@ SET_CLOCK = (
 )
 
 
-class JoinView(Struct, frozen=True, kw_only=True):
-    """The names and WireGuard keys of the live members, and the keys that were removed."""
-
-    mesh: MeshId
-    prefix: IPv6Network
-    names: Mapping[NodeName, SigningKey]
-    wireguard: Mapping[WgKey, SigningKey]
-    removed: Collection[SigningKey] = ()
-
-
 def authenticate(
-    raw: bytes, *, source: IPv6Address, invites: Sequence[InviteState], view: JoinView
+    raw: bytes, *, source: IPv6Address, invites: Sequence[InviteState], mesh: MeshId
 ) -> tuple[InviteState, RequestFrame] | None:
     """The invite with this temporary address, if the request has a MAC by its secret."""
     for invite in invites:
         if invite.address == source:
-            frame = open_request(raw, invite.keys(view.mesh, view.prefix))
+            frame = open_request(raw, invite.keys(mesh, prefix_of(mesh)))
             return (invite, frame) if frame else None
     return None
 
@@ -57,16 +47,17 @@ def authenticate(
 def validate(
     invite: InviteState,
     frame: RequestFrame,
-    *,
     invites: Sequence[InviteState],
-    view: JoinView,
+    *,
+    mesh: MeshId,
+    view: View,
     now: datetime,
 ) -> JoinRequest:
     """The request, if it may claim the invite or has claimed it before; else Refused."""
     key, payload = _verify_signature(frame)
     closed = _why_closed(invite, key, now)
     try:
-        request = _parse(payload, frame, key, view)
+        request = _parse(payload, frame, key, mesh)
     except Refused as malformed:
         raise closed or malformed from None
     if closed is not None:
@@ -120,14 +111,14 @@ def spent(by: str) -> Refused:
     return Refused("join-spent", f"the invite was used already, by {by}", NEW_INVITE)
 
 
-def _parse(payload: bytes, frame: RequestFrame, key: SigningKey, view: JoinView) -> JoinRequest:
+def _parse(payload: bytes, frame: RequestFrame, key: SigningKey, mesh: MeshId) -> JoinRequest:
     again = "run the same `keel mesh join` again; both nodes should run the same version of keel"
     try:
         request = codec.loads(JoinRequest, payload, max_bytes=MAX_REQUEST_BYTES)
     except BadValue as error:
         at = error.path or "its top"
         raise Refused("join-form", f"the request makes no sense at {at}", again) from error
-    if request.mesh != view.mesh:
+    if request.mesh != mesh:
         raise Refused("join-mesh", "the request is for another mesh", NEW_INVITE)
     if request.version != PROTOCOL:
         raise Refused(
@@ -141,11 +132,13 @@ def _parse(payload: bytes, frame: RequestFrame, key: SigningKey, view: JoinView)
 
 
 def _check_conflicts(
-    request: JoinRequest, keys: InviteKeys, claimed: Mapping[InviteId, Claim], view: JoinView
+    request: JoinRequest, keys: InviteKeys, claimed: Mapping[InviteId, Claim], view: View
 ) -> None:
     key = request.ed25519
-    names = {claim.name: claim.ed25519 for claim in claimed.values()} | dict(view.names)
-    peers = {claim.wireguard: claim.ed25519 for claim in claimed.values()} | dict(view.wireguard)
+    names = {claim.name: claim.ed25519 for claim in claimed.values()}
+    names |= {name: member.key for member in view.members for name in member.names}
+    peers = {claim.wireguard: claim.ed25519 for claim in claimed.values()}
+    peers |= {member.wireguard: member.key for member in view.members if member.wireguard}
     if names.get(request.name, key) != key:
         by = next((invite for invite in claimed if claimed[invite].name == request.name), None)
         raise _name_taken(request.name, by)
@@ -161,7 +154,7 @@ def _check_conflicts(
             "another node has this WireGuard key",
             "a join's keys were copied: `keel mesh join --discard-pending` here makes new ones",
         )
-    if any(endpoint.host in view.prefix for endpoint in request.endpoints):
+    if any(endpoint.host in prefix_of(request.mesh) for endpoint in request.endpoints):
         raise Refused(
             "join-endpoint",
             "an endpoint lies inside the mesh's own prefix",

@@ -56,9 +56,7 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
     token: Secret
 
 
-def make_invite(
-    host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta
-) -> Done[MadeInvite]:
+def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta) -> MadeInvite:
     clockcheck.refuse_wrong_clock(host)
     endpoints = selfrecord.own_endpoints(host, spec)
     if not endpoints:
@@ -99,8 +97,7 @@ def make_invite(
         root=etcd.root,
         holder=etcd.holder,
     )
-    made = MadeInvite(state=state, token=Secret(encode_token(token).encode()))
-    return Done(value=made, changed=(f"invite/{state.invite} created",))
+    return MadeInvite(state=state, token=Secret(encode_token(token).encode()))
 
 
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:
@@ -159,18 +156,18 @@ def redeem_request(
 ) -> bytes:
     """Answer a request to /v1/join (A1)."""
     with store.locked_node(host) as node:
-        invites, view, now = files.load_invites(host), _join_view(node), host.clock.now()
-        proven = checks.authenticate(raw, source=source, invites=invites, view=view)
+        invites, mesh, now = files.load_invites(host), node.mesh, host.clock.now()
+        proven = checks.authenticate(raw, source=source, invites=invites, mesh=mesh)
         if proven is None:
             return refusals.UNPROVEN_ANSWER
         state, frame = proven
         pair = node.identity.signing
         try:
-            request = checks.validate(state, frame, invites=invites, view=view, now=now)
+            request = checks.validate(state, frame, invites, mesh=mesh, view=node.view, now=now)
             _check_own_state(host, node, state)
         except Refused as refused:
             refusal = refusals.refusal_of(refused)
-            return messages.seal_answer(refusal, raw, frame.keys, pair, mesh=node.mesh, now=now)
+            return messages.seal_answer(refusal, raw, frame.keys, pair, mesh=mesh, now=now)
         claim = state.claim
         if claim is None:
             claim = _new_claim(node, request, now)
@@ -183,7 +180,7 @@ def redeem_request(
         roster=_records(node),
         etcd=_etcd_part(host, node, state.invite, claim, give_etcd_part),
     )
-    return messages.seal_answer(admitted, raw, frame.keys, pair, mesh=node.mesh, now=now)
+    return messages.seal_answer(admitted, raw, frame.keys, pair, mesh=mesh, now=now)
 
 
 def confirm(
@@ -237,17 +234,6 @@ def _clock_is_sure(host: Host, node: Node) -> bool:
         return False
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
     return not needs_ntp or host.machine.clock_synchronized()
-
-
-def _join_view(node: Node) -> checks.JoinView:
-    members = node.view.members
-    return checks.JoinView(
-        mesh=node.mesh,
-        prefix=node.prefix,
-        names={name: member.key for member in members for name in member.names},
-        wireguard={member.wireguard: member.key for member in members if member.wireguard},
-        removed=node.view.removed.keys(),
-    )
 
 
 def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
