@@ -76,11 +76,6 @@ def attempts(clock: Clock, seconds: float, *, pause: float) -> Iterator[None]:
         yield
 
 
-class Access(Struct, frozen=True, kw_only=True):
-    mode: int
-    owner: str
-
-
 class Completed(Struct, frozen=True, kw_only=True):
     returncode: int
     stdout: bytes

@@ -8,8 +8,6 @@
      files are read.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os
@@ -18,13 +16,9 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from keel.errors import DiskTrouble, StateCorrupt
 from keel.system.disk import Disk
-
-if TYPE_CHECKING:
-    from keel.ports import Access
 
 _TEMPORARY = re.compile(r"\..+\.(\d+)-\d+\.keel-tmp")
 _DAMAGED = frozenset({errno.EIO, errno.EBADMSG, errno.EUCLEAN})
@@ -102,16 +96,13 @@ class DurableFiles:
     def exists(self, path: Path) -> bool:
         return os.path.lexists(path)
 
-    def access(self, path: Path) -> Access | None:
-        """None when absent. A symbolic link is followed only to a directory, as on a data disk."""
+    def access(self, path: Path) -> tuple[int, str] | None:
+        """Mode and owner, None when absent. A link is followed only to a directory: a data disk."""
         with disk_errors(path):
             try:
-                mode, owner = self._disk.access(path)
+                return self._disk.access(path)
             except FileNotFoundError:
                 return None
-        from keel.ports import Access  # etcd's start guard must not load keel.ports
-
-        return Access(mode=mode, owner=owner)
 
     def remove(self, path: Path) -> None:
         """One file, or one directory tree; absent is fine. A tree goes in one step: it is renamed

@@ -13,7 +13,7 @@ from keel.errors import DiskTrouble, KeelError
 from keel.mesh.channel import workerapi
 from keel.mesh.channel.refusals import refusal_of
 from keel.mesh.handlers import worker
-from keel.ports import Access, Host
+from keel.ports import Host
 from keel.system.files import DurableFiles
 from tests.fakes.host import FakeNode, NodeOverlay
 from tests.records import replace
@@ -61,7 +61,7 @@ class FencedFiles(DurableFiles):
         self._look(path)
         return super().exists(path)
 
-    def access(self, path: Path) -> Access | None:
+    def access(self, path: Path) -> tuple[int, str] | None:
         self._look(path)
         return super().access(path)
 

@@ -49,8 +49,7 @@ def installed(world, at, name="patroni"):
     place = host.paths.installed_credential(name)
     assert set(host.files.names(place)) - {"command"} == set(FILES)
     for file in FILES:
-        access = host.files.access(place / file)
-        assert (access.owner, access.mode) == ("postgres", 0o400)
+        assert host.files.access(place / file) == (0o400, "postgres")
     assert (place / "ca.pem").read_bytes() == host.paths.etcd_trust.read_bytes()
     (leaf,) = certs.parse_pem_certificates((place / "cert.pem").read_bytes(), most=1)
     found = Credential(leaf=leaf, chain=(), key=Secret((place / "key.pem").read_bytes()))

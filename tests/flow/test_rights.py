@@ -98,12 +98,10 @@ def test_the_real_disk_tells_mode_and_owner_and_what_is_not_there(tmp_path):
     files, path = DurableFiles(), tmp_path / "key"
     assert files.access(path) is None
     files.write(path, b"x")
-    found = files.access(path)
-    assert (found.mode, found.owner) == (0o600, path.owner())
+    assert files.access(path) == (0o600, path.owner())
     if os.geteuid() == 0:
         os.chown(path, 54321, 54321)
-        told = files.access(path)
-        assert told.owner == "54321"
+        assert files.access(path) == (0o600, "54321")
 
 
 def test_the_directory_of_hints_is_roots_alone_and_no_pass_changes_that(world):

@@ -30,7 +30,7 @@ from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import setaside
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
-from keel.ports import Access, Host
+from keel.ports import Host
 from keel.recordtypes import replace
 from keel.types import NodeName, Secret, SigningKey
 
@@ -204,7 +204,7 @@ def _install(host: Host, name: str, leaf: x509.Certificate, owner: str) -> None:
     for file, raw in contents.items():
         path = directory / file
         intact = setaside.readable(host, path) == raw
-        if not intact or host.files.access(path) != Access(mode=MODE, owner=owner):
+        if not intact or host.files.access(path) != (MODE, owner):
             require_user(host, name, owner)  # the account may have been deleted
             host.files.write(path, raw, mode=MODE, owner=owner)
 

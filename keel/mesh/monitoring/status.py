@@ -153,11 +153,11 @@ def exposed_directories(host: Host) -> tuple[Warning, ...]:
     owners = dict.fromkeys((paths.mesh, paths.etcd), "root")
     owners |= dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.etcd_config), "etcd")
     for path, owner in owners.items():
-        access = host.files.access(path)
-        if access and access.owner != owner:
-            why = f"it belongs to {access.owner}, not to {owner}"
-        elif access and access.mode & 0o077:
-            why = f"its mode {access.mode:04o} lets others use it"
+        mode, actual = host.files.access(path) or (0, owner)
+        if actual != owner:
+            why = f"it belongs to {actual}, not to {owner}"
+        elif mode & 0o077:
+            why = f"its mode {mode:04o} lets others use it"
         else:
             continue
         remedy = f"`chown {owner}: {path} && chmod 700 {path}`; who could read it may have"
