@@ -1,6 +1,5 @@
 """Builds the Host of real adapters."""
 
-import contextlib
 import os
 from pathlib import Path
 from typing import TextIO
@@ -33,15 +32,10 @@ def compose(
     paths = paths or Paths()
     clock = SystemClock()
     files = DurableFiles()
-
-    def trace(text: str) -> None:
-        with contextlib.suppress(OSError, ValueError):  # a broken stderr stops nothing
-            print(text, file=stderr, flush=True)
-
-    proc = Programs(trace) if verbose else Programs()
-    units = Systemd(proc)
     live = not verbose and os.environ.get("TERM") != "dumb"
     console = StderrConsole(clock, stderr, colour=colour, live=live)
+    proc = Programs(lambda line: console.write(f"{line}\n")) if verbose else Programs()
+    units = Systemd(proc)
 
     # These two load most of keel, which status and sync do without.
     def permit() -> None:

@@ -31,7 +31,7 @@ class StderrConsole:
 
     def say(self, text: str) -> None:
         self.end()
-        self._print(f"{text}\n")
+        self.write(f"{text}\n")
 
     def waiting(self, text: str) -> None:
         now = self._clock.monotonic()
@@ -40,9 +40,9 @@ class StderrConsole:
 
             width = shutil.get_terminal_size().columns
             line = text if len(text) < width else f"{text[: width - 4]}..."
-            self._print(f"{_ERASE}{_DIM}{line}{_PLAIN}" if self._colour else f"{_ERASE}{line}")
+            self.write(f"{_ERASE}{_DIM}{line}{_PLAIN}" if self._colour else f"{_ERASE}{line}")
         elif text != self._shown or now - self._shown_at >= HEARTBEAT_SECONDS:
-            self._print(f"{text}\n")
+            self.write(f"{text}\n")
         else:
             return
         self._shown, self._shown_at = text, now
@@ -50,9 +50,9 @@ class StderrConsole:
     def end(self) -> None:
         """Erase the waiting line."""
         if self._live and self._shown is not None:
-            self._print(_ERASE)
+            self.write(_ERASE)
         self._shown = None
 
-    def _print(self, text: str) -> None:
+    def write(self, text: str) -> None:
         with suppress(OSError, ValueError):  # a broken stderr must not stop the work
             print(text, end="", file=self._stream, flush=True)

@@ -74,8 +74,8 @@ class WorkerServer:
     def _handle(self, sock: socket.socket) -> None:
         sock.settimeout(REQUEST_SECONDS)
         try:
-            request = workerapi.parse_request(sock.recv(workerapi.MAX_REQUEST_BYTES + 1))
-        except OSError:
+            request = workerapi.WorkerRequest(sock.recv(workerapi.MAX_REQUEST_BYTES + 1).decode())
+        except (OSError, ValueError):
             request = None
         if request in workerapi.ANSWERED and self._slots.acquire(blocking=False):
             threading.Thread(target=self._reply, args=(request, sock), daemon=True).start()

@@ -43,13 +43,6 @@ class DiskCheck(Struct, frozen=True, kw_only=True):
     sync_seconds: float | None = None
 
 
-def parse_request(raw: bytes) -> WorkerRequest | None:
-    try:
-        return WorkerRequest(raw.decode("ascii"))
-    except ValueError:
-        return None
-
-
 def done(body: bytes) -> bytes:
     return _DONE + body
 
