@@ -18,7 +18,7 @@ BLOCK_BYTES = 512  # bbolt's files are made of whole blocks; what is beyond the 
 class SnapshotDisk:
     """Raises DiskTrouble, never OSError."""
 
-    def seal(self, path: Path) -> bool:
+    def sync_and_verify(self, path: Path) -> bool:
         """Sync the file, and check that it ends with its own SHA-256, as etcd's snapshots do."""
         with files.disk_errors(path), disk.open_descriptor(path, os.O_RDONLY) as descriptor:
             os.fsync(descriptor)

@@ -16,12 +16,12 @@ def snapshot(path, data, digest=None):
     return path
 
 
-def test_a_digest_of_all_before_it_seals_a_file_of_any_size(tmp_path):
+def test_a_digest_of_all_before_it_verifies_a_file_of_any_size(tmp_path):
     disk = SnapshotDisk()
     small = snapshot(tmp_path / "small", BLOCKS)
     large = snapshot(tmp_path / "large", bytes(2 * PIECE + 512))
-    assert disk.seal(small)
-    assert disk.seal(large)
+    assert disk.sync_and_verify(small)
+    assert disk.sync_and_verify(large)
     assert disk.size(small) == len(BLOCKS) + 32
 
 
@@ -38,11 +38,11 @@ def test_a_digest_of_all_before_it_seals_a_file_of_any_size(tmp_path):
 def test_anything_else_does_not(tmp_path, data):
     path = tmp_path / "snapshot"
     path.write_bytes(data)
-    assert not SnapshotDisk().seal(path)
+    assert not SnapshotDisk().sync_and_verify(path)
 
 
 def test_a_file_that_is_not_there_is_the_disks_trouble(tmp_path):
     with pytest.raises(DiskTrouble):
-        SnapshotDisk().seal(tmp_path / "none")
+        SnapshotDisk().sync_and_verify(tmp_path / "none")
     with pytest.raises(DiskTrouble):
         SnapshotDisk().size(tmp_path / "none")

@@ -105,7 +105,7 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
     options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]
     argv = ("etcdctl", *options, "snapshot", "save", str(partial))
     host.proc.run(argv, timeout_seconds=deadline.remaining(host.clock))
-    if not host.snapshots.seal(partial):
+    if not host.snapshots.sync_and_verify(partial):
         raise _damaged(partial, "its checksum is not that of its bytes")
     revision, _ = inspect(host, partial, timeout_seconds=deadline.remaining(host.clock))
     revision = max(revision, before.revision)
