@@ -145,8 +145,7 @@ class GatewayClient:
     def data_hash(self, *, timeout_seconds: float = 20.0) -> DataHash:
         """The hash of this member's own data. Learners refuse this call."""
         answer = self._post("maintenance/hash", {"revision": "0"}, timeout_seconds)
-        revision, compacted = answer.header.revision, answer.compact_revision
-        return DataHash(revision=revision, compacted=compacted, hash=answer.hash)
+        return answer.header.revision, answer.compact_revision, answer.hash
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 20.0) -> None:
         self._post("kv/put", {"key": key, "value": value}, timeout_seconds)

@@ -57,12 +57,6 @@ class KeyCount(Struct, frozen=True, kw_only=True):
     count: int
 
 
-class DataHash(Struct, frozen=True, kw_only=True):
-    revision: int
-    compacted: int
-    hash: int
-
-
 class KeyValue(Struct, frozen=True, kw_only=True):
     """`lease` is 0 for a key without one."""
 
@@ -71,6 +65,7 @@ class KeyValue(Struct, frozen=True, kw_only=True):
     lease: int = 0
 
 
+DataHash = tuple[int, int, int]  # only compared: revision, compacted revision, hash
 EtcdApi: TypeAlias = "GatewayClient"
 EtcdAt: TypeAlias = "Callable[[IPv6Address], GatewayClient]"
 """The gateway of the member with that overlay address; ::1 is this node's own."""

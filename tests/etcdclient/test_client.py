@@ -11,7 +11,7 @@ from keel.mesh import etcdclient
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
-from keel.ports.etcd import DataHash, EtcdMember, EtcdStatus, KeyCount, KeyValue
+from keel.ports.etcd import EtcdMember, EtcdStatus, KeyCount, KeyValue
 from keel.ports.etcderrors import (
     NAMELESS,
     Alarm,
@@ -272,7 +272,7 @@ def test_whose_data_etcd_calls_corrupt(errors, found):
 def test_the_hash_of_a_member_s_data_is_a_plain_number(gateway):
     header = b'"header":{"cluster_id":"1","member_id":"2","revision":"7"}'
     gateway.says(b"{" + header + b',"hash":3735928559,"compact_revision":"4"}')
-    assert gateway.client.data_hash() == DataHash(revision=7, compacted=4, hash=0xDEADBEEF)
+    assert gateway.client.data_hash() == (7, 4, 0xDEADBEEF)
     assert asked(gateway)[0] == "POST /v3/maintenance/hash HTTP/1.0"
 
 

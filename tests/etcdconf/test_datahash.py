@@ -3,9 +3,8 @@
 import pytest
 
 from keel.mesh.etcdconf.datahash import agree, differing
-from keel.ports.etcd import DataHash
 
-X, Y, Z = (DataHash(revision=9, compacted=4, hash=one) for one in (1, 2, 3))
+X, Y, Z = ((9, 4, one) for one in (1, 2, 3))
 
 
 @pytest.mark.parametrize(

@@ -696,7 +696,7 @@ class FakeGateway:
     def data_hash(self, *, timeout_seconds: float = 20.0) -> DataHash:
         process = self._serving(timeout_seconds)
         wrong = process.node.name in self._world.corrupt
-        return DataHash(revision=len(process.cluster.data), compacted=0, hash=int(wrong))
+        return len(process.cluster.data), 0, int(wrong)
 
     def put(self, key: bytes, value: bytes) -> None:
         with self._change("put", key.decode("utf-8", "replace")) as process:
