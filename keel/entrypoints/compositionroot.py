@@ -41,7 +41,7 @@ def compose(
     def permit() -> None:
         from keel.entrypoints import etcdstartcheck
 
-        etcdstartcheck.permit(host, etcdstartcheck.Peers(host))
+        etcdstartcheck.permit(host, etcdstartcheck.peer_checks(host))
 
     def run_here(request: str) -> bytes:
         from keel.mesh.handlers import worker

@@ -3,11 +3,7 @@
 import contextlib
 import os
 import sys
-from collections.abc import Sequence
 from functools import partial
-from ipaddress import IPv6Address
-
-from msgspec import Struct
 
 from keel.entrypoints import etcdguard
 from keel.errors import KeelError
@@ -21,20 +17,13 @@ LEADER_SECONDS = 6.0
 """A first connection at 250 ms takes four round trips; a lost packet adds a second or three."""
 
 
-class Peers(Struct, frozen=True):
-    """keel.mesh.etcdconf.startguard.PeerChecks, asked of the real members."""
-
-    host: Host
-
-    def leaders(self, members: Sequence[IPv6Address]) -> tuple[IPv6Address, ...]:
-        return those_with_leader(self.host.etcd_at, members, timeout_seconds=LEADER_SECONDS)
-
-    def remembered_age(self, *, patient: bool) -> int | None:
-        return ask_remembered_age(self.host, patient=patient)
+def peer_checks(host: Host) -> PeerChecks:
+    leaders = partial(those_with_leader, host.etcd_at, timeout_seconds=LEADER_SECONDS)
+    return PeerChecks(leaders=leaders, remembered_age=partial(ask_remembered_age, host))
 
 
 def check(host: Host) -> None:
-    start = partial(guard, host, Peers(host), invocation=os.environ.get("INVOCATION_ID", ""))
+    start = partial(guard, host, peer_checks(host), invocation=os.environ.get("INVOCATION_ID", ""))
     allowed = run_with_repair(host, partial(start, environment=os.environ))
     sys.stderr.write(f"etcd may start: {allowed.why}\n")
 

@@ -1,9 +1,10 @@
 """The start guard (ExecStartPre): gathers what startpolicy judges, then installs etcd's files."""
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from ipaddress import IPv6Address
-from typing import Protocol
+
+from msgspec import Struct
 
 from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused, StateCorrupt
@@ -24,15 +25,14 @@ from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
 
 
-class PeerChecks(Protocol):
+class PeerChecks(Struct, frozen=True, kw_only=True):
     """What has to be asked of the other members before a start."""
 
-    def leaders(self, members: Sequence[IPv6Address]) -> tuple[IPv6Address, ...]:
-        """Those of `members` whose etcd ever had a leader."""
-
-    def remembered_age(self, *, patient: bool) -> int | None:
-        """The highest age of this node's disk that a peer remembers; None if no peer answers.
-        `patient`: keep asking for a minute."""
+    leaders: Callable[[Sequence[IPv6Address]], tuple[IPv6Address, ...]]
+    """Those of these members whose etcd ever had a leader."""
+    remembered_age: Callable[..., int | None]
+    """The highest age of this node's disk that a peer remembers; None if no peer answers.
+    `patient=True`: keep asking for a minute."""
 
 
 class Loaded(StateRecord, frozen=True, kw_only=True):
