@@ -63,7 +63,7 @@ def check_removal(
     state, override = State(host, node), override or Override()
     if means is Means.BLOCK and not _in_cluster(state):
         return ()
-    if not (_was_capable(node, subject.key) or subject.address in _recorded(state)):
+    if not (_was_capable(node, subject.key) or subject.address in recorded(state)):
         return ()
     members = _members_before(host, node, subject)
     impact = quorumpolicy.impact_of(members, subject.address)
@@ -220,7 +220,7 @@ def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiti
     host.console.waiting(f"taking {name} out of etcd's list of members")
     for _ in attempts(host.clock, SETTLE_SECONDS, pause=PAUSE_SECONDS):
         if not (waiting := take_out_removed(State(host, node)).waiting):
-            was_listed = node.roster.founding.address_of(key) in _recorded(State(host))
+            was_listed = node.roster.founding.address_of(key) in recorded(State(host))
             return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
     what = quorumpolicy.end_of(node.name_of(key))
     return next((wait for wait in waiting if wait.what == what), waiting[0])
@@ -280,7 +280,7 @@ def _in_cluster(state: State) -> bool:
     return state.cluster.stage is not Stage.IDLE
 
 
-def _recorded(state: State) -> tuple[IPv6Address, ...]:
+def recorded(state: State) -> tuple[IPv6Address, ...]:
     record = savereceived.current_record(state)
     return record.members if record is not None else ()
 
@@ -289,7 +289,7 @@ def _read_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMemb
     listed = memberlist.read_list(host, endpoints(answers))
     if isinstance(listed, NoQuorum):
         gone = quorumpolicy.removed_addresses(node.roster, node.view)
-        names = [node.name_of(gone[at]) for at in _recorded(State(host)) if at in gone]
+        names = [node.name_of(gone[at]) for at in recorded(State(host)) if at in gone]
         what = quorumpolicy.end_of(", ".join(names) or "a removed member")
         return Waiting(what=what, waiting_for="the cluster's leader", why=listed.why)
     return memberlist.identify(node, listed.members, memberlist.health_of(host, node, answers))

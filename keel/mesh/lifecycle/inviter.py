@@ -211,8 +211,7 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     invites = files.load_invites(host)
     expired, old = due_to_end(host, node, invites)
     for state in expired:
-        closed = replace(state, phase=Phase.EXPIRED, closed=state.expires)
-        host.save(host.paths.invite(state.invite), closed)
+        files.save_invite(host, replace(state, phase=Phase.EXPIRED, closed=state.expires))
     for state in old:
         host.files.remove(host.paths.invite(state.invite))
     return tuple(state for state in invites if state not in old)

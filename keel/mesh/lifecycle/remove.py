@@ -13,7 +13,6 @@ from keel.errors import Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcdcluster import memberremoval
 from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import removalpolicy
@@ -133,7 +132,6 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
 
 def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
     answers = mode is Mode.LOST and bool(broadcast.answered(broadcast.ping(host, node, (member,))))
-    record = savereceived.current_record(State(host))
     return RemovalView(
         is_self=member.key == node.key,
         name=member.display,
@@ -142,7 +140,7 @@ def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
         answers=answers,
         blocked=member.key in node.blocked,
         voted=recordbuilder.current_vote(node.roster, node.key, member.key) is not None,
-        listed=record is not None and member.address in record.members,
+        listed=member.address in memberremoval.recorded(State(host)),
         admitter=_admitter_name(node, member.key),
     )
 
@@ -176,8 +174,7 @@ def _announce(
     )
     result = _result(node, removing)
     enforced = memberremoval.finish_removal(host, node, removing.subject, removing.name)
-    record = savereceived.current_record(State(host))
-    stays = not result.counts and record is not None and removing.address in record.members
+    stays = removing.address in memberremoval.recorded(State(host)) and not result.counts
     etcd = "it stays a member of etcd, which counts it: this removal is local" if stays else ""
     result = replace(result, told=told, not_told=not_told, etcd=etcd, enforced=enforced)
     return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))

@@ -39,8 +39,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
     if node is None:
         return ()
     interface = specfile.load(host).network.wireguard.interface  # see fixed_differences
-    wireguard = replace(spec.network.wireguard, interface=interface)
-    spec = replace(spec, network=replace(spec.network, wireguard=wireguard))
+    spec = netsettings.with_settings(spec, replace(settings_of(spec), interface=interface))
     failures = files.load_failures(host).entries
     renewals = [f.text for f in failures if f.subject in tend.RENEWAL_STEPS]
     ends = {kind: cert.not_valid_after_utc for kind, cert in etcdstatus.certificates(State(host))}
@@ -119,8 +118,7 @@ def apply(host: Host) -> Done[Applied]:
 def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
     """Change port, MTU and endpoints, and describe what was done. It has to be confirmed, unless
     there is no other member to be cut off from."""
-    with store.locked_node(host) as node:
-        commitconfirm.refuse_pending(host)
+    with commitconfirm.changing(host) as node:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
         changed = tuple(step.text for step in steps if step.action in included)
