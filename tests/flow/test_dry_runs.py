@@ -135,6 +135,13 @@ def test_an_invite_is_made_by_the_command_alone(world):
         assert listed == typed(world, "a", "mesh invite --list")
 
 
+def test_a_sync_that_fails_in_a_dry_run_is_not_noted(world):
+    host = world.host("a")
+    host.files.write(host.paths.trust, b"damaged")
+    assert typed(world, "a", "mesh sync --dry-run")[0] == 3
+    assert not host.files.exists(host.paths.sync_failed)
+
+
 def test_an_invite_that_the_last_release_froze_is_listed_so(world):
     host, state = world.host("a"), world.make_invite("a", life=timedelta(minutes=1)).state
     save_invite(host, replace(state, extra={"bad_macs": 10}))
