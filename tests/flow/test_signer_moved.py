@@ -1,5 +1,6 @@
 """Another member signs: moved by the signer's word, or replaced from an export when it is gone."""
 
+import dataclasses
 import re
 import shutil
 from datetime import timedelta
@@ -546,7 +547,7 @@ def answers(world, name, record):
 
     handlers = etcd.doors()
     kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
-    world._doors[name] = structs.replace(handlers, etcd=kinds)
+    world._doors[name] = dataclasses.replace(handlers, etcd=kinds)
 
 
 def test_a_record_that_was_not_asked_for_is_not_taken(world):
@@ -576,7 +577,7 @@ def test_what_is_signed_meanwhile_is_sent_as_well_or_nothing_moves(world):
         return hand_over(request)
 
     kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=handle)}
-    world._doors["b"] = structs.replace(handlers, etcd=kinds)
+    world._doors["b"] = dataclasses.replace(handlers, etcd=kinds)
     with raises(Refused, "signer-busy"):
         move(world, "a", "b")
     assert move(world, "a", "b") is None
