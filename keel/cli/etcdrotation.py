@@ -53,8 +53,8 @@ def rotate_ca(
     """On the signer. Every member first trusts a new root beside the old one, then the new one
     signs, and at last the old one goes, when you say so. etcd serves all the while: its members
     restart one at a time. Until the old root goes, `rollback` leads back."""
-    if (algorithm or two_voters) and step not in (None, START):
-        raise UsageError(f"{'--algorithm' if algorithm else '--two-voters'} goes with `{START}`")
+    if algorithm is not None and step not in (None, START):
+        raise UsageError(f"--algorithm goes with `{START}`")
     node, kind = store.require(host), None if algorithm is None else certs.Algorithm(algorithm)
     acting, plan = replace(host, dry_run=dry_run), None
     try:

@@ -464,7 +464,6 @@ def test_the_command_shows_the_plan_and_then_where_it_stands(world):
         assert (found["phase"], len(found["steps"])) == ("switched", 2)
     assert shown("--follow")["phase"] == "switched"
     assert typed(world, "a", "mesh etcd rotate-ca drop-old --algorithm p256")[0] == 2
-    assert typed(world, "a", "mesh etcd rotate-ca drop-old --two-voters")[0] == 2
     assert shown("rollback")["phase"] == "rolling-back"
     until(world, Phase.IDLE)
     _, out, _ = typed(world, "a", "mesh etcd rotate-ca --follow")
