@@ -19,7 +19,7 @@ _NO_ETCD = (
     "hint: `keel mesh etcd status` says what is missing",
 )
 _NO_CHANNEL = (
-    "hint: monitor.channels in the spec is empty; the journal is told all the same:"
+    "hint: monitor.channels in the spec is empty; real alerts still reach the journal:"
     " `journalctl -u 'keel-*' -g '^alert:'`",
 )
 

@@ -43,8 +43,8 @@ def collect_document(host: Host) -> statusdocument.Document:
 
 
 _SOURCES = {
-    "stale": "there is no leader: the members by this node's own copy of the list",
-    "record": "etcd does not say who its members are: by the signer's newest record",
+    "stale": "there is no leader: this is this node's own copy of the member list",
+    "record": "etcd does not list its members: this is the signer's newest record",
 }
 """Where the list of members comes from when etcd has no current one."""
 
@@ -98,7 +98,7 @@ def _etcd_text(etcd: Mapping[str, Any]) -> str:
         names = {member["id"]: member["name"] for member in etcd["members"]}
         leader = names.get(etcd["leader"], etcd["leader"]) if etcd["leader"] else "<none>"
         if etcd["source"] != "etcd":
-            lines.append(f"{_SOURCES[etcd['source']]}; who is silent did not answer now")
+            lines.append(f"{_SOURCES[etcd['source']]}; silent means no answer just now")
         lines.append(
             f"cluster {etcd['cluster_id']}: {etcd['voters']}"
             f" voter{'s' if etcd['voters'] > 1 else ''}, quorum {etcd['quorum']},"

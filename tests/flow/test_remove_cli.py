@@ -76,7 +76,7 @@ def test_a_block_says_that_it_is_one_and_what_removes_for_all(world):
 
 def test_the_dry_run_of_a_block_says_who_may_do_more(world):
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
-    assert "no right to remove it for all, a has: on this node only" in out
+    assert "this node may not remove it for all; a may" in out
 
 
 @cases(
@@ -114,7 +114,7 @@ def test_with_the_admitter_gone_votes_alone_remove_for_all(world):
     typed(world, "a", "mesh leave --yes")
     world.timers()
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
-    assert "no right to remove it for all: on this node only" in out
+    assert out.endswith("this node may not remove it for all")
     typed(world, "b", "mesh remove c")
     err = typed(world, "b", "network confirm")[2]
     assert err[-1].startswith("keel: hint: for all: `keel mesh remove --vote c` on more than half")

@@ -99,7 +99,7 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
     before = etcd.count_keys(local=local)
     taken = _unused_time(host)
     partial = path(host, taken, PARTIAL)
-    host.console.waiting(f"taking a snapshot of etcd: {status.db_size_bytes >> 20} MB")
+    host.console.waiting(f"taking a snapshot of etcd: {status.db_size_bytes / 2**20:.2f} MB")
     environment = localstatus.etcdctl_environment(host)
     names = ("ENDPOINTS", "CACERT", "CERT", "KEY")
     options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]

@@ -94,8 +94,8 @@ def plan(view: RemovalView, means: Means) -> Plan:
 
 def plan_confirmed(view: RemovalView, means: Means) -> Plan:
     signs, votes, name = means is Means.REMOVAL, means is Means.VOTE, view.name
-    whose = f", {view.admitter} has" if view.admitter else ""
-    alone = f"no right to remove it for all{whose}: on this node only"
+    whose = f"; {view.admitter} may" if view.admitter else ""
+    alone = f"this node may not remove it for all{whose}"
     return Plan.of(
         (signs, "sign-removal", name, _RIGHTS[view.right]),
         (not signs, "block-here", name, "a vote blocks here at once" if votes else alone),
