@@ -128,15 +128,19 @@ def _replaced(world, name):
     assert codes(world, name) == {}
 
 
-@pytest.mark.parametrize("how", ["gone", "of the bootstrap"])
-def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, how):
-    host = world.host("c")
-    first = files.load_record(host)
+@pytest.mark.parametrize(
+    ("name", "how", "later"),
+    [("c", "gone", 0), ("c", "of the bootstrap", 0), ("c", "gone", 7200), ("d", "gone", 0)],
+)
+def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, name, how, later):
+    """Also once it has expired, and to d, whose own as a learner was newer than the others'."""
+    first = files.load_record(world.host("c"))
     assert first is not None
     world.admit("d")
     grow(world, *"abcd")
-    newest = files.load_record(host)
-    assert newest not in (None, first)
+    world.net.clock.sleep(later)
+    host = world.host(name)
+    assert files.load_record(host) not in (None, first)
     if how == "gone":
         host.files.remove(host.paths.etcd_record)
     else:

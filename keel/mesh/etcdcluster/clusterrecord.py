@@ -63,12 +63,16 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
     lacking = list(answers)
     if record and raw and not _is_outdated(state, record, listed):
         expired = record.expires <= host.clock.now()
+        lost = [member for member, answer in answers.items() if answer.epoch == 0]
         lacking = [
             member
             for member, answer in answers.items()
-            if answer.epoch < record.epoch and not (expired and answer.sees_leader)
+            if member in lost
+            or (answer.epoch < record.epoch and not (expired and answer.sees_leader))
         ]
-        if not lacking or (record.state is RecordState.EXISTING and not expired):
+        # Who lost a later record, its own as a learner, would refuse this one as not newer.
+        stale = expired or (lost and record.epoch < state.bootstrap_log.epoch)
+        if not lacking or (record.state is RecordState.EXISTING and not stale):
             return raw, lacking
     raw = sign(host, node, listed)
     if node.address in memberlist.addresses(listed):
