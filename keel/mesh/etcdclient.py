@@ -278,6 +278,8 @@ class GatewayClient:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.set_alpn_protocols(["http/1.1"])  # 2380 breaks streams of HTTP/2
         try:
+            if self._files.trust.is_fifo() or credential.is_fifo():
+                raise OSError("a named pipe is in its place")  # OpenSSL would wait for a writer
             context.load_verify_locations(self._files.trust)
             context.load_cert_chain(credential)
         except OSError as error:  # ssl.SSLError is one

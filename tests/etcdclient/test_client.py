@@ -1,6 +1,7 @@
 """The gateway's client: rules J1 to J5, against bytes that were recorded from the real one."""
 
 import json
+import os
 import ssl
 from ipaddress import IPv6Address
 
@@ -449,6 +450,8 @@ def test_a_server_of_another_root_is_told_nothing(gateway, tmp_path):
 @pytest.mark.parametrize("name", ["client", "trust"])
 def test_without_certificates_of_its_own_nothing_is_sent(gateway, name):
     getattr(gateway.files, name).unlink()
+    assert error_of(gateway.client.status).grpc_code == GrpcCode.UNAUTHENTICATED
+    os.mkfifo(getattr(gateway.files, name))
     assert error_of(gateway.client.status).grpc_code == GrpcCode.UNAUTHENTICATED
     assert gateway.requests == []
 
