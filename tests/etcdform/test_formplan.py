@@ -196,6 +196,11 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
         ("d was to be left out",),
     ),
     "a silent one": (view(peer("b"), silent("d")), "form-silent", ("d: no answer", "--without d")),
+    "a second silent one": (
+        view(peer("b"), silent("d"), silent("e"), without=frozenset({key("d")})),
+        "form-silent",
+        ("--without d --without e",),
+    ),
     "a silent one that never said": (
         view(peer("b"), THIRD, silent("e", capable=False, has_self_record=False)),
         "form-silent",

@@ -153,7 +153,9 @@ def test_only_where_it_is_needed(world):
     assert refused(lambda: reset(world, "c")) == "reset-has-quorum"
     assert refused(lambda: reset(world, "b", "c")) == "reset-not-dead"
     die(world, "b")
-    assert refused(lambda: reset(world, "b")) == "reset-silent"
+    with raises(Refused, "reset-silent") as silent:
+        reset(world, "b")
+    assert silent.value.remedy().endswith("`keel mesh etcd reset --dead b --dead c`")
     assert refused(lambda: reset(world, "b", "x")) == "member-unknown"
     world.open_window("a", "c")
     assert refused(lambda: reset(world, "b", "c")) == "window-open"

@@ -118,7 +118,7 @@ def _refuse_answers(
             " data there is lost, switch that machine off and call it dead",
         )
     if silent := [m for m in listed if m not in (me, *answers, *gone)]:
-        options = " ".join(sorted(f"--dead {m.display}" for m in silent))
+        options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
         raise Refused(
             "reset-silent",
             f"{list_names(silent)} did not answer, and may only be off",

@@ -124,7 +124,7 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
                 raise Refused(
                     "form-silent",
                     error.summary(),
-                    f"bring {name} back, or form without it: --without {name}",
+                    f"bring {name} back, or form without it: add --without {name}",
                 ) from error
             rule = error.rule if isinstance(error, Refused) else error.reason
             raise Refused(rule, f"{name}: {error.text}", error.remedy()) from error

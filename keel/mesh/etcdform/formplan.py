@@ -163,11 +163,12 @@ def _check_silent(view: FormView) -> None:
             "run it again without `--without` for a member that answers",
         )
     if not view.formed and (peers := silent(view)):
+        left_out = [peer for peer in view.peers if peer in peers or peer.key in view.without]
         raise Refused(
             "form-silent",
             "; ".join(f"{peer.name}: {peer.why}" for peer in peers),
             f"bring it back, {AGAIN}; or form without it: "
-            + " ".join(f"--without {peer.name}" for peer in peers),
+            + " ".join(f"--without {peer.name}" for peer in left_out),
         )
 
 

@@ -136,5 +136,5 @@ def state_older() -> Refused:
         "etcd-state-older",
         "/var/lib/keel/etcd/cluster.json is an older copy: etcd's data marker is of a later start",
         "put the newest /var/lib/keel/etcd/cluster.json back, then `keel mesh etcd tend`; if there"
-        " is none, `keel mesh etcd recover --replace`",
+        " is none, `systemctl stop etcd` and `keel mesh etcd recover --replace`",
     )
