@@ -1,6 +1,6 @@
 """Remembers the results of pure functions for the whole run.
 
-Simulated nodes parse and verify the same few files in every pass, which was half of the flow tests'
+Simulated nodes parse and verify the same few files in every pass, which was a third of the flow tests'
 time. Each function still runs for every input that is new, and an error is never remembered.
 """
 
