@@ -152,7 +152,7 @@ def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
     if free < needed:
         raise Refused(
             "space-small-disk",
-            f"defragmenting takes {(needed >> 20) + 1} MB of disk on {name}, and {free >> 20} MB"
+            f"defragmenting takes {max(1, needed >> 20)} MB of disk on {name}, and {free >> 20} MB"
             " are free",
             "free some there, then run this again",
         )
