@@ -62,8 +62,6 @@ def three_voters(lab: Lab, report: Report) -> None:
     for name in (B, C):
         mesh.join(lab, name, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, (A, B, C))
-    for name in (A, C):  # a disk from before its first count is taken for damaged, not restored
-        lab.wait(partial(counts_more, lab, name, 0), PATIENCE_SECONDS, f"{name} to count its age")
     for name in EVERYONE:
         lab.set_link(name, STANDARD)
     report.note("three voters")

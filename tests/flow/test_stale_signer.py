@@ -8,7 +8,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcdca import revocation, signing, stalesigner
 from keel.mesh.etcdca.healthprobe import probe_capable
-from keel.mesh.etcdcluster import signercatchup
+from keel.mesh.etcdcluster import memberplace, signercatchup
 from keel.mesh.etcdmsg import TellAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Restored, files
@@ -181,15 +181,22 @@ def test_what_members_say_is_believed_only_under_this_root(world):
 # --- a voter
 
 
-def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world):
+@pytest.mark.parametrize("counted", [True, False], ids=["counted", "before its first count"])
+def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world, counted):
+    if not counted:
+        (places(world, "c")[1] / "keel/etcd/lived").unlink()
     put_back(world, "c")
     world.settle()
-    world.timers("c")
+    world.timers("c", rounds=3)
     assert "start-restored" in rules(world, "c")
     assert "c" not in world.etcd.processes
     assert "restored" in codes(world, "c")
     assert "restored" not in codes(world, "b")
     assert world.host("b").etcd_at(LOCALHOST).get(b"any") is None
+    memberplace.recover(world.host("c"), world.spec("c"), world.loaded("c"))
+    world.rest(*"abcd")
+    assert world.formed("abcd")
+    assert "restored" not in codes(world, "c")
 
 
 def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(world):
