@@ -80,7 +80,8 @@ BARE = Recipe(
             ln -sf /dev/null "/etc/systemd/system/$unit"
         done
         mkdir -p /etc/systemd/system-generators /etc/systemd/system.conf.d
-        for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update tpm2; do
+        for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update sysv \\
+                tpm2; do
             ln -s /dev/null "/etc/systemd/system-generators/systemd-$name-generator"
         done
         printf '[Manager]\\nDefaultEnvironment=GOMAXPROCS=1\\n' > /etc/systemd/system.conf.d/go.conf
@@ -105,7 +106,7 @@ TEST = Recipe(
     name="test",
     parent=APPLIANCE,
     packages=(
-        *("python3-pytest", "python3-pytest-xdist", "python3-hypothesis", "python3-pytest-cov"),
+        *("python3-pytest", "python3-hypothesis", "python3-pytest-cov"),
         *("zlint", "make", "git", "shellcheck"),
     ),
 )

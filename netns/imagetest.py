@@ -4,7 +4,8 @@ the time and is left to `make coverage`.
 
 In `make check` they run beside everything else. The flow tests, whose time is simulated, take only
 the CPU that is left over: a scenario that has to wait for a core costs more, since its members'
-timers go on. The other tests wait in real time, and a low priority would starve them."""
+timers go on. The other tests wait in real time, and a low priority would starve them. There
+are no xdist workers: each would collect all tests and make every arrangement again."""
 
 from __future__ import annotations
 
@@ -23,16 +24,18 @@ cd /tmp/source
 python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 export COVERAGE_CORE=sysmon
-pytest="python3 -m pytest -n 2 --dist worksteal"
 covered() {
-    $pytest -m "not tools and not slow and not fuzz and not long and not exhaustive" \\
+    python3 -m pytest -m "not tools and not slow and not fuzz and not long and not exhaustive" \\
         --cov --cov-config=tests/coveragerc --cov-append "$@"
 }
 covered --cov-report= --cov-fail-under=0 --ignore=tests/flow tests
 renice -n 19 $$
 [ ! -e /proc/self/autogroup ] || echo 19 > /proc/self/autogroup  # nice counts within a session only
-$pytest -m "not tools and (slow or fuzz)" tests  # first: a long test at the end would run alone
-covered --cov-report=term-missing:skip-covered tests/flow
+python3 -m pytest -m "not tools and (slow or fuzz)" tests > /tmp/slow 2>&1 &
+covered --cov-report=term-missing:skip-covered tests/flow || failed=1
+wait $! || failed=1
+cat /tmp/slow
+exit "${failed:-0}"
 """
 
 
