@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import hashlib
 import platform
+import shlex
 import shutil
 import subprocess
 import sys
@@ -21,13 +22,13 @@ PYTHON = "3.13"  # Debian 13's
 LIBC = ("2_17", "2_28", "2_34")
 PLACES = ("/opt/keel", "/root/my keel")
 """The second is hidden by the units' sandbox and has a space in its name."""
-INSTALL = "".join(
-    f"""
-python3 -m venv "{place}"
-"{place}/bin/pip" install -q --no-index --find-links /run/wheels keel
+INSTALL = f"""
+python3 -m venv "{PLACES[0]}"
+python3 -m venv --without-pip "{PLACES[1]}"
+for place in {shlex.join(PLACES)}; do
+    "{PLACES[0]}/bin/pip" --python "$place" install -q --no-index --find-links /run/wheels keel
+done
 """
-    for place in PLACES
-)
 
 
 def layers(checkout: Path = build.CHECKOUT) -> list[Path]:

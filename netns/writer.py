@@ -22,7 +22,7 @@ until [ -e {STOP} ]; do
   set -- --dial-timeout=2s --command-timeout=15s put {PREFIX}$number $number
   reply=$(exec 2>/dev/null; {etcdcluster.ETCDCTL})
   if [ "$reply" = OK ]; then echo "$number $(date +%s.%N)" >>{ACKED}; fi
-  sleep 0.2
+  sleep 0.5
 done
 """
 

@@ -133,6 +133,7 @@ class Member:
         ).decode()
         env = env.replace(LAID_DIR, str(self.scratch)).replace(DATA_DIR, str(self.scratch / "data"))
         pairs = dict(line.split("=", 1) for line in env.splitlines() if line and line[0] != "#")
+        pairs["GOMAXPROCS"] = "1"  # a dozen share the cores: none needs a second thread spinning
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 self.inside(str(self.program)), env=pairs, stdout=log, stderr=log

@@ -5,6 +5,7 @@ and let new nodes in, each through one of the other release. Nothing acknowledge
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from functools import partial
@@ -39,7 +40,7 @@ keel spec apply
 INSTALLED = "dpkg-deb -I /srv/keel/keel_*.deb md5sums | cmp - /var/lib/dpkg/info/keel.md5sums"
 HELD = {"greeting": "hello", "state": "d75afd2"}
 LASTING = ("etcd.service", "keel-wireguard@keel0.service")
-PASSES = (("mesh", "sync"), ("mesh", "etcd", "tend"))
+PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -106,13 +107,18 @@ def judge(lab: Lab, report: Report) -> None:
 
 def all_is_well(lab: Lab) -> bool:
     with ThreadPoolExecutor() as pool:
-        ended = list(pool.map(partial(passes, lab), EVERYONE))
+        list(pool.map(partial(run_passes, lab), EVERYONE))
         found = list(pool.map(partial(mesh.status, lab), EVERYONE))
     same = len({one["mesh"]["digest"] for one in found}) == 1
     well = [mesh.is_whole(one, EVERYONE) and mesh.has_cluster(one) for one in found]
-    return all(ended) and same and all(well) and not any(one["warnings"] for one in found)
+    return same and all(well) and not any(one["warnings"] for one in found)
 
 
-def passes(lab: Lab, name: Name) -> bool:
-    """Whether a pass of each timer's kind ends well; one that runs already is in the way."""
-    return all(lab.exec(name, ["keel", *words], check=False).returncode == 0 for words in PASSES)
+def run_passes(lab: Lab, name: Name) -> None:
+    """Wait until a pass of each timer's kind ends well; one that runs already is in the way."""
+    for argv in PASSES:
+        lab.wait(partial(succeeds, lab, name, argv), PATIENCE_SECONDS, f"{argv[-1]} on {name}")
+
+
+def succeeds(lab: Lab, name: Name, argv: Sequence[str]) -> bool:
+    return lab.exec(name, argv, check=False).returncode == 0
