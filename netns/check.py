@@ -42,7 +42,7 @@ from netns.topology import names
 
 REQUIRED = Path(__file__).parent / "scenarios" / "required.txt"
 SEEDS = (1, 2)  # of the first and of the second try of a link
-AT_ONCE = 4  # each takes almost half a core; KEEL_SCENARIOS_AT_ONCE overrides it
+AT_ONCE = 5  # each takes about 0.4 of a core; KEEL_SCENARIOS_AT_ONCE overrides it
 LONGEST_SECONDS = 1500  # no scenario takes half of it, on a busy machine either
 WHY_CHARS = 600
 ENDS_SECONDS = 60  # a process that has told its result

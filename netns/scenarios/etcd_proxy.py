@@ -20,7 +20,7 @@ VARIABLES = tuple(
     for case in (str.upper, str.lower)
 )
 RESTARTS = 20
-RESTARTS_SECONDS = 600  # 76 of them beside three other scenarios
+RESTARTS_SECONDS = 600
 STEPS = """\
 set -eu
 for number in $(seq 1 @RESTARTS@); do
