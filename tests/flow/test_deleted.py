@@ -71,3 +71,12 @@ def test_a_whole_state_directory_is_not_missed(world):
     node = world.net.nodes["c"]
     shutil.rmtree(node.paths.etcd)
     assert files.load_cluster(node.host).stage is Stage.IDLE
+
+
+@pytest.mark.lives
+def test_who_left_and_joins_again_without_a_boot_misses_no_count(world):
+    world.leave("c")
+    world.admit("c")
+    world.rest(*"abc")
+    assert world.formed("abc")
+    assert list(setaside.list_damaged(world.host("c"))) == []

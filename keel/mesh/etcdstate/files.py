@@ -254,7 +254,8 @@ def load_disk_age(host: Host) -> Lived:
     """Missing since the boot, it is 0 and no damage to mend: a backup may be from before it."""
     if age := host.load(Lived, host.paths.disk_age):
         return age
-    if load_cluster(host).stage is Stage.FORMED and host.files.exists(host.paths.disk_age_counted):
+    counted = host.files.exists(host.paths.disk_age_counted)
+    if counted and load_cluster(host).stage is Stage.FORMED and store.require(host).published_age:
         raise StateCorrupt(host.paths.disk_age, "missing, though it was counted since the boot")
     return Lived()
 
