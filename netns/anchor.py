@@ -22,15 +22,13 @@ DISKS = Path("/run/lab")  # inside: one directory per appliance
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
 
 # $1 is the state directory, which stays visible under the fresh /run (systemd-nspawn refuses a /run
-# on disk, and systemd 257 the old layout of control groups). The disks get huge pages where the
-# kernel has them: etcd allocates 64 MB at every start.
+# on disk, and systemd 257 the old layout of control groups).
 SETUP = """
 set -eu
 mount --make-rprivate /
 mount -t proc proc /proc
 mount -t tmpfs -o mode=755 tmpfs /mnt
 mkdir -p "/mnt/${1#/run/}" /mnt/lab
-mount -t tmpfs -o mode=755,huge=within_size tmpfs /mnt/lab 2>/dev/null || true
 mount --bind "$1" "/mnt/${1#/run/}"
 mount --no-mtab --move /mnt /run
 mount -t cgroup2 cgroup2 /mnt
