@@ -2,10 +2,9 @@
 coverage of keel/mesh, and runs zlint on every kind of certificate and CRL. Branch coverage doubles
 the time and is left to `make coverage`.
 
-In `make check` they run beside everything else. The flow tests, whose time is simulated, take only
-the CPU that is left over: a scenario that has to wait for a core costs more, since its members'
-timers go on. The other tests wait in real time, and a low priority would starve them. There
-are no xdist workers: each would collect all tests and make every arrangement again."""
+In `make check` they run beside everything else. The slow ones, whose time is simulated, take only
+the CPU that the scenarios leave idle. There are no xdist workers: each would collect all tests and
+make every arrangement again."""
 
 from __future__ import annotations
 
@@ -23,16 +22,12 @@ cp -a /run/source /tmp/source
 cd /tmp/source
 python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
-export COVERAGE_CORE=sysmon
-covered() {
-    python3 -m pytest -m "not tools and not slow and not fuzz and not long and not exhaustive" \\
-        --cov --cov-config=tests/coveragerc --cov-append "$@"
-}
-covered --cov-report= --cov-fail-under=0 --ignore=tests/flow tests
-renice -n 19 $$
-[ ! -e /proc/self/autogroup ] || echo 19 > /proc/self/autogroup  # nice counts within a session only
-python3 -m pytest -m "not tools and (slow or fuzz)" tests > /tmp/slow 2>&1 &
-covered --cov-report=term-missing:skip-covered tests/flow || failed=1
+setsid --wait sh -euc '
+    [ ! -e /proc/self/autogroup ] || echo 19 > /proc/self/autogroup  # nice counts in a session only
+    exec nice -n 19 python3 -m pytest -m "not tools and (slow or fuzz)" tests' > /tmp/slow 2>&1 &
+COVERAGE_CORE=sysmon python3 -m pytest --cov --cov-config=tests/coveragerc \\
+    --cov-report=term-missing:skip-covered \\
+    -m "not tools and not slow and not fuzz and not long and not exhaustive" tests || failed=1
 wait $! || failed=1
 cat /tmp/slow
 exit "${failed:-0}"

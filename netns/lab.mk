@@ -33,7 +33,7 @@ images: lab-deps
 	netns/check --images
 
 # Work that mostly waits (etcd-test, scenarios) runs beside work that only computes, so that no core
-# is idle; image-test takes what is left over from start to end.
+# is idle; image-test runs beside all of it.
 .PHONY: check check-lab
 check: lab-deps ## everything that has to hold: what CI runs
 	$(MAKE) --jobs=6 image-test check-lab

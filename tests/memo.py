@@ -9,11 +9,17 @@ import importlib
 from pathlib import PosixPath
 
 PURE = {
-    "nacl.bindings": ("crypto_scalarmult_base", "crypto_sign_seed_keypair"),
+    "nacl.bindings": (
+        *("crypto_scalarmult_base", "crypto_pwhash_alg"),
+        *("crypto_sign_seed_keypair", "crypto_sign", "crypto_sign_open"),
+    ),
     "keel.codec": ("loads",),
     "keel.mesh.membership.dsse": ("decode",),
     "keel.mesh.membership.addressing": ("prefix_of", "address_of"),
-    "keel.mesh.etcdpki.certs": ("parse_pem_certificates", "is_issued_by", "fingerprint"),
+    "keel.mesh.etcdpki.certs": (
+        *("parse_pem_certificates", "pem", "fingerprint", "generation_of"),
+        *("is_issued_by", "verify_root_signature"),
+    ),
 }
 """Lowest first: a module that imports a function by name must find it wrapped."""
 
