@@ -72,6 +72,7 @@ class Paths:
         """Exists while a reset swaps the old cluster's data for the new one's."""
         self.etcd_cluster = self.etcd / "cluster.json"
         self.disk_age = self.etcd / "lived"
+        self.disk_age_copy = self.copies / "lived"
         self.etcd_queue = self.etcd / "queue.json"
         self.etcd_failures = self.etcd / "failures.json"
         self.forming = self.etcd / "forming.json"

@@ -73,10 +73,23 @@ def test_a_whole_state_directory_is_not_missed(world):
     assert files.load_cluster(node.host).stage is Stage.IDLE
 
 
+def test_a_count_that_is_deleted_while_the_machine_is_off_is_had_from_its_copy(world):
+    world.off("c")
+    world.host("c").paths.disk_age.unlink()
+    world.boot("c")
+    assert "c" in world.etcd.processes
+
+
 @pytest.mark.lives
-def test_who_left_and_joins_again_without_a_boot_misses_no_count(world):
-    world.leave("c")
-    world.admit("c")
+def test_a_new_place_on_a_disk_from_before_the_cluster_finds_no_damage(world):
+    world.off("c")
+    host, paths = world.host("c"), world.host("c").paths
+    for path in (paths.disk_age, paths.disk_age_copy, paths.etcd_cluster, paths.etcd_record):
+        path.unlink()
+    shutil.rmtree(paths.etcd_marker.parent)
+    world.boot("c")
+    world.settle()
+    memberplace.recover(world.host("c"), world.spec("c"), world.loaded("c"))
     world.rest(*"abc")
     assert world.formed("abc")
-    assert list(setaside.list_damaged(world.host("c"))) == []
+    assert list(setaside.list_damaged(host)) == []

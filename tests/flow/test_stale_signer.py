@@ -181,12 +181,14 @@ def test_what_members_say_is_believed_only_under_this_root(world):
 # --- a voter
 
 
-@pytest.mark.parametrize("counted", [True, False], ids=["counted", "before its first count"])
-def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world, counted):
-    if not counted:
-        (places(world, "c")[1] / "keel/etcd/lived").unlink()
+@pytest.mark.parametrize("count", ["whole", "none yet", "damaged"])
+def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world, count):
+    for path in places(world, "c")[1].rglob("lived") if count == "none yet" else ():
+        path.unlink()
     put_back(world, "c")
     world.settle()
+    if count == "damaged":  # after the sync, which brought the count that the others remember
+        world.host("c").paths.disk_age.write_bytes(b"")
     world.timers("c", rounds=3)
     assert "start-restored" in rules(world, "c")
     assert "c" not in world.etcd.processes

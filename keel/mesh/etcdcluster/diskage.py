@@ -40,7 +40,7 @@ def count_disk_age(state: State) -> StepResult:
         age = files.load_disk_age(host)
         if not counted:
             age = replace(age, counter=age.counter + 1)
-            host.save(host.paths.disk_age, age)
+            files.save_disk_age(host, age)
             # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.save_hint(host, host.paths.disk_age_counted, stamp)

@@ -133,7 +133,8 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         age = files.load_disk_age(host)
         remembered = max(selfrecord.disk_age_in(node, answer.newest_of_you), node.published_age)
         if remembered > age.counter:
-            host.save(host.paths.disk_age, replace(age, counter=remembered))
+            host.save(host.paths.etcd_cluster, files.load_cluster(host))  # missed beside a count
+            files.save_disk_age(host, replace(age, counter=remembered))
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)
         files.save_queue(host, etcdstate.dequeue(queue, Wanted.REPLACE, node.key))

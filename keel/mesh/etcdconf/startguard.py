@@ -14,7 +14,7 @@ from keel.mesh.etcdconf.startpolicy import Allowed, StartView, judge_start
 from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import Kind
-from keel.mesh.etcdstate import Cluster, Lived, RecordState, Stage, files, matches
+from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.ports import Host, UnitState, attempts
@@ -202,7 +202,6 @@ def _observe(host: Host) -> StartView:
             "this node lacks its certificate for the cluster, or the roots or the CRL beside it",
             "run `keel mesh etcd tend`, which gets what is missing",
         )
-    age = host.load(Lived, host.paths.disk_age) or Lived()
     return StartView(
         address=address,
         address_present=host.overlay.address_usable(address),
@@ -212,7 +211,7 @@ def _observe(host: Host) -> StartView:
         own=leaves.member,
         data=host.overlay.data_state(),
         marker=files.load_marker(host),
-        disk_age=age.counter,
+        disk_age=files.load_disk_age(host).counter,
     )
 
 

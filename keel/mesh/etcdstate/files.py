@@ -251,13 +251,18 @@ def load_failures(host: Host) -> Failures:
 
 
 def load_disk_age(host: Host) -> Lived:
-    """Missing since the boot, it is 0 and no damage to mend: a backup may be from before it."""
+    """Only this disk may say how old it is: the others' count would hide that it was put back."""
     if age := host.load(Lived, host.paths.disk_age):
         return age
-    counted = host.files.exists(host.paths.disk_age_counted)
-    if counted and load_cluster(host).stage is Stage.FORMED and store.require(host).published_age:
-        raise StateCorrupt(host.paths.disk_age, "missing, though it was counted since the boot")
+    if host.files.exists(host.paths.disk_age_copy) and load_cluster(host).stage is Stage.FORMED:
+        raise StateCorrupt(host.paths.disk_age, "missing, though it has a spare copy")
     return Lived()
+
+
+def save_disk_age(host: Host, age: Lived) -> None:
+    host.save(host.paths.disk_age, age)
+    host.files.make_dir(host.paths.copies)
+    host.save(host.paths.disk_age_copy, age)
 
 
 def load_marker(host: Host) -> Marker | None:

@@ -128,7 +128,8 @@ def _marker(host: Host, _damage: StateCorrupt) -> bytes | None:
 
 
 def _disk_age(host: Host, _damage: StateCorrupt) -> bytes:
-    return codec.dumps(Lived(counter=store.require(host).published_age))
+    """Without a spare copy it is 0, and the disk is taken for one that was put back."""
+    return codec.dumps(store.load_hint(host, Lived, host.paths.disk_age_copy) or Lived())
 
 
 ASKED_AGAIN = "it is asked for again"
@@ -158,7 +159,7 @@ REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
     "keel/etcd/leaf/*/*.pem": (None, "a new one is issued"),
     "keel/etcd/cluster.json": (_cluster, "it is rebuilt, if cluster record and data marker exist"),
     "keel/etcd/record": (None, "the signer sends it again"),
-    "keel/etcd/lived": (_disk_age, "this node's own record has it as well"),
+    "keel/etcd/lived": (_disk_age, "it has its copy's count, or none if that is lost too"),
     "keel/etcd/queue.json": (None, "the tend asks again; type again any command that was waiting"),
     "keel/etcd/credentials/*/*.pem": (None, NEW_KEY),
     "keel/etcd/credentials/*/note.json": (None, "make that program's credentials again"),
