@@ -1,7 +1,7 @@
 """Remembers the results of pure functions for the whole run.
 
-Simulated nodes parse and verify the same few files in every pass, which was a third of the flow
-tests' time. Each function still runs for every input that is new, and an error is never remembered.
+Simulated nodes parse, sign and verify the same few things in every pass, which was a third of the
+flow tests' time. Each function still runs for every new input, and an error is never remembered.
 """
 
 import functools

@@ -8,6 +8,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcdcluster.quorumpolicy import Override
 from tests.flow.growing import four_voters, grow, learners, off, the_cluster, three_voters
+from tests.flow.stories_removal import remove
 from tests.flow.world import SPEC
 from tests.raises import raises
 
@@ -33,12 +34,6 @@ def reinstall(world, name):
     node.power_on()
 
 
-def removed(world):
-    """c, by right, and out of etcd's list."""
-    world.remove("a", "c")
-    world.settle()
-
-
 def listed(world):
     """c, and etcd counts it still: there was no quorum to take it out."""
     off(world, "b")
@@ -53,7 +48,7 @@ def unheard(world):
     world.remove("a", "c")
 
 
-@pytest.mark.parametrize("gone", [removed, unheard, listed])
+@pytest.mark.parametrize("gone", [remove, unheard, listed])
 def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
     world = three_voters(tmp_path)
     old = world.loaded("c").address
@@ -91,7 +86,7 @@ def test_one_that_was_off_for_all_of_it_takes_both_in_turn(tmp_path):
 
 def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
     world = three_voters(tmp_path)
-    removed(world)
+    remove(world)
     spec(world, "d", "c")
     world.admit("d")
     grow(world, "a", "b", "d")

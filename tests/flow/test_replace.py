@@ -186,9 +186,7 @@ def test_an_alarm_that_cannot_be_taken_back_now_is_taken_back_by_a_later_pass(wo
     assert "alarm" in world.tend_step("a", "membership").text
     assert the_cluster(world).alarms == set()
     the_cluster(world).alarms.add(own_id(world, "b"))
-    assert (
-        "alarm" not in world.tend_step("a", "membership").text
-    )  # it is a member: its data has to go first
+    assert "alarm" not in world.tend_step("a", "membership").text  # its data has to go first
 
 
 def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):

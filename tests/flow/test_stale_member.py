@@ -84,9 +84,8 @@ def test_a_count_that_a_node_may_not_tell_yet_is_told_once_it_may(world):
     world.tend("b")
     world.sync("b")
     world.settle()
-    assert (
-        ask_remembered_age(world.host("b")) == mine == files.load_disk_age(world.host("b")).counter
-    )
+    host = world.host("b")
+    assert ask_remembered_age(host) == mine == files.load_disk_age(host).counter
 
 
 def test_an_hour_is_counted_once(world):

@@ -66,29 +66,27 @@ def forming(world):
     return "c"
 
 
-def follower_cut(world):
+def one_cut(world, *, leads):
     formed(world)
-    cut = next(name for name in "cba" if name != leader(world))
+    cut = next(name for name in "cba" if (name == leader(world)) == leads)
     for other in set("abc") - {cut}:
         world.net.cut(cut, other)
     world.net.clock.sleep(60)
     world.etcd.settle()
     return cut
+
+
+def follower_cut(world):
+    return one_cut(world, leads=False)
+
+
+def leader_cut(world):
+    return one_cut(world, leads=True)
 
 
 def follower_cut_by_the_others(world):
     cut = follower_cut(world)
     return next(name for name in "abc" if name != cut)
-
-
-def leader_cut(world):
-    formed(world)
-    cut = leader(world)
-    for other in set("abc") - {cut}:
-        world.net.cut(cut, other)
-    world.net.clock.sleep(60)
-    world.etcd.settle()
-    return cut
 
 
 def leader_cut_by_the_others(world):
