@@ -2,9 +2,9 @@
 coverage of keel/mesh, and runs zlint on every kind of certificate and CRL. Branch coverage doubles
 the time and is left to `make coverage`.
 
-In `make check` they run beside everything else. The slow ones, whose time is simulated, take only
-the CPU that the scenarios leave idle. There are no xdist workers: each would collect all tests and
-make every arrangement again."""
+In `make check` they run beside everything else. Those marked `slow` or `fuzz` take only the CPU
+that the scenarios leave idle. There are no xdist workers: each would collect all tests and make
+every arrangement again."""
 
 from __future__ import annotations
 

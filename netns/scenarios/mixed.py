@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from netns import build, etcdcluster, mesh
+from netns.image import say
 from netns.lab import Lab
 from netns.process import PATIENCE_SECONDS
 from netns.scenario import Failed, Report
@@ -121,4 +122,7 @@ def run_passes(lab: Lab, name: Name) -> None:
 
 
 def succeeds(lab: Lab, name: Name, argv: Sequence[str]) -> bool:
-    return lab.exec(name, argv, check=False).returncode == 0
+    done = lab.exec(name, argv, check=False)
+    if done.returncode != 0:
+        say(f"{name}: {' '.join(argv)}: exit {done.returncode}: {done.stderr.strip()}")
+    return done.returncode == 0
