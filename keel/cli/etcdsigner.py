@@ -65,7 +65,7 @@ def _show(host: Host) -> Report:
         lines.append(f"since {codec.time_text(view.since)}")
     if view.ends:
         ends = f"then {view.ends_of}'s certificate ends"
-        lines.append(f"if it is lost, nothing breaks until {codec.format_time(view.ends)}: {ends}")
+        lines.append(f"if it is lost, etcd serves until {codec.format_time(view.ends)}: {ends}")
     if view.here:
         exported = codec.time_text(view.exported) if view.exported else "never"
         lines.append(f"its keys were exported: {exported}")

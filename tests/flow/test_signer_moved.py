@@ -427,7 +427,7 @@ def test_it_is_reported_who_signs_and_until_when_all_works_without_it(world):
     status, out, _ = typed(world, "b", "mesh etcd signer")
     lines = out.splitlines()
     assert (status, lines[0]) == (0, "a signs with root g1, and answers")
-    assert lines[1].startswith("if it is lost, nothing breaks until 20")
+    assert lines[1].startswith("if it is lost, etcd serves until 20")
     world.net.clock.sleep(0.5)
     move(world, "a", "c")
     rounds(world)
