@@ -16,7 +16,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 19
 
 $(VENV)/done: pyproject.toml
 	@command -v python3 >/dev/null
@@ -27,7 +27,7 @@ $(VENV)/done: pyproject.toml
 venv: $(VENV)/done ## the pinned Python environment of developers, cached outside the checkout
 
 .PHONY: test
-test: venv ## the fast tests (about a minute): unit, flow, lint of docs
+test: venv ## the fast tests (a minute or two): unit, flow, lint of docs
 	$(PY) -m pytest -n 2 --dist worksteal -m "$(FAST)" tests
 
 .PHONY: lives

@@ -313,14 +313,15 @@ def main(argv: Sequence[str] | None = None) -> int:
     if wanted == ["--images"]:
         build_images(scenarios)
         return 0
-    unknown = set(wanted) - {scenario.name for scenario in scenarios}
-    if unknown:
+    known = [scenario.name for scenario in scenarios]
+    if unknown := set(wanted) - set(known):
         sys.stderr.write(f"netns/check: error: no such scenario: {', '.join(sorted(unknown))}\n")
+        sys.stderr.write(f"netns/check: hint: name none for all, or some of: {' '.join(known)}\n")
         return 2
     required = required_names(REQUIRED.read_text())
     chosen = [one for one in in_order(scenarios, required) if not wanted or one.name in wanted]
     build_images(chosen)
-    at_once = int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE))
+    at_once = min(len(chosen), int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE)))
     begun = time.monotonic()
     results = run_all(chosen, at_once=at_once)
     if not wanted:

@@ -25,7 +25,7 @@ image-test: lab-deps ## the tests of coverage, slow and fuzz with Debian 13's ow
 	netns/imagetest
 
 .PHONY: scenarios
-scenarios: lab-deps ## the scenarios, with their table
+scenarios: lab-deps ## the scenarios, with their table; `netns/check NAME` runs one
 	netns/check
 
 .PHONY: images
