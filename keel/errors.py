@@ -252,7 +252,7 @@ class StateCorrupt(KeelError):
     for_others = "a file of its state cannot be read"
 
     def __init__(self, path: Path, problem: str) -> None:
-        sync = "`keel mesh sync` gets another, `keel mesh etcd tend` of etcd's; where they cannot, "
+        sync = "`keel mesh sync` and `keel mesh etcd tend` replace most files; where they cannot, "
         super().__init__(
             f"{path}: {problem}",
             f"{'' if path.suffix == '.key' else sync}put {path} back from a backup, that"

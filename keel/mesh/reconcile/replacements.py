@@ -159,7 +159,7 @@ REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
     "keel/etcd/leaf/*/*.pem": (None, "a new one is issued"),
     "keel/etcd/cluster.json": (_cluster, "it is rebuilt, if cluster record and data marker exist"),
     "keel/etcd/record": (None, "the signer sends it again"),
-    "keel/etcd/lived": (_disk_age, "it has its copy's count, or none if that is lost too"),
+    "keel/etcd/lived": (_disk_age, "its copy, if it has one, was put in its place"),
     "keel/etcd/queue.json": (None, "the tend asks again; type again any command that was waiting"),
     "keel/etcd/credentials/*/*.pem": (None, NEW_KEY),
     "keel/etcd/credentials/*/note.json": (None, "make that program's credentials again"),
