@@ -2,8 +2,8 @@
 coverage of keel/mesh, and runs zlint on every kind of certificate and CRL. Branch coverage doubles
 the time and is left to `make coverage`.
 
-In `make check` they run beside everything else. Those marked `slow` or `fuzz` take only the CPU
-that the scenarios leave idle. There are no xdist workers: each would collect all tests and make
+In `make check` they run beside everything else. Those marked `slow` or `fuzz` take mostly the
+CPU that scenarios leave idle. There are no xdist workers: each would collect all tests and make
 every arrangement again."""
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ cd /tmp/source
 python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 setsid --wait sh -euc '
-    [ ! -e /proc/self/autogroup ] || echo 19 > /proc/self/autogroup  # nice counts in a session only
-    exec nice -n 19 python3 -m pytest -m "not tools and (slow or fuzz)" tests' > /tmp/slow 2>&1 &
+    [ ! -e /proc/self/autogroup ] || echo 10 > /proc/self/autogroup  # nice counts in a session only
+    exec nice -n 10 python3 -m pytest -m "not tools and (slow or fuzz)" tests' > /tmp/slow 2>&1 &
 COVERAGE_CORE=sysmon python3 -m pytest --cov --cov-config=tests/coveragerc \\
     --cov-report=term-missing:skip-covered \\
     -m "not tools and not slow and not fuzz and not long and not exhaustive" tests || failed=1
