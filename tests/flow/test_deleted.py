@@ -68,9 +68,9 @@ def test_data_without_a_marker_is_replaced_by_the_others(world):
 
 def test_a_whole_state_directory_is_not_missed(world):
     """Whoever has nothing of the etcd cluster is in none."""
-    node = world.net.nodes["c"]
-    shutil.rmtree(node.paths.etcd)
-    assert files.load_cluster(node.host).stage is Stage.IDLE
+    shutil.rmtree(world.host("c").paths.etcd)
+    assert files.load_cluster(world.host("c")).stage is Stage.IDLE
+    assert files.load_disk_age(world.host("c")).counter == 0  # though its spare copy is there
 
 
 def test_a_count_that_is_deleted_while_the_machine_is_off_is_had_from_its_copy(world):
