@@ -20,7 +20,8 @@ from keel import codec
 from keel.errors import SpecError
 from keel.recordtypes import replace
 from keel.spec import model
-from keel.types import Endpoint, Mode, parse_name, parse_wg_key
+from keel.spec.recipient import parse_recipient
+from keel.types import Endpoint, Mode, parse_name
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
@@ -104,12 +105,19 @@ def _text(value: object, path: str) -> str:
     return value
 
 
-def _parse(parse: Callable[[str], Any], value: object, path: str, *, fault: str = "") -> Any:
-    """`fault` replaces the parser's message, and keeps the value out of it."""
+def _parse(parse: Callable[[str], Any], value: object, path: str) -> Any:
     try:
         return parse(_text(value, path))
     except ValueError as error:
-        raise SpecError(path, fault or f"{_quote(value)}: {error}") from error
+        raise SpecError(path, f"{_quote(value)}: {error}") from error
+
+
+def _recipient(value: object, path: str) -> str:
+    """The message leaves the value out, because the value may be a private key."""
+    try:
+        return parse_recipient(_text(value, path))
+    except ValueError as error:
+        raise SpecError(path, str(error)) from error
 
 
 def _interface(value: object, path: str) -> str:
@@ -234,9 +242,7 @@ READERS: Mapping[str, Reader] = {
     "backup.keep": partial(_number, 1, 365),
     "backup.limit_mb": partial(_number, 1, 1 << 30),
     "backup.copies": partial(_list, _copy),
-    "backup.recipient": partial(
-        _parse, parse_wg_key, fault="expected a key as `keel mesh etcd backup key` prints it"
-    ),
+    "backup.recipient": _recipient,
     "etcd.quota_mb": partial(_number, model.MIN_QUOTA_MB, model.MAX_QUOTA_MB),
 }
 """The reader of each key."""
