@@ -1,7 +1,9 @@
-"""State that the last release wrote (tests/state): its mesh of three and their etcd cluster go on
-with it, and nothing is lost when it is written again."""
+"""State that earlier releases wrote (tests/state): each mesh of three and its etcd cluster
+continue with it, and nothing is lost when it is written again."""
 
+import copy
 import json
+import re
 import tarfile
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -18,6 +20,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.invitestate import Phase
 from keel.mesh.invite.token import Token
+from keel.mesh.monitoring import alertstate
 from keel.mesh.node import lastpass, netsettings, store
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
@@ -26,9 +29,19 @@ from tests.fakes.clock import START
 from tests.fakes.etcd import Cluster, Member
 from tests.flow.world import World
 
-KEPT = Path(__file__).parent.parent / "state" / "keel-d75afd2.tar.gz"
-SAVED = datetime(2026, 12, 24, 2, 21, tzinfo=UTC)
-"""When it was kept: its open invites last a day from then, its leaves 30 days."""
+STATE = Path(__file__).parent.parent / "state"
+SAVED = {
+    "d75afd2": datetime(2026, 12, 24, 2, 21, tzinfo=UTC),
+    "324e4f8": datetime(2026, 12, 26, 2, 0, tzinfo=UTC),
+}
+"""When each was kept: its open invites last a day from then, its leaves 30 days."""
+UNUSED = {
+    "d75afd2": r"/(pinned|nonces)$",
+    "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
+}
+"""Files that a healthy node does not read: what served the first join, what a rotation replaced,
+and a spare copy."""
+OWNERS = {101: "etcd", 65534: "nobody"}
 MEMBERS = "abc"
 SIGNER = "a"
 
@@ -51,30 +64,37 @@ class WatchedFiles(DurableFiles):
         return super().read(path, max_bytes=max_bytes)
 
 
+@pytest.fixture(params=SAVED)
+def release(request):
+    return request.param
+
+
 @pytest.fixture
-def world(tmp_path):
+def world(tmp_path, release):
     """The three as their disks were, switched off."""
     world = World(tmp_path)
-    world.net.clock.leap((SAVED - START).total_seconds())
-    with tarfile.open(KEPT) as archive:
+    world.net.clock.leap((SAVED[release] - START).total_seconds())
+    with tarfile.open(STATE / f"keel-{release}.tar.gz") as archive:
         for number, name in enumerate(MEMBERS, 1):
             node = world.node(name)
             node.move(IPv4Address(f"198.51.100.{number}"))
             node.files = WatchedFiles(node)
-            unpack(archive, node)
+            unpack(archive, f"state-{release}/{name}/", node)
     give_data(world)
     return world
 
 
-def unpack(archive, node):
+def unpack(archive, below, node):
     """All but etcd's own data, which is large and which the fake one could not read."""
-    below = f"state-d75afd2/{node.name}/"
+    # The archive is the project's own. Debian 12's Python has no filters; later ones want one.
+    archive.extraction_filter = lambda member, _: member
     for found in archive:
         if found.name.startswith(below) and "/data/member" not in found.name:
-            inside = found.replace(name=found.name.removeprefix(below))
-            archive.extract(inside, node.root, filter="tar")
+            inside = copy.copy(found)
+            inside.name = found.name.removeprefix(below)
+            archive.extract(inside, node.root)
             if found.uid:
-                node.disk.owners[inside.name] = "etcd"
+                node.disk.owners[inside.name] = OWNERS[found.uid]
 
 
 def give_data(world):
@@ -128,9 +148,8 @@ def test_the_three_go_on_as_one_mesh_with_one_cluster_and_nothing_to_warn_of(wor
 
 
 @pytest.mark.parametrize("name", MEMBERS)
-def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, name):
-    """Not even what only another release knows of. The nonces are this release's no more; `pinned`
-    was for the first certificate."""
+def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, release, name):
+    """Not even a field that only another release knows."""
     node = world.net.nodes[name]
     for path in (*node.paths.mesh.rglob("*.json"), *node.paths.etcd.glob("*.json")):
         add_a_field(path)
@@ -139,12 +158,15 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, na
     status.collect_document(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER)
     write_again(node.host)
+    store.load_anyway(node.host, alertstate.Alerts, node.paths.alerts)
+    for program in files.load_credentials(node.host):
+        files.make_key(node.host, node.paths.credential_key(program))
     after = state(node)
     assert {path: after[path] for path in before} == before
     assert isinstance(node.files, WatchedFiles)
     opened = {str(path.relative_to(node.root)) for path in node.files.opened}
-    unread = before.keys() - opened - {"var/lib/keel/etcd/pinned"}
-    assert unread == {"var/lib/keel/mesh/nonces"}
+    unread = before.keys() - opened
+    assert {path for path in unread if not re.search(UNUSED[release], path)} == set()
 
 
 def add_a_field(path):
@@ -178,7 +200,8 @@ def write_again(host):
 
 
 @pytest.mark.lives
-def test_a_token_of_the_last_release_lets_a_new_node_in(world):
+@pytest.mark.parametrize("release", ["d75afd2"])  # the other one has no open invite
+def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
     go_on(world)
     inviter = world.loaded("a")
     invite = next(one for one in load_invites(world.host("a")) if one.phase is Phase.UNUSED)
@@ -223,7 +246,7 @@ def test_it_goes_on_after_months_in_which_its_leaves_ended(world):
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
 
-def test_the_last_release_s_note_of_its_last_tend_counts(fresh):
+def test_the_first_release_s_note_of_its_last_tend_counts(fresh):
     host = fresh.node("a").host
     host.clock.sleep(86400)
     host.files.make_dir(host.paths.run)
