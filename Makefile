@@ -4,7 +4,9 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 KEEL_CACHE ?= $(HOME)/.cache/keel
-VENV := $(KEEL_CACHE)/venv-$(shell sed -n "/^dev = /,/^]/p" pyproject.toml | sha256sum | cut -c1-12)
+# One environment for each Python and each set of pins.
+VENV_FACTS := python3 -VV 2>/dev/null; sed -n "/^dev = /,/^]/p" pyproject.toml
+VENV := $(KEEL_CACHE)/venv-$(shell ($(VENV_FACTS)) | sha256sum | cut -c1-12)
 PY := $(VENV)/bin/python
 ALL := not slow and not fuzz and not long and not exhaustive
 FAST := not lives and $(ALL)

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import StrEnum
 
-from netns import build, etcdcluster, mesh
+from netns import build, etcdcluster, mesh, sources
 from netns.benches import alone, bare, bootstrap, cuts, rotation, weight, writes
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
@@ -158,7 +158,12 @@ def paired(asked: Wanted) -> list[Row]:
 
 
 def weighed() -> list[Row]:
-    """Compare a mesh of this checkout with one of the last release."""
+    """Compare a mesh of this checkout with one of the previous release."""
+    try:
+        sources.require_commit()
+    except sources.NoHistory as error:
+        out(f"weight: left out: {error}")
+        return []
     today, before = Lab(f"{_instance()}-today"), Lab(f"{_instance()}-before")
     with today, before:
         for lab, base in ((today, "appliance"), (before, "released")):

@@ -10,20 +10,15 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-import subprocess
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from netns import image
+from netns import image, sources
 from netns.image import say
 from netns.sandbox import SandboxFailed, run_in_layers
-
-CHECKOUT = Path(__file__).resolve().parent.parent
-NO_SOURCES = ("netns/", "tests/", ".ci/")
-LAST_RELEASE = "d75afd2753d97972e75124ed218645d5303c32d0"
-"""The commit that upgrades are tested from. Each release updates it, together with tests/state."""
+from netns.sources import CHECKOUT, PREVIOUS_RELEASE, digest
 
 # The copy is writable and the checkout is not touched. Tests have their own ways to run.
 BUILD = """
@@ -41,63 +36,45 @@ rm -rf /var/log/apt /var/log/dpkg.log /var/lib/apt/lists/*
 """
 
 
-def files(checkout: Path, *, skipped: tuple[str, ...] = NO_SOURCES) -> list[Path]:
-    """The source files: tracked ones, and new ones that are not ignored."""
-    argv = ["git", "-c", "safe.directory=*", "ls-files", "-z", "--cached", "--others"]
-    argv += ["--exclude-standard"]
-    listed = subprocess.run(argv, cwd=checkout, check=True, capture_output=True, text=True).stdout
-    names = {name for name in listed.split("\0") if name and not name.startswith(skipped)}
-    found = ((name, checkout / name) for name in sorted(names))
-    return [Path(name) for name, path in found if path.is_symlink() or path.is_file()]
-
-
-def digest(root: Path, names: Iterable[Path]) -> str:
-    """A hash over names, modes (whether executable) and contents."""
-    total = hashlib.sha256()
-    for name in names:
-        path = root / name
-        runs = path.lstat().st_mode & 0o100
-        raw = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
-        content = hashlib.sha256(raw).hexdigest()
-        total.update(f"{name} {runs:o} {content}\n".encode())
-    return total.hexdigest()[:12]
-
-
 def packages(checkout: Path = CHECKOUT) -> Path | None:
     """The directory of the checkout's .debs, built if need be; None while there is no debian/."""
     if not (checkout / "debian" / "control").exists():
         return None
-    names = files(checkout)
+    names = sources.files(checkout)
     key = hashlib.sha256(
         f"{digest(checkout, names)} {image.RECIPES['build'].key()} {BUILD}{LINT}".encode()
     ).hexdigest()
     target = image.cache() / "packages" / key[:12]
-    return image.made_once(target, partial(_build, partial(copied, checkout, names), BUILD + LINT))
+    return image.made_once(
+        target, partial(_build, partial(sources.copy, checkout, names), BUILD + LINT)
+    )
 
 
 def released_packages() -> Path:
-    """The directory of the last release's .debs, built from the repository's history if need be."""
-    recipe = f"{LAST_RELEASE} {image.RECIPES['build'].key()} {BUILD}"
+    """The directory of the previous release's .debs, built from the history if need be."""
+    recipe = f"{PREVIOUS_RELEASE} {image.RECIPES['build'].key()} {BUILD}"
     key = hashlib.sha256(recipe.encode()).hexdigest()
     target = image.cache() / "packages" / key[:12]
-    return image.made_once(target, partial(_build, _unpack_release, BUILD))
+    return image.made_once(target, partial(_build, sources.unpack_commit, BUILD))
 
 
 def package_layer(base: str = "appliance") -> Path | None:
-    """The layer over `appliance` with the checkout's packages, if there are any, or over `released`
-    with those of the last release."""
+    """The layer over `appliance` with the checkout's packages, if there are any. For the base
+    `released` it has those of the previous release."""
     debs = released_packages() if base == "released" else packages()
     if debs is None:
         return None
     content = digest(debs, [Path(path.name) for path in sorted(debs.glob("*.deb"))])
-    key = hashlib.sha256(f"{content} {image.RECIPES[base].key()} {INSTALL}".encode()).hexdigest()
+    key = hashlib.sha256(f"{content} {image.APPLIANCE.key()} {INSTALL}".encode()).hexdigest()
     target = image.cache() / "layers" / f"packages-{key[:12]}"
-    return image.made_once(target, lambda scratch: _install(debs, image.roots(base), scratch))
+    return image.made_once(
+        target, lambda scratch: _install(debs, image.roots("appliance"), scratch)
+    )
 
 
 def appliance_layers(base: str, *, packages: bool) -> list[Path]:
     """The trees of an appliance, topmost first: the packages, if wanted and any, on the base."""
-    lower = image.roots(base)
+    lower = image.roots("appliance" if base == "released" else base)
     if not packages or base == "bare":
         return lower
     layer = package_layer("released" if base == "released" else "appliance")
@@ -114,27 +91,6 @@ def installed_version(layers: Sequence[Path], package: str) -> str:
         if fields.get("Package") == package and fields.get("Status", "").endswith(" installed"):
             return fields["Version"]
     return ""
-
-
-def copied(checkout: Path, names: Iterable[Path], target: Path) -> Path:
-    """Copy these files of the checkout to a directory that a build may write to."""
-    for name in names:
-        (target / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(checkout / name, target / name, follow_symlinks=False)
-    return target
-
-
-def _unpack_release(source: Path) -> None:
-    """Raises SandboxFailed where the clone has no history: `git fetch --unshallow` brings it."""
-    archive = source.with_name("release.tar")
-    left_out = [f":(exclude){name}" for name in NO_SOURCES]
-    argv = ["git", "-c", "safe.directory=*", "archive", f"--output={archive}", LAST_RELEASE, "--"]
-    done = subprocess.run([*argv, ".", *left_out], cwd=CHECKOUT, check=False)
-    if done.returncode != 0:
-        what = f"reading {LAST_RELEASE[:7]} from the history (`git fetch --unshallow` brings it)"
-        raise SandboxFailed(what, done.returncode)
-    shutil.unpack_archive(archive, source, filter="data")
-    archive.unlink()
 
 
 def _build(fill: Callable[[Path], object], script: str, scratch: Path) -> None:

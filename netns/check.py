@@ -3,15 +3,19 @@
 (C1) A scenario counts when it ran and raised nothing. Nothing is run again, but for a link whose
      measurement before the scenario was void: once.
 (C2) Every name in required.txt has to be there and to pass, and every scenario has to be in it.
+     A whole run has either the long scenarios (--long) or all the others.
 (C3) Some run side by side: mostly they wait for a link's delay or a timer. None knows of another,
      and a link that suffers by it is found void before it counts.
 (C4) The table comes whatever happens: a scenario whose process dies, or never ends, is one that
      failed, and the others go on. Why each failed stands below it: of a long run often only the end
      is kept.
+(C5) Where the sources lack the previous release, a scenario that needs it is left out, and the
+     table says why. With KEEL_LEAVE_NOTHING_OUT set, as in CI, that is a failure.
 """
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import hashlib
 import multiprocessing
@@ -19,14 +23,14 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from netns import image, mesh
+from netns import image, mesh, sources
 from netns.lab import Lab, forget_snapshot, has_snapshot, layers_of
 from netns.scenario import (
     SHORT,
@@ -47,6 +51,7 @@ LONGEST_SECONDS = 1500  # no scenario takes half of it, on a busy machine either
 WHY_CHARS = 600
 ENDS_SECONDS = 60  # a process that has told its result
 SPAWN = multiprocessing.get_context("spawn")
+LEFT_OUT = "left-out"
 HEADERS = ("SCENARIO", "SECONDS", "CPU", "RESULT", "LINK", "WIREGUARD", "SEED")
 
 
@@ -81,6 +86,24 @@ def complete(results: Sequence[Result], required: Iterable[str]) -> list[Result]
     return [*results, *missing, *unknown]
 
 
+def without_history(scenarios: Iterable[Scenario], require: Callable[[], None]) -> list[Result]:
+    """A result for each scenario that cannot run because `require` raises NoHistory (C5)."""
+    try:
+        require()
+    except sources.NoHistory as error:
+        return [
+            Result(name=one.name, seconds=0, verdict=LEFT_OUT, why=f"left out: it {error}")
+            for one in scenarios
+            if one.image == "released"
+        ]
+    return []
+
+
+def exit_status(results: Iterable[Result], environment: Mapping[str, str]) -> int:
+    good = {"passed"} if environment.get("KEEL_LEAVE_NOTHING_OUT") else {"passed", LEFT_OUT}
+    return 0 if all(result.verdict in good for result in results) else 1
+
+
 def table(results: Sequence[Result]) -> str:
     """The table that ends every run, its last line, and why each failed."""
     rows = [HEADERS]
@@ -102,7 +125,9 @@ def table(results: Sequence[Result]) -> str:
         for row in rows
     ]
     passed = sum(result.verdict == "passed" for result in results)
-    lines.append(f"{passed} passed, {len(results) - passed} failed")
+    left_out = sum(result.verdict == LEFT_OUT for result in results)
+    count = f"{passed} passed, {len(results) - passed - left_out} failed"
+    lines.append(f"{count}, {left_out} left out" if left_out else count)
     lines += [f"{one.name}: {one.why}" for one in results if one.why]
     return "\n".join(lines) + "\n"
 
@@ -303,29 +328,40 @@ def build_images(scenarios: Iterable[Scenario]) -> None:
         list(pool.map(layers_of, bases))
 
 
+def _arguments(argv: Sequence[str] | None, known: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="netns/check", description="Run the lab's scenarios.")
+    parser.add_argument("names", metavar="NAME", nargs="*", help="run only these scenarios")
+    parser.add_argument("--long", action="store_true", help="run those that make check omits")
+    parser.add_argument("--images", action="store_true", help="only build their images")
+    asked = parser.parse_args(argv)
+    if unknown := sorted(set(asked.names) - set(known)):
+        parser.error(f"no such scenario: {', '.join(unknown)}; there are: {' '.join(known)}")
+    return asked
+
+
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run all scenarios, or those named; 0 when every one passed. `--images` only builds."""
-    wanted = list(sys.argv[1:] if argv is None else argv)
+    """Run the scenarios that the arguments select; 0 when none failed."""
+    required = required_names(REQUIRED.read_text())
+    scenarios = in_order(discover(), required)
+    asked = _arguments(argv, [one.name for one in scenarios])
     if os.geteuid() != 0:
         sys.stderr.write("netns/check: error: needs root\n")
         return 77
-    scenarios = discover()
-    if wanted == ["--images"]:
-        build_images(scenarios)
+    if asked.names:
+        chosen = [one for one in scenarios if one.name in asked.names]
+    else:
+        chosen = [one for one in scenarios if one.long == asked.long]
+    left_out = without_history(chosen, sources.require_commit)
+    runnable = [one for one in chosen if one.name not in {result.name for result in left_out}]
+    build_images(runnable)
+    if asked.images:
         return 0
-    known = [scenario.name for scenario in scenarios]
-    if unknown := set(wanted) - set(known):
-        sys.stderr.write(f"netns/check: error: no such scenario: {', '.join(sorted(unknown))}\n")
-        sys.stderr.write(f"netns/check: hint: name none for all, or some of: {' '.join(known)}\n")
-        return 2
-    required = required_names(REQUIRED.read_text())
-    chosen = [one for one in in_order(scenarios, required) if not wanted or one.name in wanted]
-    build_images(chosen)
-    at_once = min(len(chosen), int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE)))
+    at_once = max(1, min(len(runnable), int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE))))
     begun = time.monotonic()
-    results = run_all(chosen, at_once=at_once)
-    if not wanted:
-        results = complete(results, required)
+    results = [*run_all(runnable, at_once=at_once), *left_out]
+    if not asked.names:
+        others = {one.name for one in scenarios if one not in chosen}
+        results = complete(results, set(required) - others)
     with contextlib.suppress(BrokenPipeError):
         sys.stdout.write("\n" + table(results))
         took = time.monotonic() - begun
@@ -333,4 +369,4 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.write(
             f"{at_once} side by side, {took:.0f} seconds in all, {cpu:.0f} of a processor\n"
         )
-    return 0 if all(result.verdict == "passed" for result in results) else 1
+    return exit_status(results, os.environ)

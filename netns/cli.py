@@ -14,6 +14,7 @@ from netns.image import NoMirror, say
 from netns.lab import ExecFailed, Lab, LabError
 from netns.probe import BackendMissing
 from netns.sandbox import SandboxFailed
+from netns.sources import NoHistory
 from netns.topology import (
     MAX_MEMBERS,
     BadLink,
@@ -30,6 +31,7 @@ EXPECTED = (
     BadLink,
     ExecFailed,
     LabError,
+    NoHistory,
     NoMirror,
     NotRunning,
     SandboxFailed,
@@ -95,7 +97,7 @@ def parser() -> argparse.ArgumentParser:
         "--image",
         choices=["appliance", "bare", "test", "released"],
         default="appliance",
-        help="bare: without keel, etcd and what they need; released: with the last release",
+        help="bare: without keel, etcd and what they need; released: with the previous release",
     )
 
     run = verbs.add_parser("exec", help="run a command in an appliance, as root")

@@ -11,7 +11,6 @@ hash of its recipe.
     patroni     on appliance: Debian's Patroni and PostgreSQL
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     venv        on appliance: what makes virtual environments (netns.wheels)
-    released    on appliance: what else the last release's packages depend on
     newer       on appliance: nothing more; its `repo/` has the newest etcd 3.5 of the next Debian
 
 A layer's `root/` is the whole tree for `bare`, for the others the upper directory of an overlay.
@@ -128,11 +127,6 @@ PATRONI = Recipe(
 )
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
 VENV = Recipe(name="venv", parent=APPLIANCE, packages=("python3-venv",))
-RELEASED = Recipe(
-    name="released",
-    parent=APPLIANCE,
-    packages=("python3-jinja2", "python3-pyroute2", "python3-rich"),
-)
 NEWER = Recipe(
     name="newer",
     parent=APPLIANCE,
@@ -146,7 +140,7 @@ NEWER = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/next.list
     """,
 )
-_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, VENV, RELEASED, NEWER)
+_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, VENV, NEWER)
 RECIPES = {one.name: one for one in _ALL}
 
 

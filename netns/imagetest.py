@@ -9,12 +9,11 @@ every arrangement again."""
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 import tempfile
 from pathlib import Path
 
-from netns import build, image
+from netns import image, sources
 from netns.sandbox import SandboxFailed, run_in_layers
 
 SCRIPT = """
@@ -40,7 +39,7 @@ def main() -> int:
         sys.stderr.write("netns/imagetest: error: needs root\n")
         return 77
     with tempfile.TemporaryDirectory() as scratch:
-        copy_source(Path(scratch))
+        sources.copy_everything(Path(scratch))
         try:
             run_in_layers(
                 image.roots("test"),
@@ -52,11 +51,3 @@ def main() -> int:
             sys.stderr.write(f"netns/imagetest: error: {error}\n")
             return 1
     return 0
-
-
-def copy_source(scratch: Path) -> None:
-    """Copy the checkout without its ignored files."""
-    for name in build.files(build.CHECKOUT, skipped=()):
-        target = scratch / name
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(build.CHECKOUT / name, target, follow_symlinks=False)

@@ -28,6 +28,10 @@ image-test: lab-deps ## the tests of coverage, slow and fuzz with Debian 13's ow
 scenarios: lab-deps ## the scenarios, with their table; `netns/check NAME` runs one
 	netns/check
 
+.PHONY: scenarios-long
+scenarios-long: lab-deps ## the scenarios that take too long for make check; not in CI
+	netns/check --long
+
 .PHONY: images
 images: lab-deps
 	netns/check --images

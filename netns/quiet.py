@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections import defaultdict
 
-from netns import build, mesh
+from netns import build, mesh, sources
 from netns.cli import EXPECTED
 from netns.lab import Lab
 from netns.scenario import STANDARD, Failed, Report, is_void, measure_link
@@ -25,7 +25,7 @@ from netns.writer import Writer
 EVERYONE = names(3)
 SECONDS = int(os.environ.get("KEEL_QUIET_SECONDS", "3600"))
 EVERY_SECONDS = 30
-RULES = build.CHECKOUT / "debian/monitoring/keel.rules.yml"
+RULES = sources.CHECKOUT / "debian/monitoring/keel.rules.yml"
 DIRECTORY = "/var/lib/prometheus/node-exporter"
 SCRAPE = f"cat {DIRECTORY}/keel.prom; curl -s http://[::1]:2381/metrics"
 SAMPLE = re.compile(r"^([a-z_]+)(?:\{(.*)\})? ([^ ]+)$", re.MULTILINE)

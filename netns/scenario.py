@@ -6,6 +6,7 @@ A scenario is a module in `netns/scenarios/` with
     LINK = "125ms,12.5ms,1%"       of each direction
     MEMBERS = 3                    optional, as are MODE, FAMILY, IMAGE: see Lab.up
     JOINED = False                 optional: start from appliances that are one mesh
+    LONG = False                   optional: in `make scenarios-long`, not in `make check`
 
     def run(lab: Lab, report: Report) -> None: ...
 
@@ -71,6 +72,7 @@ class Scenario:
     family: Family
     image: str
     joined: bool
+    long: bool
     run: Callable[[Lab, Report], None]
 
 
@@ -111,6 +113,7 @@ def load(module: str) -> Scenario:
         family=Family(getattr(found, "FAMILY", Family.DUAL)),
         image=getattr(found, "IMAGE", "appliance"),
         joined=getattr(found, "JOINED", False),
+        long=getattr(found, "LONG", False),
         run=found.run,
     )
 

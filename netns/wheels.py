@@ -14,7 +14,7 @@ import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
-from netns import build, image
+from netns import image, sources
 from netns.image import say
 from netns.sandbox import run_in_layers
 
@@ -31,10 +31,10 @@ done
 """
 
 
-def layers(checkout: Path = build.CHECKOUT) -> list[Path]:
+def layers(checkout: Path = sources.CHECKOUT) -> list[Path]:
     """The trees of an appliance with keel in both places and without its packages."""
-    names = [name for name in build.files(checkout) if name.parts[0] != "debian"]
-    facts = f"{build.digest(checkout, names)} {image.RECIPES['venv'].key()} {PYTHON} {INSTALL}"
+    names = [name for name in sources.files(checkout) if name.parts[0] != "debian"]
+    facts = f"{sources.digest(checkout, names)} {image.RECIPES['venv'].key()} {PYTHON} {INSTALL}"
     key = hashlib.sha256(facts.encode()).hexdigest()[:12]
     target = image.cache() / "layers" / f"wheels-{key}"
     layer = image.made_once(target, lambda scratch: _make(checkout, names, scratch))
@@ -60,7 +60,7 @@ def _make(checkout: Path, names: Sequence[Path], scratch: Path) -> None:
 
 def _fetch(checkout: Path, names: Sequence[Path], wheels: Path, source: Path, venv: Path) -> None:
     """Build keel's wheel and download its dependencies, for an installation without a network."""
-    build.copied(checkout, names, source)
+    sources.copy(checkout, names, source)
     needs = tomllib.loads((checkout / "pyproject.toml").read_text())["project"]["dependencies"]
     subprocess.run([sys.executable, "-m", "venv", venv], check=True)
     pip = [str(venv / "bin/pip"), "--quiet", "--disable-pip-version-check"]

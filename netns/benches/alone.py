@@ -9,10 +9,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from netns import image
+from netns import image, sources
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.imagetest import copy_source
 from netns.sandbox import run_in_layers
 
 SCRIPT = "cp -a /run/source /tmp/source; cd /tmp/source; python3 -m {module}"
@@ -72,7 +71,7 @@ def _run_json(module: str) -> Any:
     """Run a module in the image and parse the last JSON that it prints."""
     with tempfile.TemporaryDirectory() as scratch:
         source, log = Path(scratch) / "source", Path(scratch) / "log"
-        copy_source(source)
+        sources.copy_everything(source)
         run_in_layers(
             image.roots("test"),
             SCRIPT.format(module=module),

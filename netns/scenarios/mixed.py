@@ -1,20 +1,19 @@
-"""The mesh that the last release left gets today's packages one member after the other, while a
-client writes. In between its members are of two releases: they exchange rosters, tend their cluster
-and let new nodes in, each through one of the other release. Nothing acknowledged is lost.
+"""The mesh that the previous release left gets today's packages one member after the other, while
+a client writes. In between its members are of two releases: they exchange rosters, tend their
+cluster and let new nodes in, each through one of the other release. Nothing acknowledged is lost.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
 from functools import partial
 
-from netns import build, etcdcluster, mesh
+from netns import build, etcdcluster, keptstate, mesh
 from netns.image import say
 from netns.lab import Lab
 from netns.process import PATIENCE_SECONDS
-from netns.scenario import Failed, Report
+from netns.scenario import Report
 from netns.scenarios.packages import apt, pid
 from netns.topology import Name, names
 from netns.writer import Writer
@@ -27,27 +26,13 @@ MEMBERS = 5
 EVERYONE = names(5)
 A, B, C, D, E = EVERYONE
 """The first three are in the mesh, and a is its signer."""
-KEPT = build.CHECKOUT / "tests/state/keel-d75afd2.tar.gz"
-KEPT_UNTIL = datetime(2027, 12, 24, 2, 18, tzinfo=UTC)
-"""When its intermediate certificates end; keel renews the leaves itself. Then keep the state of a
-newer release, as the archive's README tells."""
-PUT_BACK = """
-tar -xSf /srv/state.tar.gz -C / --strip-components=2 "state-d75afd2/$1"
-chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
-chown etcd:etcd /var/lib/keel-etcd
-keel mesh up
-keel spec apply
-"""
 INSTALLED = "dpkg-deb -I /srv/keel/keel_*.deb md5sums | cmp - /var/lib/dpkg/info/keel.md5sums"
-HELD = {"greeting": "hello", "state": "d75afd2"}
 LASTING = ("etcd.service", "keel-wireguard@keel0.service")
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 
 
 def run(lab: Lab, report: Report) -> None:
-    if datetime.now(UTC) > KEPT_UNTIL:
-        raise Failed(f"the certificates in {KEPT.name} have ended: see KEPT_UNTIL")
-    put_back(lab, report)
+    keptstate.PREVIOUS.restore(lab, report)
     writer = Writer(lab, B)
     upgrade(lab, report, C, D)
     with ThreadPoolExecutor() as pool:
@@ -58,23 +43,8 @@ def run(lab: Lab, report: Report) -> None:
     upgrade(lab, report, B, E)
     judge(lab, report)
     for name in EVERYONE:
-        held = {key: etcdcluster.get(lab, name, key) for key in HELD}
-        report.expect(held == HELD, f"{name} has what the last release wrote")
+        keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, EVERYONE)
-
-
-def put_back(lab: Lab, report: Report) -> None:
-    """Restore all three members from one backup, as docs/install.md describes."""
-    state = KEPT.read_bytes()
-
-    def unpack(name: Name) -> None:
-        lab.put(name, "/srv/state.tar.gz", state)
-        lab.exec(name, ["sh", "-euc", PUT_BACK, "put-back", name])
-
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(unpack, (A, B, C)))
-    etcdcluster.wait_for_voters(lab, (A, B, C))
-    report.note("the last release's mesh is back, with its three voters")
 
 
 def upgrade(lab: Lab, report: Report, *which: Name) -> None:

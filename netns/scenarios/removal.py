@@ -1,7 +1,7 @@
 """A running member's packages are removed and reinstalled. Nothing of keel keeps running in
 between, and afterwards it is the same member."""
 
-from netns import build, etcdcluster, mesh
+from netns import build, etcdcluster, mesh, sources
 from netns.lab import Lab
 from netns.scenario import Report
 from netns.scenarios.packages import MASK, active, apt, there
@@ -21,7 +21,7 @@ DEBS = ("/srv/keel.deb", "/srv/keel-overlay-etcd.deb")
 
 def run(lab: Lab, report: Report) -> None:
     put(lab, A, "before", "kept")
-    for deb in (build.packages() or build.CHECKOUT).glob("*.deb"):
+    for deb in (build.packages() or sources.CHECKOUT).glob("*.deb"):
         lab.put(B, f"/srv/{deb.name.split('_')[0]}.deb", deb.read_bytes())
     give_up_a_removal(lab, report)
     remove_the_overlay(lab, report)

@@ -8,13 +8,16 @@ from netns.check import (
     REQUIRED,
     Result,
     complete,
+    exit_status,
     reason,
     required_names,
     run_all,
     run_in_child,
     table,
+    without_history,
 )
 from netns.scenario import Failed, Pings, Report, discover, is_void, parse_pings
+from netns.sources import require_commit
 from tests.cases import cases
 
 ANSWERS = """\
@@ -78,6 +81,17 @@ def test_the_table_ends_with_the_count_and_why_each_failed():
         "1 passed, 1 failed",
         "three: two void links",
     ]
+
+
+def test_without_the_history_the_mixed_mesh_is_left_out_and_that_fails_in_ci(tmp_path):
+    results = without_history(discover(), lambda: require_commit(checkout=tmp_path))
+    assert "mixed" in [result.name for result in results]
+    assert f"0 failed, {len(results)} left out\n" in table(results)
+    assert "mixed: left out: it needs commit 324e4f8 of the previous release" in table(results)
+    assert exit_status(results, {}) == 0
+    assert exit_status(results, {"KEEL_LEAVE_NOTHING_OUT": "1"}) == 1
+    assert exit_status([*results, make_result("one", "failed")], {}) == 1
+    assert without_history(discover(), lambda: None) == []
 
 
 def test_why_a_scenario_failed_names_its_own_line_and_stays_short():

@@ -1,0 +1,19 @@
+"""Today's packages run the mesh that the first release left, with etcd's real data."""
+
+from __future__ import annotations
+
+from netns import keptstate, mesh
+from netns.lab import Lab
+from netns.scenario import Report
+
+NAME = "first_release"
+LINK = "5ms,0ms,0%"
+LONG = True
+
+
+def run(lab: Lab, report: Report) -> None:
+    keptstate.FIRST.restore(lab, report)
+    mesh.wait_until_whole(lab, keptstate.MEMBERS)
+    mesh.wait_for_cluster(lab, keptstate.MEMBERS)
+    for name in keptstate.MEMBERS:
+        keptstate.FIRST.expect_keys(lab, report, name)

@@ -1,0 +1,94 @@
+"""The source files that the lab builds from: today's, and those of the previous release.
+
+Today's sources may be a clone, a shallow clone or an unpacked archive. Only a clone with its
+history has the previous release.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+
+CHECKOUT = Path(__file__).resolve().parent.parent
+NO_SOURCES = ("netns/", "tests/", ".ci/")
+"""These are no part of a package: a change of a scenario builds nothing again."""
+PREVIOUS_RELEASE = "324e4f8218f9706a3070ad766938d3419abffc2a"
+"""The commit that upgrades are tested from. Each release updates it, together with tests/state."""
+GIT = ("git", "-c", "safe.directory=*")
+
+
+class NoHistory(Exception):
+    """The previous release cannot be built from these sources; the text says why."""
+
+
+def files(checkout: Path, *, skipped: tuple[str, ...] = NO_SOURCES) -> list[Path]:
+    """The source files: tracked ones, and new ones that .gitignore does not name."""
+    if _is_clone(checkout):
+        listed = _list_files(checkout, checkout / ".git")
+    else:
+        with tempfile.TemporaryDirectory() as empty:
+            subprocess.run([*GIT, "init", "--quiet", "--bare", empty], check=True)
+            listed = _list_files(checkout, Path(empty))
+    names = {name for name in listed if name and not name.startswith(skipped)}
+    found = ((name, checkout / name) for name in sorted(names))
+    return [Path(name) for name, path in found if path.is_symlink() or path.is_file()]
+
+
+def _is_clone(checkout: Path) -> bool:
+    """git is not asked: it would also accept a repository that an archive was unpacked in."""
+    return (checkout / ".git").exists()
+
+
+def _list_files(checkout: Path, repository: Path) -> list[str]:
+    argv = [*GIT, f"--git-dir={repository}", f"--work-tree={checkout}", "ls-files", "-z"]
+    argv += ["--cached", "--others", "--exclude-standard"]
+    listed = subprocess.run(argv, cwd=checkout, check=True, capture_output=True, text=True)
+    return listed.stdout.split("\0")
+
+
+def digest(root: Path, names: Iterable[Path]) -> str:
+    """A hash over names, modes (whether executable) and contents."""
+    total = hashlib.sha256()
+    for name in names:
+        path = root / name
+        runs = path.lstat().st_mode & 0o100
+        raw = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
+        content = hashlib.sha256(raw).hexdigest()
+        total.update(f"{name} {runs:o} {content}\n".encode())
+    return total.hexdigest()[:12]
+
+
+def copy(checkout: Path, names: Iterable[Path], target: Path) -> None:
+    """Copy these files of the checkout to a directory that a build may write to."""
+    for name in names:
+        (target / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(checkout / name, target / name, follow_symlinks=False)
+
+
+def copy_everything(target: Path) -> None:
+    """Copy the checkout with its tests and its lab, but without ignored files."""
+    copy(CHECKOUT, files(CHECKOUT, skipped=()), target)
+
+
+def require_commit(commit: str = PREVIOUS_RELEASE, checkout: Path = CHECKOUT) -> None:
+    """Raise NoHistory unless the checkout has this commit."""
+    needs = f"needs commit {commit[:7]} of the previous release"
+    if not _is_clone(checkout):
+        raise NoHistory(f"{needs}, and these sources are not a git clone")
+    argv = [*GIT, "cat-file", "-e", f"{commit}^{{commit}}"]
+    if subprocess.run(argv, cwd=checkout, check=False, capture_output=True).returncode != 0:
+        raise NoHistory(f"{needs}, which this clone lacks; `git fetch --unshallow` fetches it")
+
+
+def unpack_commit(target: Path, commit: str = PREVIOUS_RELEASE, checkout: Path = CHECKOUT) -> None:
+    """Write the commit's sources into a directory. Raises NoHistory."""
+    require_commit(commit, checkout)
+    left_out = [f":(exclude){name}" for name in NO_SOURCES]
+    argv = [*GIT, "archive", commit, "--", ".", *left_out]
+    archive = subprocess.run(argv, cwd=checkout, check=True, stdout=subprocess.PIPE).stdout
+    subprocess.run(["tar", "--extract", f"--directory={target}"], input=archive, check=True)
