@@ -5,11 +5,7 @@ from pathlib import Path
 from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import Report, absolute, argument, changes, flag, reads, report
-from keel.mesh.etcdbackup import (
-    copies,
-    daily,
-    snapshots,
-)
+from keel.mesh.etcdbackup import copies, daily, encryption, snapshots
 from keel.mesh.node import specfile, store
 from keel.ports import Host
 from keel.recordtypes import replace
@@ -97,7 +93,7 @@ def _copy_newest(host: Host) -> Report:
 def key(host: Host, *, file: Path) -> Report:
     """Writes the private half to a new file, to be kept anywhere but on the members, and prints the
     public half for backup.recipient in every member's spec."""
-    public = copies.make_key(host, file)
+    public = encryption.make_key(host, file)
     return report("keel.backup-key/1", public, recipient=public)
 
 
@@ -110,5 +106,6 @@ def key(host: Host, *, file: Path) -> Report:
 def decrypt(host: Host, *, file: Path, key: Path, to: Path) -> Report:
     """Writes the snapshot to a new file, for etcdutl; refused when the copy is not whole or is for
     another key. Works on any machine with keel."""
-    copies.decrypt(host, file, key, to)
+    encryption.begin_new_file(host, to)
+    encryption.decrypt(host, file, key, to)
     return report("keel.opened/1", str(to), path=str(to))

@@ -34,13 +34,18 @@ def encrypt(source: BinaryIO, target: BinaryIO, recipient: WgKey) -> None:
         target.write(bindings.crypto_secretstream_xchacha20poly1305_push(state, piece, None, tag))
 
 
-def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> None:
-    """BadSignature for another key or a damaged file; the caller must then discard the target."""
-    head = source.read(len(MAGIC) + SEALED_BYTES + HEADER_BYTES)
+def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> bool:
+    """False if the file is for another key, BadSignature if it is damaged. In both cases the caller
+    must discard the target."""
+    magic, sealed, header = map(source.read, (len(MAGIC), SEALED_BYTES, HEADER_BYTES))
+    if magic != MAGIC or len(header) != HEADER_BYTES:
+        raise BadSignature("the start of the file")
+    try:
+        key = unseal(private, sealed)
+    except BadSignature:
+        return False
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     try:
-        key = unseal(private, head[len(MAGIC) : len(MAGIC) + SEALED_BYTES])
-        header = head[len(MAGIC) + SEALED_BYTES :]
         bindings.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
         for piece, last in _pieces(source, PIECE + OVERHEAD_BYTES):
             data, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(state, piece, None)
@@ -49,6 +54,7 @@ def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> None:
             target.write(data)
     except (nacl.exceptions.CryptoError, ValueError, RuntimeError) as error:
         raise BadSignature("the encrypted file, with this key,") from error
+    return True
 
 
 def _pieces(source: BinaryIO, size: int) -> Iterator[tuple[bytes, bool]]:

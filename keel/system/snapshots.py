@@ -3,13 +3,15 @@
 import hashlib
 import os
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
 from keel.errors import DiskTrouble
 from keel.system import disk, files, sealing
 from keel.types import Secret, WgKey
 
+T = TypeVar("T")
 PIECE = 1 << 20
 DIGEST_BYTES = hashlib.sha256().digest_size
 BLOCK_BYTES = 512  # bbolt's files are made of whole blocks; what is beyond the last is the digest
@@ -43,19 +45,26 @@ class SnapshotDisk:
     def encrypt(self, source: Path, target: Path, recipient: WgKey) -> None:
         self._convert(source, target, lambda plain, out: sealing.encrypt(plain, out, recipient))
 
-    def decrypt(self, source: Path, target: Path, private: Secret) -> None:
-        """BadSignature for another key or a damaged file."""
-        self._convert(source, target, lambda sealed, out: sealing.decrypt(sealed, out, private))
+    def decrypt(self, source: Path, target: Path, private: Secret) -> bool:
+        """False if the file is for another key; BadSignature if it is damaged."""
+        return self._convert(source, target, partial(sealing.decrypt, private=private))
 
-    def _convert(
-        self, source: Path, target: Path, convert: Callable[[BinaryIO, BinaryIO], None]
-    ) -> None:
+    def head(self, path: Path, size: int) -> bytes:
+        """The first bytes of a file that the operator named. It may be a link or a pipe."""
+        with files.disk_errors(path), path.open("rb") as file:
+            return file.read(size)
+
+    def sync(self, path: Path) -> None:
+        with files.disk_errors(path):
+            disk.Disk().sync_file(path)
+
+    def _convert(self, source: Path, target: Path, convert: Callable[[BinaryIO, BinaryIO], T]) -> T:
         """Create `target` from `source` and sync it; remove it after any failure."""
         with files.disk_errors(target):
             descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             with os.fdopen(descriptor, "wb") as out, source.open("rb") as original:
-                convert(original, out)
+                result = convert(original, out)
                 out.flush()
                 os.fsync(out.fileno())
         except BaseException as error:
@@ -63,6 +72,7 @@ class SnapshotDisk:
             if isinstance(error, OSError):
                 raise DiskTrouble(Path(error.filename or target), error.errno or 0) from error
             raise
+        return result
 
     def size(self, path: Path) -> int:
         with files.disk_errors(path):

@@ -5,21 +5,18 @@ With backup.recipient only encrypted files leave; keel never keeps the private k
 lock of their own, so that no new snapshot waits for one.
 """
 
-import base64
 import hashlib
 from datetime import datetime
 from pathlib import Path
 
 from keel import codec
-from keel.errors import BadValue, DeadlinePassed, ProcFailed, Refused, StateCorrupt
+from keel.errors import DeadlinePassed, ProcFailed, Refused
 from keel.mesh.etcdbackup import retention, snapshots
-from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
-from keel.mesh.node import store
 from keel.outcome import Done, Incomplete
 from keel.ports import Host
 from keel.recordtypes import StateRecord, replace
 from keel.spec.model import Backup, DirectoryCopy, SnapshotCopy
-from keel.types import Secret, WgKey
+from keel.types import WgKey
 
 COPY_SECONDS = 3600.0
 INTO_DIRECTORY = 'cat >"$1.part" && sync "$1.part" && mv "$1.part" "$1"'
@@ -137,31 +134,3 @@ def _send(host: Host, target: SnapshotCopy, file: Path, name: str) -> str:
     except DeadlinePassed:
         return f"it was not done in {COPY_SECONDS / 60:.0f} minutes"
     return ""
-
-
-def make_key(host: Host, file: Path) -> WgKey:
-    """Write a new private key to `file`, and return the public one."""
-    _begin_new_file(host, file)
-    pair = wg_pair(Secret(host.random.bytes(KEY_BYTES)))
-    host.files.write(file, base64.b64encode(pair.private.reveal()) + b"\n")
-    return pair.public
-
-
-def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
-    """Decrypt a copy into a new file. BadSignature if it is incomplete or for another key."""
-    _begin_new_file(host, to)
-    try:
-        raw = host.files.read(key, max_bytes=KEY_BYTES * 4) or b""
-        private = wg_pair(Secret(base64.b64decode(raw.strip(), validate=True))).private
-    except (ValueError, BadValue, StateCorrupt) as error:
-        raise BadValue(
-            str(key),
-            "not a key of `keel mesh etcd backup key`",
-            remedy="name the file that it wrote, or a copy of that: --key FILE",
-        ) from error
-    host.snapshots.decrypt(file, to, private)
-
-
-def _begin_new_file(host: Host, file: Path) -> None:
-    store.refuse_existing(host, file)
-    host.begin((True, "write", str(file), "a new file, root's alone"))
