@@ -1,5 +1,7 @@
 """Which settings etcd is not started with, whoever added them to keel's."""
 
+from pathlib import Path
+
 import pytest
 
 from keel.mesh.etcdconf import EtcdSettings, render_env
@@ -24,6 +26,11 @@ ENV = render_env(
     )
 )
 OWN = dict(line.split("=", 1) for line in ENV.decode().splitlines()[1:])
+HARMLESS = [
+    line
+    for line in Path(__file__).with_name("harmless-etcd-settings.txt").read_text().splitlines()
+    if not line.startswith("#")
+]
 
 
 @pytest.mark.parametrize(
@@ -62,7 +69,47 @@ def test_a_harmful_setting_is_named_with_what_it_does(name):
     assert find_harmful_setting({**OWN, name: "true"}) == f"{name}, which {HARM[name]}"
 
 
-@pytest.mark.parametrize("words", ["--force-new-cluster", "-x --force-new-cluster=true"])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ETCD_ENABLE_V2", "true"),
+        ("ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "1"),
+        ("ETCD_TLS_MAX_VERSION", "TLS1.2"),
+        ("ETCD_DISCOVERY_SRV", "example.org"),
+        ("ETCD_FEATURE_GATES", "LeaseCheckpoint=true,InitialCorruptCheck=false"),
+        ("ETCD_WAL_DIR", "off"),  # a directory of that name
+    ],
+)
+def test_a_harmful_value_is_refused_as_a_variable_and_as_a_flag(name, value):
+    flag = "--" + name.removeprefix("ETCD_").lower().replace("_", "-")
+    assert name in find_override({**OWN, name: value}, ENV)
+    for arguments in (f"{flag}={value}", f"{flag} {value}", f'"{flag}={value}"'):
+        assert name in find_override({**OWN, "DAEMON_ARGS": arguments}, ENV)
+
+
+@pytest.mark.parametrize(
+    "added",
+    [
+        {"ETCD_ENABLE_V2": "False", "ETCD_UNSAFE_NO_FSYNC": "f", "ETCD_PROXY": "off"},
+        {"ETCD_TLS_MAX_VERSION": "TLS1.3", "ETCD_FEATURE_GATES": "LeaseCheckpoint=true"},
+        {"DAEMON_ARGS": "--proxy off --tls-max-version TLS1.3 --log-level debug"},
+        {"ETCD_UNSUPPORTED_ARCH": "riscv64", "ETCD_UNKNOWN_TO_ETCD": "true"},
+        dict.fromkeys(HARMLESS, "true"),
+    ],
+    ids=["off", "harmless values", "values as words", "no setting of etcd's", "all harmless ones"],
+)
+def test_a_harmless_value_passes(added):
+    assert find_override({**OWN, **added}, ENV) is None
+
+
+def test_a_flag_for_one_of_keel_s_settings_is_named():
+    found = find_override({**OWN, "DAEMON_ARGS": "--snapshot-count 5"}, ENV)
+    assert found.startswith("a flag for ETCD_SNAPSHOT_COUNT")
+
+
+@pytest.mark.parametrize(
+    "words", ["--force-new-cluster", "-x --force-new-cluster=true", "--force-new-cluster false"]
+)
 def test_a_flag_is_as_good_as_its_variable(words):
     found = find_override({**OWN, "DAEMON_ARGS": words}, ENV)
     assert found.startswith("ETCD_FORCE_NEW_CLUSTER")
@@ -122,8 +169,16 @@ BY_KEEL = UnitRuns(start=PROGRAM, before=GUARDED, user="etcd")
         replace(BY_KEEL, before="{ path=/bin/true ; argv[]=/bin/true }\n" + GUARDED),
         replace(BY_KEEL, before="{ path=/usr/bin/env ; argv[]=env A=b " + GUARDED),
         replace(BY_KEEL, start=PROGRAM.replace("$DAEMON_ARGS", "--log-level=debug")),
+        replace(BY_KEEL, environment="GOGC=50 HTTPS_PROXY=http://proxy.example"),
     ],
-    ids=["keel's", "no unit", "one more before it", "a guard by way of env", "a harmless flag"],
+    ids=[
+        "keel's",
+        "no unit",
+        "one more before it",
+        "a guard by way of env",
+        "a harmless flag",
+        "a variable that keel's drop-in unsets",
+    ],
 )
 def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
     assert find_unit_override(runs) is None
@@ -138,6 +193,8 @@ def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
             replace(BY_KEEL, start=PROGRAM.replace("$DAEMON_ARGS", "--wal-dir /w")),
             "ETCD_WAL_DIR, which",
         ),
+        (replace(BY_KEEL, environment="GOGC=50 ETCD_ENABLE_V2=true"), "ETCD_ENABLE_V2, which"),
+        (replace(BY_KEEL, environment='"DAEMON_ARGS=-x --enable-v2"'), "ETCD_ENABLE_V2, which"),
         (replace(BY_KEEL, user="root"), "the user root"),
         (replace(BY_KEEL, user=""), "the user root"),
         (replace(BY_KEEL, before=""), "no guard of keel's"),
@@ -151,6 +208,8 @@ def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
         "a program",
         "not to be read",
         "a flag",
+        "a variable",
+        "a flag in a variable",
         "a user",
         "no user",
         "no guard",

@@ -1,0 +1,27 @@
+"""The start guard's list of harmful settings, compared with the real etcd."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+from keel.spec.etcdoverrides import HARM
+from netns import image
+from netns.etcd.cluster import binary
+from tests.spec.test_etcdoverrides import HARMLESS, OWN
+
+
+def settings_of(program: Path) -> set[str]:
+    done = subprocess.run([program, "--help"], capture_output=True, text=True, check=False)
+    flags = re.findall(r"(?m)^ +--([a-z0-9-]+)", done.stdout + done.stderr)
+    return {"ETCD_" + flag.upper().replace("-", "_") for flag in flags}
+
+
+def test_every_setting_of_etcd_is_classified(tmp_path: Path) -> None:
+    (package,) = (image.layer("newer") / "repo").glob("etcd-server_*.deb")
+    subprocess.run(["dpkg-deb", "-x", package, tmp_path], check=True)
+    for program in (binary(), tmp_path / "usr/bin/etcd"):
+        settings = settings_of(program)
+        assert "ETCD_DATA_DIR" in settings
+        assert settings - {*HARM, *HARMLESS, *OWN} == set()
