@@ -23,6 +23,7 @@ class Paths:
         self.textfile = root / "var/lib/prometheus/node-exporter/keel.prom"
         """Metrics for Prometheus' node exporter, if that is installed."""
         self.boot_id = root / "proc/sys/kernel/random/boot_id"
+        self.network_devices = root / "sys/class/net"
 
         # the mesh's state, 0700
         self.mesh = root / "var/lib/keel/mesh"
@@ -70,6 +71,7 @@ class Paths:
         """The newest cluster record's envelope."""
         self.etcd_reset = self.etcd / "reset.json"
         """Exists while a reset swaps the old cluster's data for the new one's."""
+        self.etcd_reset_copy = self.copies / "reset.json"
         self.etcd_cluster = self.etcd / "cluster.json"
         self.disk_age = self.etcd / "lived"
         self.disk_age_copy = self.copies / "lived"
@@ -141,6 +143,8 @@ class Paths:
         """Why the last sync failed (keel.mesh.node.lastpass)."""
         self.catching_up = self.run / "behind"
         """Exists after an absence, until this node has exchanged rosters with a member."""
+        self.self_signed = self.run / "self-signed.json"
+        """The self records that this machine signed in this boot (keel.mesh.node.clonewatch)."""
         self.tended = self.run / "tended.json"
         """When a pass of the tend last ended, in this boot (keel.mesh.node.lastpass)."""
         self.alerts_checked = self.run / "looked"
