@@ -12,6 +12,7 @@ hash of its recipe.
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     venv        on appliance: what makes virtual environments (netns.wheels)
     newer       on appliance: nothing more; its `repo/` has the newest etcd 3.5 of the next Debian
+    older       on appliance: nothing more; its `repo/` has etcd 3.4 of Debian 12
 
 A layer's `root/` is the whole tree for `bare`, for the others the upper directory of an overlay.
 Debian comes from the mirror that this machine's own apt uses.
@@ -140,7 +141,20 @@ NEWER = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/next.list
     """,
 )
-_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, VENV, NEWER)
+OLDER = Recipe(
+    name="older",
+    parent=APPLIANCE,
+    packages=(),
+    setup="""
+        sed -n '1s/ trixie / bookworm /p' /etc/apt/sources.list > /tmp/last.list
+        last='-o Dir::Etc::SourceList=/tmp/last.list -o Dir::Etc::SourceParts=/none'
+        apt-get $last -o Acquire::Check-Valid-Until=false update -q
+        cd /var/cache/apt/archives
+        apt-get $last download -q 'etcd-server=3.4.*' 'etcd-client=3.4.*'
+        rm -rf /var/lib/apt/lists/* /tmp/last.list
+    """,
+)
+_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, VENV, NEWER, OLDER)
 RECIPES = {one.name: one for one in _ALL}
 
 
