@@ -133,6 +133,8 @@ class Paths:
         self.restore_lock = self.run / "restore.lock"
         self.join_lock = self.run / "join.lock"
         self.etcd_loaded = self.run / "etcd-loaded.json"
+        self.etcd_package = self.run / "etcd-package.json"
+        """The versions of etcd's package (keel.mesh.etcdcluster.etcdpackage)."""
         self.etcd_permit = self.run / "etcd-permit.json"
         """The start permit of a bootstrap (keel.entrypoints.etcdguard)."""
         self.liveness = self.run / "liveness.json"
