@@ -204,6 +204,9 @@ KINDS: Mapping[str, Kind] = {
         "etcd lists {subject}, which this node does not know: member {detail} may be new",
         "`keel mesh sync` fetches what is missing, or says what is in the way",
     ),
+    "etcd-update": _warning(
+        "etcd-server {detail}", "run `keel mesh etcd upgrade` on one member after the other"
+    ),
     "etcd-waits": _warning(
         "etcd: {subject} waits for {detail}", "nothing: the timer goes on by itself"
     ),
