@@ -167,6 +167,14 @@ class Machine:
                         return int(pid)
         return None
 
+    def processes_of(self, unit: str) -> list[int]:
+        """The PIDs of a service's processes, as this machine sees them."""
+        listed = self._group_directory / "payload/system.slice" / unit / "cgroup.procs"
+        try:
+            return [int(pid) for pid in listed.read_text().split()]
+        except OSError:  # the service does not run
+            return []
+
     def command(self, argv: Sequence[str]) -> list[str]:
         """The host command that runs `argv` in the appliance, with only its systemd's capabilities:
         the clock and the kernel modules are shared with the host. Raises NotRunning."""

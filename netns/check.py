@@ -11,6 +11,7 @@
      is kept.
 (C5) Where the sources lack the previous release, a scenario that needs it is left out, and the
      table says why. With KEEL_LEAVE_NOTHING_OUT set, as in CI, that is a failure.
+(C6) A scenario also fails if one of keel's units used more memory than its MemoryMax= allows.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from netns import image, mesh, sources
+from netns import image, memory, mesh, sources
 from netns.lab import Lab, forget_snapshot, has_snapshot, layers_of
 from netns.scenario import (
     SHORT,
@@ -161,7 +162,9 @@ def run_scenario(scenario: Scenario, run: int) -> Result:
             seed = _bring_up(lab, scenario, run, report)
             ran = {**lab.backends(), "seed": str(seed)}
             try:
-                scenario.run(lab, report)
+                with memory.watching(lab) as peaks:
+                    scenario.run(lab, report)
+                memory.expect_within_limits(peaks, report)
             except BaseException:
                 lab.collect_failure()
                 raise
