@@ -16,6 +16,7 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO, Literal
 
 from keel.errors import DiskTrouble, StateCorrupt
 from keel.system.disk import Disk
@@ -44,6 +45,23 @@ class DurableFiles:
             if error.errno == errno.ELOOP:
                 raise StateCorrupt(path, "is a symbolic link") from error
             raise DiskTrouble(path, error.errno or errno.EIO) from error
+
+    @contextmanager
+    def reading(self, path: Path) -> Iterator[BinaryIO]:
+        """Open a file that is too large for `read`, to be read in pieces (F4)."""
+        with disk_errors(path), _open_regular(path, "rb") as file:
+            yield file
+
+    def replace_end(self, path: Path, offset: int, data: bytes) -> None:
+        """Write `data` at `offset`, and zeros from there to the file's end. This is not atomic, so
+        it is only for working copies that are too large for `write`."""
+        with disk_errors(path), _open_regular(path, "r+b") as file:
+            size = file.seek(0, os.SEEK_END)
+            file.truncate(offset)
+            file.seek(offset)
+            file.write(data)
+            file.truncate(max(size, file.tell()))
+            os.fsync(file.fileno())
 
     def write(
         self, path: Path, data: bytes, *, mode: int = 0o600, owner: str | None = None
@@ -179,6 +197,17 @@ def _is_alive(pid: int) -> bool:
     except PermissionError:
         pass
     return True
+
+
+@contextmanager
+def _open_regular(path: Path, mode: Literal["rb", "r+b"]) -> Iterator[BinaryIO]:
+    def opener(name: str, flags: int) -> int:
+        return os.open(name, flags | os.O_NONBLOCK | os.O_NOFOLLOW)
+
+    if not stat.S_ISREG(path.lstat().st_mode):
+        raise StateCorrupt(path, "is not a regular file")
+    with open(path, mode, opener=opener) as file:
+        yield file
 
 
 def _read(path: Path, max_bytes: int) -> bytes:

@@ -1,16 +1,37 @@
 """etcd's write-ahead log: how far it goes, who votes, and that its tail can be committed."""
 
+import io
 import random
+import tracemalloc
 from dataclasses import dataclass, field
 
 import pytest
 
-from keel.mesh.etcdbackup.raftlog import Position, RaftLog, commit_tail, read
+from keel.mesh.etcdbackup import raftlog
+from keel.mesh.etcdbackup.raftlog import Position, RaftLog
+from keel.system.files import DurableFiles
 from tests.fakes.raftlog import ENTRY, METADATA, SNAPSHOT, STATE, file_of, message, written
 
 SEEDS = range(40)
 ADD_VOTER, REMOVE, UPDATE, ADD_LEARNER = range(4)
 Records = list[tuple[int, bytes]]
+
+
+def read(earlier, last):
+    return raftlog.read(map(io.BytesIO, earlier), io.BytesIO(last))
+
+
+@pytest.fixture
+def commit_tail(tmp_path):
+    """The last file after keel has committed its entries."""
+
+    def committed(log, last):
+        file = tmp_path / "last.wal"
+        file.write_bytes(last)
+        DurableFiles().replace_end(file, log.end, raftlog.commit_record(log))
+        return file.read_bytes()
+
+    return committed
 
 
 def entry(term, index, *, change=None):
@@ -81,7 +102,7 @@ def files_of(records, chance):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_it_says_what_the_member_wrote(seed):
+def test_it_says_what_the_member_wrote(seed, commit_tail):
     chance = random.Random(seed)
     member = Member(chance)
     for _ in range(chance.randint(1, 120)):
@@ -103,7 +124,7 @@ def test_it_says_what_the_member_wrote(seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_torn_end_is_cut_off_and_what_is_before_it_counts(seed):
+def test_a_torn_end_is_cut_off_and_what_is_before_it_counts(seed, commit_tail):
     chance = random.Random(seed)
     good = [entry(3, index) for index in range(1, 30)]
     kept, _ = file_of(good)
@@ -148,6 +169,29 @@ def test_a_snapshot_from_the_leader_is_the_end_of_a_learners_log():
 def test_a_field_of_another_kind_ends_the_log():
     records = [entry(1, 1), (ENTRY, b"\x0d\x01\x02\x03\x04"), entry(1, 2)]
     assert read((), file_of(records)[0]).last == Position(1, 1)
+
+
+def test_a_large_log_is_read_with_little_memory(tmp_path):
+    """Only the last file's checksums are verified, so these need none."""
+    file = tmp_path / "large.wal"
+    small = (entry(1, index)[1] for index in range(1, 5001))
+    large = (message([(2, 1), (3, index), (4, bytes(1 << 16))]) for index in range(5001, 5201))
+    file.write_bytes(b"".join(raftlog.frame(ENTRY, 0, data) for data in (*small, *large)))
+    tracemalloc.start()
+    try:
+        with DurableFiles().reading(file) as earlier:
+            log = raftlog.read([earlier], io.BytesIO())
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert log.last == Position(1, 5200)
+    assert peak < file.stat().st_size / 10
+
+
+def test_a_record_that_would_not_fit_into_memory_is_refused():
+    length = raftlog.MAX_RECORD_BYTES + 8
+    with pytest.raises(ValueError, match="a record of"):
+        read((), length.to_bytes(8, "little") + bytes(length))
 
 
 def test_the_newest_log_is_by_term_first():

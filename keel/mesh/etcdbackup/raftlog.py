@@ -2,16 +2,22 @@
 
 The log ends at the first record that cannot be read. After a power cut the last records may be torn
 and still parse, so their checksums are verified; etcd verifies the older ones itself.
+
+A log has hundreds of megabytes, and keel's worker may use less. So only one record is in memory at
+a time.
 """
 
+import io
 import struct
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
+from typing import BinaryIO
 
 from msgspec import Struct
 
 CHECKED_BYTES = 4 << 20
 """Far more than etcd writes between two syncs, and a second's work for Python."""
+MAX_RECORD_BYTES = 32 << 20  # etcd takes requests of 1.5 MB, and advises against more than 10 MB
 _HEAD = struct.Struct("<Q")
 _LENGTH = (1 << 56) - 1
 _CASTAGNOLI = 0x82F63B78
@@ -68,13 +74,14 @@ class _Record(Struct, frozen=True):
     end: int
 
 
-def read(earlier: Iterable[bytes], last: bytes) -> RaftLog:
-    """Read a log's files in the order of their names. Only the last one may be torn."""
+def read(earlier: Iterable[BinaryIO], last: BinaryIO) -> RaftLog:
+    """Read a log's files in the order of their names. Only the last one may be torn. ValueError
+    for a record that etcd cannot have written."""
     log = RaftLog()
     for file in earlier:
         for record in _records(file):
             _apply(log, record)
-    for record in _until_torn(list(_records(last)), log.seed):
+    for record in _until_torn(last, log.seed):
         _apply(log, record)
     for change, member in log.changes.values():
         if change == _ADD_VOTER:
@@ -85,14 +92,13 @@ def read(earlier: Iterable[bytes], last: bytes) -> RaftLog:
     return log
 
 
-def commit_tail(log: RaftLog, last: bytes) -> bytes:
-    """The last file with all its entries committed, and a torn end zeroed."""
-    kept = last[: log.end]
-    if log.commit < log.last.index:
-        term, vote = log.state
-        data = _number(1, term) + _number(2, vote) + _number(3, log.last.index)
-        kept += frame(_Kind.STATE, checksum(log.seed, data), data)
-    return kept + bytes(max(0, len(last) - len(kept)))
+def commit_record(log: RaftLog) -> bytes:
+    """The record that commits all entries, to be written at `log.end`; empty if none is needed."""
+    if log.commit >= log.last.index:
+        return b""
+    term, vote = log.state
+    data = _number(1, term) + _number(2, vote) + _number(3, log.last.index)
+    return frame(_Kind.STATE, checksum(log.seed, data), data)
 
 
 def frame(kind: int, crc: int, data: bytes) -> bytes:
@@ -145,9 +151,9 @@ def _end_at(log: RaftLog, last: Position) -> None:
     log.last = last
 
 
-def _until_torn(records: list[_Record], seed: int) -> Iterator[_Record]:
-    checked_from = (records[-1].end if records else 0) - CHECKED_BYTES
-    for record in records:
+def _until_torn(file: BinaryIO, seed: int) -> Iterator[_Record]:
+    checked_from = max((end for _, _, end in _frames(file)), default=0) - CHECKED_BYTES
+    for record in _records(file):
         is_checked = record.kind != _Kind.CRC and record.end > checked_from
         if is_checked and checksum(seed, record.data) != record.checksum:
             return
@@ -155,25 +161,36 @@ def _until_torn(records: list[_Record], seed: int) -> Iterator[_Record]:
         yield record
 
 
-def _records(file: bytes) -> Iterator[_Record]:
-    """Stops at an unreadable record, or at a length of zero."""
-    at = 0
-    while at + _HEAD.size <= len(file):
-        (head,) = _HEAD.unpack_from(file, at)
+def _frames(file: BinaryIO) -> Iterator[tuple[int, int, int]]:
+    """Each record's offset, length and padded end. Stops at a length of zero or beyond the file."""
+    size, end = file.seek(0, io.SEEK_END), 0
+    while end + _HEAD.size <= size:
+        file.seek(end)
+        (head,) = _HEAD.unpack(file.read(_HEAD.size))
         length = head & _LENGTH
         padding = (head >> 56) & 7 if head >> 63 else 0
-        begin, at = at + _HEAD.size, at + _HEAD.size + length + padding
-        if not length or at > len(file):
+        begin = end + _HEAD.size
+        end = begin + length + padding
+        if not length or end > size:
             return
+        yield begin, length, end
+
+
+def _records(file: BinaryIO) -> Iterator[_Record]:
+    """Stops at an unreadable record."""
+    for begin, length, end in _frames(file):
+        if length > MAX_RECORD_BYTES:
+            raise ValueError(f"a record of {length} bytes")
+        file.seek(begin)
         try:
-            outer = dict(_fields(file[begin : begin + length]))
+            outer = dict(_fields(file.read(length)))
             data = outer.get(3, b"")
             if not isinstance(data, bytes):
                 return
             fields = tuple(_fields(data))
         except ValueError:
             return
-        yield _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, at)
+        yield _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, end)
 
 
 def _fields(raw: bytes) -> Iterator[tuple[int, int | bytes]]:

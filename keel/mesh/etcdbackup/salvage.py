@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from ipaddress import IPv6Address
 from pathlib import Path
+from typing import BinaryIO
 
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcdbackup import raftlog, snapshots
@@ -23,7 +24,6 @@ REVISION_BUMP = 1_000_000_000
 COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
 SPARE_BYTES = 128 << 20
-MAX_FILE_BYTES = 256 << 20  # etcd starts a new log file after the entry that passes 64 MB
 
 
 def inspect_data(host: Host) -> LogAnswer:
@@ -57,9 +57,7 @@ def salvage(host: Host) -> tuple[Path, snapshots.SnapshotNote]:
             log, last = _read_log(host, work / _LOG)
             keys = None
             if log.member in log.voters:  # a learner's log cannot be committed here
-                file = work / _LOG / last
-                raw = host.files.read(file, max_bytes=MAX_FILE_BYTES) or b""
-                host.files.write(file, raftlog.commit_tail(log, raw))
+                host.files.replace_end(work / _LOG / last, log.end, raftlog.commit_record(log))
                 host.console.waiting("applying the whole of its log")
                 # with its users enabled etcd refuses the count, but has applied the log
                 with host.open_member(work) as etcd, suppress(EtcdError):
@@ -95,11 +93,14 @@ def _read_log(host: Host, directory: Path) -> tuple[raftlog.RaftLog, str]:
             "type it on one that has: `keel mesh etcd status` names the members",
         )
 
-    def read(name: str) -> bytes:
-        return host.files.read(directory / name, max_bytes=MAX_FILE_BYTES) or b""
+    def earlier() -> Iterator[BinaryIO]:
+        for name in names[:-1]:
+            with host.files.reading(directory / name) as file:
+                yield file
 
     try:
-        return raftlog.read(map(read, names[:-1]), read(names[-1])), names[-1]
+        with host.files.reading(directory / names[-1]) as last:
+            return raftlog.read(earlier(), last), names[-1]
     except ValueError as error:
         raise StateCorrupt(directory, "etcd's log is damaged in its middle") from error
 
