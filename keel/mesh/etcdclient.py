@@ -129,6 +129,11 @@ class GatewayClient:
         request = {"action": "DEACTIVATE", "memberID": str(member_id), "alarm": alarm.value}
         self._post("maintenance/alarm", request, timeout_seconds)
 
+    def raise_corruption_alarm(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
+        """Tell every member that this member's data is corrupt; idempotent."""
+        request = {"action": "ACTIVATE", "memberID": str(member_id), "alarm": Alarm.CORRUPT.value}
+        self._post("maintenance/alarm", request, timeout_seconds)
+
     def compact(self, revision: int, *, timeout_seconds: float = 20.0) -> None:
         """Drop the history before that revision and wait for it; idempotent."""
         request = {"revision": str(revision), "physical": True}
@@ -143,8 +148,9 @@ class GatewayClient:
         self._post("maintenance/defragment", {}, timeout_seconds)
 
     def data_hash(self, *, timeout_seconds: float = 20.0) -> DataHash:
-        """The hash of this member's own data. Learners refuse this call."""
-        answer = self._post("maintenance/hash", {"revision": "0"}, timeout_seconds)
+        """The hash of this member's keys and values. Learners refuse this call. etcd's other hash
+        also covers its list of members, which differs between healthy members after an upgrade."""
+        answer = self._post("maintenance/hashkv", {"revision": "0"}, timeout_seconds)
         return answer.header.revision, answer.compact_revision, answer.hash
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 20.0) -> None:

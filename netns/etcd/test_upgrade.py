@@ -11,7 +11,9 @@ from pathlib import Path
 from keel.errors import EtcdError
 from keel.mesh.etcdcluster import memberlist, upgrade
 from keel.mesh.etcdcluster.defragmentation import Database
+from keel.mesh.etcdconf import datahash
 from keel.mesh.etcdstate import RecordState
+from keel.ports.etcderrors import NAMELESS
 from netns import image
 from netns.etcd.cluster import Network, address, until
 from netns.etcd.test_membership import add, host, why_not
@@ -77,6 +79,27 @@ def restart(network: Network, name: str) -> None:
     until(lambda: network.client(name).get(b"early", timeout_seconds=5) == b"kept")
 
 
+def expect_only_the_corrupt_member_found(network: Network) -> None:
+    """After the upgrade the members' databases differ in their lists of members."""
+    bad = network.members["b"]
+    database = bad.scratch / "data/member/snap/db"
+    network.client("a").put(b"value", b"the right value")
+    until(lambda: b"the right value" in database.read_bytes())
+
+    def rewrite(old: bytes, new: bytes) -> None:
+        bad.kill()
+        database.write_bytes(database.read_bytes().replace(old, new))
+        bad.start(EVERYONE, RecordState.EXISTING)
+        until(lambda: network.client("b").get(b"value") == new)
+
+    rewrite(b"the right value", b"a wrong value..")
+    network.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
+    wrong = {network.client("b").status().member_id}
+    until(lambda: datahash.find_differing(host(network)) == wrong)
+    rewrite(b"a wrong value..", b"the right value")
+    network.client("a").disarm(NAMELESS)
+
+
 def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
     cluster: Network, tmp_path: Path
 ) -> None:
@@ -95,6 +118,8 @@ def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
         until(lambda: len(acknowledged) > enough)
     held = cluster.client("e").read_keys(b"key-", limit=2 * len(acknowledged), revision=0)
     assert set(acknowledged) <= {one.key for one in held}
+    until(lambda: len({cluster.client(name).data_hash() for name in EVERYONE}) == 1)
+    expect_only_the_corrupt_member_found(cluster)
     found = databases(cluster)
     upgrade.refuse_order(found, next(one for one in found if not one.leads), "3.6.0")
     for name in EVERYONE:  # the last one has them until the others have started once more

@@ -288,7 +288,8 @@ class FakeEtcd:
     def _open_alone(self, node: FakeNode, data: Path) -> Iterator[FakeKeys]:
         """`--force-new-cluster`: it applies what its log calls committed, and nothing else."""
         node.effects.happen(f"open {data.name}")
-        log = read((), (data / "member/wal/1.wal").read_bytes())
+        with (data / "member/wal/1.wal").open("rb") as file:
+            log = read((), file)
         assert log.commit == log.last.index, "writes that were acknowledged are lost"
         assert log.member in log.voters, "etcd panics: removed all voters"
         saved = json.loads((data / "member/wal/0.wal").read_text())
@@ -671,6 +672,10 @@ class FakeGateway:
             assert process.cluster.leader == process.member, "etcdserver: not leader"
             if not self._world.stubborn:
                 process.cluster.leader = member_id
+
+    def raise_corruption_alarm(self, member_id: int) -> None:
+        with self._change("alarm", f"{member_id:x}") as process:
+            process.cluster.alarms.add(member_id)
 
     def disarm(self, member_id: int, alarm: Alarm = Alarm.CORRUPT) -> None:
         with self._change("disarm", f"{member_id:x}") as process:

@@ -147,6 +147,45 @@ def test_whose_data_is_corrupt_is_found_where_etcd_names_nobody(world):
     world.host("a").etcd_at(LOCALHOST).put(b"late", b"kept")
 
 
+@pytest.mark.parametrize("nameless", [True, False], ids=["etcd 3.5", "etcd 3.6"])
+@pytest.mark.parametrize("bad", ["a", "b"], ids=["the signer", "another member"])
+def test_a_corrupt_member_is_stopped_and_still_named_on_every_member(world, bad, nameless):
+    world.etcd.nameless, world.etcd.corrupt = nameless, {bad}
+    world.tends("abc")
+    assert set(world.etcd.processes) == set("abc") - {bad}
+    node = world.net.nodes[bad]
+    node.units.start_without_effect(UNIT)  # as a boot does
+    world.tends("abc")
+    assert bad not in world.etcd.processes
+    for name in "abc":
+        told = {one["code"]: one for one in warned(world, name)}
+        assert told["etcd-corrupt"]["text"].startswith(f"etcd's data on {bad} is corrupt")
+    (down,) = [one for one in warned(world, bad) if one["code"] == "etcd-down"]
+    assert "keel stopped etcd because this member's data is corrupt" in down["text"]
+    recover(world, bad)
+    world.etcd.corrupt.clear()
+    whole_again(world, bad)
+    assert the_cluster(world).alarms == set()
+    assert [name for name in node.files.names(node.paths.etcd_data.parent) if "corrupt" in name]
+    lose(world, bad)
+    (down,) = [one for one in warned(world, bad) if one["code"] == "etcd-down"]
+    assert "corrupt" not in down["text"]
+
+
+def test_a_corrupt_member_runs_on_while_the_quorum_needs_it(world):
+    world.etcd.corrupt.add("b")
+    world.net.nodes["c"].units.stop(UNIT)
+    world.tends("ab")
+    assert set(world.etcd.processes) == {"a", "b"}
+
+
+def test_a_member_that_etcd_names_wrongly_is_not_stopped(world):
+    """A corrupt leader raises the alarm for the followers that differ from it."""
+    the_cluster(world).alarms.add(own_id(world, "b"))
+    world.tends("abc")
+    assert set(world.etcd.processes) == set("abc")
+
+
 def test_where_no_majority_says_whose_data_is_right_a_person_decides(world):
     world.etcd.nameless = True
     world.etcd.corrupt |= {"b"}

@@ -1,29 +1,49 @@
 """Finds the corrupt member by comparing hashes: etcd 3.5's alarm does not name it.
 
-Nobody writes while the alarm stands, so healthy members have the same hash.
+The alarm is an entry of the raft log, and no write is applied after it. So all healthy members that
+have applied the alarm have the same hash. A member that has not applied it may merely lag behind,
+and counts as silent.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from ipaddress import IPv6Address
 
 from keel.errors import EtcdError
 from keel.ports import Host
 from keel.ports.etcd import DataHash, EtcdMember
+from keel.ports.etcderrors import corrupt_members
+from keel.types import LOCALHOST
 
 HASH_SECONDS = 4.0  # enough to connect and to read 256 MiB
 
 
+def find_differing(host: Host) -> frozenset[int]:
+    """The IDs of the voters whose data differs from a majority's, by the local etcd's list."""
+    try:
+        listed = host.etcd_at(LOCALHOST).listed(timeout_seconds=HASH_SECONDS)
+    except EtcdError:  # a learner, which has the leader's data
+        return frozenset()
+    return differing(fetch_hashes(host, listed))
+
+
 def fetch_hashes(host: Host, members: Iterable[EtcdMember]) -> Mapping[int, DataHash | None]:
-    """Each voter's hash by member ID; None for a voter that does not answer."""
-    hashes: dict[int, DataHash | None] = {}
-    for member in members:
-        if member.learner or member.address is None:
-            continue
-        try:
-            hashes[member.id] = host.etcd_at(member.address).data_hash(timeout_seconds=HASH_SECONDS)
-        except EtcdError:
-            hashes[member.id] = None
-    return hashes
+    """Each voter's hash by member ID; None for a voter that is silent."""
+    return {
+        member.id: _fetch_hash(host, member.address)
+        for member in members
+        if not member.learner and member.address is not None
+    }
+
+
+def _fetch_hash(host: Host, address: IPv6Address) -> DataHash | None:
+    etcd = host.etcd_at(address)
+    try:
+        if not corrupt_members(etcd.status(timeout_seconds=HASH_SECONDS).errors):
+            return None
+        return etcd.data_hash(timeout_seconds=HASH_SECONDS)
+    except EtcdError:
+        return None
 
 
 def differing(hashes: Mapping[int, DataHash | None]) -> frozenset[int]:

@@ -6,7 +6,7 @@ from cryptography import x509
 
 from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
-from keel.mesh.etcdconf import localetcdplan, localstatus, startguard
+from keel.mesh.etcdconf import corruption, localetcdplan, localstatus, startguard
 from keel.mesh.etcdconf.localetcdplan import Action, MemberView
 from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdmsg import savereceived
@@ -75,6 +75,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         ),
         running=own.status,
         barred=own.barred,
+        stopped_as_corrupt=own.status is None and corruption.was_stopped(host, cluster),
         names={member.address: member.display for member in node.view.members},
     )
     return localetcdplan.decide(view, host.clock.now())

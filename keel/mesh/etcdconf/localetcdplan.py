@@ -112,6 +112,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     unit: Unit
     running: EtcdStatus | None
     barred: bool = False  # etcd answers, but refuses keel
+    stopped_as_corrupt: bool = False
     names: Mapping[IPv6Address, str] = field(default_factory=dict)
 
 
@@ -189,6 +190,12 @@ def _data_steps(view: MemberView) -> list[Step]:
                 UNMARKED,
             )
         return [_step(Action.SET_DATA_ASIDE, "it belongs to a place that was given up")]
+    if formed and view.stopped_as_corrupt:
+        raise Refused(
+            "etcd-data-corrupt",
+            "keel stopped etcd because this member's data is corrupt",
+            "run `keel mesh etcd recover --replace`; it copies the data of the other members",
+        )
     if formed:
         raise Refused(
             "etcd-data-missing", "the cluster was formed, and this member's data is gone", DATA_LOST

@@ -63,11 +63,7 @@ def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
     named = corrupt_members(local.errors)
     if NAMELESS not in named:
         return named
-    try:
-        listed = host.etcd_at(LOCALHOST).listed(timeout_seconds=STATUS_SECONDS)
-    except EtcdError:  # a learner, which has the leader's data
-        return named
-    return named - {NAMELESS} | datahash.differing(datahash.fetch_hashes(host, listed))
+    return named - {NAMELESS} | datahash.find_differing(host)
 
 
 def serves(host: Host) -> bool:

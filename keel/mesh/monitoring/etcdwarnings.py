@@ -143,6 +143,9 @@ def _why_down(etcd: EtcdReport) -> Warning:
 def _alarms(etcd: EtcdReport) -> Iterator[Warning]:
     names: dict[int, str] = {member.id: member.name for member in etcd.members}
     alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors if etcd.status else ())))
+    if etcd.status is None:  # keel stops a corrupt etcd; the other members still have its alarm
+        named = sorted(etcd.known.corrupt - {NAMELESS})
+        alarms = dict.fromkeys((member, Alarm.CORRUPT) for member in named)
     if (NAMELESS, Alarm.CORRUPT) in alarms:
         del alarms[NAMELESS, Alarm.CORRUPT]
         alarms |= dict.fromkeys((member, Alarm.CORRUPT) for member in sorted(etcd.corrupt_ids))

@@ -170,8 +170,7 @@ KINDS: Mapping[str, Kind] = {
         "delete keys that nobody needs, then `keel mesh etcd defrag`: it ends the alarm",
     ),
     "etcd-corrupt": _critical(
-        "etcd's data on {subject} is corrupt: reads there may be wrong, and the cluster takes"
-        " no writes",
+        "etcd's data on {subject} is corrupt: the cluster takes no writes",
         "`keel mesh etcd recover --replace` on {subject}; the signer ends the alarm then",
     ),
     "etcd-removed": _critical(

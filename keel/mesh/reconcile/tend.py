@@ -21,7 +21,7 @@ from keel.mesh.etcdcluster import (
     reset,
     signercatchup,
 )
-from keel.mesh.etcdconf import localetcd, localstatus
+from keel.mesh.etcdconf import corruption, localetcd, localstatus
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
@@ -169,6 +169,8 @@ def _load_failures(host: Host) -> etcdstate.Failures:
 def _reconcile_etcd(this: Pass) -> StepResult:
     host, state = this.host, this.state
     local = this.local_status = localstatus.ask_local(host)  # a bootstrap may have started it
+    if local.status is not None and corruption.stop_if_corrupt(host, local.status):
+        local = this.local_status = localstatus.LocalStatus()
     if local.status is None:
         memberremoval.refuse_unlisted(host, state.node)
     elif state.cluster.stage is etcdstate.Stage.FORMED:
