@@ -1,0 +1,85 @@
+"""A planned reboot of etcd's leader: how long writes through the other members pause.
+
+A client on each of the other members starts 20 writes a second (netns/inside/steady_writes.py). The
+pause is the longest time between two acknowledgements, for the client that waited longest.
+"""
+
+from __future__ import annotations
+
+import json
+import statistics
+import subprocess
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+
+from netns import etcdcluster, inside
+from netns.benches import rows
+from netns.benches.cuts import SETTLE_SECONDS, Say, leader_of
+from netns.benches.rows import Row
+from netns.lab import BOOT_SECONDS, Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Failed, ping
+from netns.topology import Name, node
+
+GOAL_ROUND_TRIPS = 4.0
+CLIENT = Path(inside.__file__).parent / "steady_writes.py"
+START_CLIENT = f'{etcdcluster.ENV}exec python3 -c "$1" "$ETCDCTL_CACERT" "$ETCDCTL_CERT" reboot-'
+MARGIN_SECONDS = 2.0
+"""The clients write for this long before the reboot, and after the cluster has recovered."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pause:
+    """What the clients saw of one reboot. `failed` counts the writes without an acknowledgement."""
+
+    seconds: float
+    failed: int
+
+
+def measure(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> Row:
+    """Reboot the current leader once in each round."""
+    target = node(names[1], lab.state().family).hosts[0]
+    round_trip = statistics.median(ping(lab, names[0], str(target), 40).times_ms) / 1000
+    pauses = []
+    for _ in range(rounds):
+        leader = leader_of(lab, names)
+        pause = reboot(lab, leader, [name for name in names if name != leader])
+        out(f"{leader} rebooted: a pause of {pause.seconds:.2f} s, {pause.failed} writes failed")
+        pauses.append(pause.seconds)
+        etcdcluster.wait_for_voters(lab, names)
+        time.sleep(SETTLE_SECONDS)
+    trips = [seconds / round_trip for seconds in pauses]
+    return Row(
+        what="`systemctl reboot` on the leader: the longest pause in writes, s",
+        keel=f"{rows.listed(pauses)}, or {rows.listed(trips, 1)} round trips",
+        beside=f"a round trip {round_trip:.3f}",
+        goal=rows.at_most(trips, GOAL_ROUND_TRIPS, " round trips"),
+    )
+
+
+def reboot(lab: Lab, leader: Name, others: Sequence[Name]) -> Pause:
+    """Run `systemctl reboot` on the leader while clients write through the other members."""
+    clients = [_start_client(lab, name) for name in others]
+    time.sleep(MARGIN_SECONDS)
+    lab.exec(leader, ["systemctl", "reboot"], check=False)
+    lab.wait(lambda: not lab.running(leader), BOOT_SECONDS, f"{leader} to shut down")
+    for name in others:
+        etcdcluster.wait_for_write(lab, name, "rebooted", leader, PATIENCE_SECONDS)
+    time.sleep(MARGIN_SECONDS)
+    seen = [json.loads(client.communicate(timeout=PATIENCE_SECONDS)[0]) for client in clients]
+    lab.start(leader)  # an appliance that reboots itself stays off
+    gaps = (late - early for one in seen for early, late in pairwise(sorted(one["acknowledged"])))
+    return Pause(seconds=max(gaps), failed=sum(one["failed"] for one in seen))
+
+
+def _start_client(lab: Lab, name: Name) -> subprocess.Popen[str]:
+    """Returns once the client's first write was acknowledged."""
+    etcdcluster.wait_for_write(lab, name, "rebooted", "not yet", PATIENCE_SECONDS)
+    client = lab.popen(name, ["sh", "-c", START_CLIENT, "writes", CLIENT.read_text()])
+    assert client.stdout  # a pipe was asked for
+    if not client.stdout.readline():
+        raise Failed(f"the client on {name} ended: {client.communicate()[1]}")
+    return client
