@@ -1,5 +1,6 @@
 """Recording stand-ins for the machine: programs, units, firewall, facts, the terminal."""
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -70,6 +71,8 @@ class FakeUnit:
     until_boot: bool = False
     """Masked with --runtime."""
     stale: bool = False
+    shown_disabled: bool = False
+    """It was enabled while it was loaded, and systemd was not reloaded since."""
     starts: int = 0
     starting: bool = False
     """ExecStartPre is running."""
@@ -107,12 +110,13 @@ class FakeUnits:
 
     def state(self, unit: str) -> UnitState:
         found = self.units.get(unit, FakeUnit())
+        is_enabled = found.enabled and not found.shown_disabled
         return UnitState(
             active="failed" if found.failed else "active" if found.active else "inactive",
             sub="running" if found.active else "dead",
             main_pid=1000 + found.starts if found.active and not found.starting else 0,
             invocation_id=f"{found.starts:032x}" if found.starts else "",
-            enabled=_mask(found) or ("enabled" if found.enabled else "disabled"),
+            enabled=_mask(found) or ("enabled" if is_enabled else "disabled"),
             stale=found.stale,
             runs=found.runs,
             comes_up=found.comes_up,
@@ -144,8 +148,9 @@ class FakeUnits:
 
     def enable(self, *units: str) -> None:
         self.effects.happen(f"enable {' '.join(units)}")
-        for unit in units:
-            self.unit(unit).enabled = True
+        for found in map(self.unit, units):
+            found.shown_disabled |= found.active and not found.enabled
+            found.enabled = True
         for each in self.units.values():
             each.stale = True  # so systemd says of all, loaded or not, until it is reloaded
 
@@ -157,7 +162,7 @@ class FakeUnits:
         self.effects.happen("daemon-reload")
         self.reloads += 1
         for unit in self.units.values():
-            unit.stale = False
+            unit.stale = unit.shown_disabled = False
 
     def mask(self, call: Call) -> bytes:
         """What `systemctl mask` and `unmask` do, as an answer of FakeProc."""
@@ -194,7 +199,7 @@ class FakeUnits:
             if unit.active:
                 unit.active = False
                 self.on_stop.get(name, lambda: None)()
-            unit.failed = False
+            unit.failed = unit.shown_disabled = False
 
     def start_without_effect(self, unit: str) -> None:
         """A start by systemd itself: a boot, Restart=, another unit's wish."""
@@ -239,6 +244,13 @@ class FakeMachine:
     sync: float | None = 0.002
     free: int = 10 << 30
     etcd: str | None = "3.5.16"
+    revision: str = "4"
+    """Debian's, of the installed etcd-server."""
+    candidate: str = ""
+    """The version of etcd-server in apt's indexes."""
+    apt_fails: bool = False
+    apt_queries: int = 0
+    ended: list[Endpoint] = field(default_factory=list)
 
     def hostname(self) -> str:
         return self.name
@@ -290,6 +302,26 @@ class FakeMachine:
 
     def etcd_version(self) -> str | None:
         return self.etcd
+
+    def end_connections(self, listeners: Sequence[Endpoint]) -> None:
+        self.effects.happen("end connections")
+        self.ended += listeners
+
+    def installed_version(self, package: str) -> str:
+        return f"{self.etcd}-{self.revision}" if self.etcd else ""
+
+    def candidate_version(self, package: str) -> str:
+        self.apt_queries += 1
+        if self.apt_fails:
+            raise ProcFailed(["apt-cache", "policy", package], 100, "E: Malformed entry")
+        return self.candidate
+
+    def is_newer(self, version: str, *, than: str) -> bool:
+        new, old = ([int(n) for n in re.findall(r"\d+", text)] for text in (version, than))
+        return new > old
+
+    def apt_stamp(self) -> str:
+        return f"{self.etcd} {self.revision} {self.candidate}"
 
 
 @dataclass

@@ -80,10 +80,18 @@ def start_channel(host: Host) -> None:
 def start_units(host: Host) -> None:
     # An interrupted run may have written the drop-in. Check first: enabling makes all units stale.
     _reload_if_stale(host)
-    host.units.enable(*unitnames.ENABLED_UNITS)
+    _enable_units(host)
     lastpass.note_tend(host)
     start_channel(host)
     host.units.start(*unitnames.TIMERS, unitnames.MESH_UNIT, block=False)
+
+
+def _enable_units(host: Host) -> None:
+    """systemd reports a loaded unit as disabled until the next reload. The units of a node that
+    joins are not loaded yet, so a join needs no reload."""
+    host.units.enable(*unitnames.ENABLED_UNITS)
+    if any(state.enabled != "enabled" for state in host.units.states(*unitnames.ENABLED_UNITS)):
+        host.units.reload_configuration()
 
 
 def kick_sync(host: Host) -> None:

@@ -1,0 +1,62 @@
+"""`keel spec apply` enables disabled units, and status knows it at once. Then the leader is
+rebooted: its etcd transfers the leadership before the tunnel stops, and the member comes back."""
+
+from netns import etcdcluster, mesh
+from netns.benches import reboot
+from netns.benches.cuts import leader_of
+from netns.lab import Lab
+from netns.scenario import Report
+from netns.topology import Name, names
+
+NAME = "etcd_reboot"
+LINK = "125ms,0ms,0%"  # on a fast link the transfer could win a race against the tunnel's stop
+JOINED = True
+
+EVERYONE = names(3)
+ENABLED = (
+    "keel-mesh.service",
+    "keel-channel.socket",
+    "keel-mesh-sync.timer",
+    "keel-mesh-etcd.timer",
+)
+TUNNEL = "keel-wireguard@keel0.service"
+
+
+def run(lab: Lab, report: Report) -> None:
+    enable_units(lab, report)
+    reboot_leader(lab, report)
+
+
+def enable_units(lab: Lab, report: Report) -> None:
+    """The units run and are not enabled, as on a member that was restored from a backup."""
+    name = leader_of(lab, EVERYONE)
+    lab.exec(name, ["systemctl", "disable", *ENABLED])
+    report.expect(len(idle_units(lab, name)) == len(ENABLED), "status reports the disabled units")
+    lab.exec(name, ["keel", "spec", "apply"])
+    idle = idle_units(lab, name)
+    report.expect(not idle, f"after one `keel spec apply` status reports no idle unit: {idle}")
+    output = lab.exec(name, ["keel", "diff"], check=False).stdout
+    report.expect("unit." not in output, f"`keel diff` reports no unit: {output!r}")
+
+
+def idle_units(lab: Lab, name: Name) -> list[str]:
+    warnings = mesh.status(lab, name)["warnings"]
+    return [warning["text"] for warning in warnings if warning["code"] == "unit-idle"]
+
+
+def reboot_leader(lab: Lab, report: Report) -> None:
+    leader = leader_of(lab, EVERYONE)
+    transfers = finished_transfers(lab, leader)
+    pause = reboot.reboot(lab, leader, [name for name in EVERYONE if name != leader])
+    report.note(f"writes paused for {pause.seconds:.2f} s, and {pause.failed} failed")
+    report.expect(finished_transfers(lab, leader) > transfers, "etcd transferred the leadership")
+    if lab.backends()["wireguard"] != "kernel":  # the kernel's interface stays until the end
+        journal = lab.journal(leader, "-o", "cat")
+        in_order = 0 <= journal.rfind("Stopped etcd.service") < journal.rfind(f"Stopping {TUNNEL}")
+        report.expect(in_order, "systemd stopped the tunnel after etcd had stopped")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after the reboot")
+
+
+def finished_transfers(lab: Lab, name: Name) -> int:
+    return lab.journal(name, "-u", "etcd", "-o", "cat").count("leadership transfer finished")
