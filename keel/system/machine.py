@@ -1,4 +1,4 @@
-"""Facts about this machine, its TCP settings, and measurements of its links and disk.
+"""This machine: its facts, packages and TCP settings, and measurements of its links and disk.
 
 (G1) Links are measured by TCP connections to a port that listens anyway. That needs no privilege,
      and a retransmitted SYN shows a lost packet.
@@ -8,6 +8,7 @@
 import contextlib
 import json
 import os
+import re
 import socket
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
@@ -44,6 +45,15 @@ cut for 120 s is back, or given up, 2 to 8 s after the path is."""
 
 NTP_SECONDS = 5.0  # timedatectl answers at once unless D-Bus is down
 
+APT_SECONDS = 30.0  # apt reads all of its indexes if its cache is out of date
+APT_INPUTS = (
+    "var/lib/apt/lists",
+    "var/lib/dpkg/status",
+    "etc/apt/preferences",
+    "etc/apt/preferences.d",
+)
+"""What decides which version of a package is installed, and which one apt would install."""
+
 _TUNNELS = frozenset(
     {"wireguard", "vxlan", "geneve", "gre", "gretap", "ip6gre", "ip6gretap", "ipip", "sit"}
     | {"ip6tnl", "vti", "vti6", "xfrm", "dummy"}
@@ -57,6 +67,7 @@ class LinuxMachine:
     def __init__(self, proc: Processes, clock: Clock, *, root: Path = Path("/")) -> None:
         self._proc = proc
         self._clock = clock
+        self._root = root
         self._sysctl = root / "proc/sys/net/ipv4"
 
     def hostname(self) -> str:
@@ -114,6 +125,13 @@ class LinuxMachine:
         if setting is not None and self._value(setting) == setting.bound:
             self._write(setting, setting.default)
 
+    def end_connections(self, listeners: Sequence[Endpoint]) -> None:
+        """End every TCP connection that has one of these endpoints at either end."""
+        wanted = " or ".join(f"src {listener} or dst {listener}" for listener in listeners)
+        if wanted:  # without a filter, `ss` would end every connection of the host
+            # `ss` fails on half-closed connections, but still ends the others
+            self._proc.run(["ss", "-K", "-H", "-n", "-t", f"( {wanted} )"], check=False)
+
     def connect_times(
         self, addresses: Sequence[IPv6Address], port: int, *, tries: int, timeout_seconds: float
     ) -> Mapping[IPv6Address, tuple[float | None, ...]]:
@@ -151,6 +169,30 @@ class LinuxMachine:
         first = output.decode("utf-8", "replace").partition("\n")[0]
         return first.removeprefix("etcd Version: ").strip() or None
 
+    def installed_version(self, package: str) -> str:
+        """The whole version, with Debian's revision; "" if the package is not installed."""
+        argv = ["dpkg-query", "--show", "--showformat=${db:Status-Status} ${Version}", package]
+        output = self._proc.run(argv, check=False).stdout.decode("utf-8", "replace")
+        status, _, version = output.partition(" ")
+        return "" if status in ("not-installed", "config-files") else version
+
+    def candidate_version(self, package: str) -> str:
+        """The version that apt would install, by the indexes on disk; "" if there is none."""
+        done = self._proc.run(["apt-cache", "policy", package], timeout_seconds=APT_SECONDS)
+        match = re.search(r"^ +Candidate: (\d\S*)", done.stdout.decode("utf-8", "replace"), re.M)
+        return match[1] if match else ""
+
+    def is_newer(self, version: str, *, than: str) -> bool:
+        """Compare two package versions as dpkg does. "" is older than any version."""
+        argv = ["dpkg", "--compare-versions", "--", version, "gt", than]
+        return version != than and self._proc.run(argv, check=False).returncode == 0
+
+    def apt_stamp(self) -> str:
+        """A text that changes whenever an installed or a candidate version may have changed."""
+        paths = [self._root / name for name in APT_INPUTS]
+        paths += sorted(paths[-1].glob("*"))  # an edit in place does not change the directory
+        return " ".join(str(_changed_at(path)) for path in paths)
+
     def _sync(self, file: int) -> float:
         begun = self._clock.monotonic()
         os.pwrite(file, b"\0" * SYNC_BYTES, 0)
@@ -176,6 +218,13 @@ class LinuxMachine:
         """Fails silently on a container's read-only /proc/sys; the caller reads the value back."""
         with contextlib.suppress(OSError):
             (self._sysctl / setting.name).write_text(f"{value}\n")
+
+
+def _changed_at(path: Path) -> int:
+    try:
+        return path.stat().st_ctime_ns
+    except OSError:
+        return 0
 
 
 def underlay_addresses(

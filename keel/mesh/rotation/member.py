@@ -12,6 +12,7 @@ from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handlertypes import Request
 from keel.mesh.etcdca import credentials, renew
+from keel.mesh.etcdca.healthprobe import capable_others
 from keel.mesh.etcdcluster import restart
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdmsg import Ask, RotationAnswer, verifygrants
@@ -25,6 +26,8 @@ from keel.mesh.node.store import Node
 from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
+from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
+from keel.types import LOCALHOST, Endpoint
 
 WHAT = "the rotation of etcd's root"
 OTHER_ROOTS = "its running etcd has loaded other roots"
@@ -118,7 +121,14 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
         return None
     # A client that lacks the signing root should fail now, while there is a way back.
     # So end the connections: they are made again with the certificates on disk.
-    return restart.in_turn(host, node, host.overlay.end_connections)
+    return restart.in_turn(host, node, lambda: host.machine.end_connections(_etcd_endpoints(node)))
+
+
+def _etcd_endpoints(node: Node) -> list[Endpoint]:
+    """Where the mesh's etcd listens. Another etcd may use the same ports on other addresses."""
+    addresses = [node.address, *(member.address for member in capable_others(node))]
+    overlay = itertools.product(addresses, (CLIENT_PORT, PEER_PORT))
+    return [Endpoint(host=at, port=port) for at, port in ((LOCALHOST, CLIENT_PORT), *overlay)]
 
 
 def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
