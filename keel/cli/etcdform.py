@@ -1,17 +1,22 @@
 """`keel mesh etcd form|reset|upgrade`."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import RESUME, Report, argument, changes, changes_text, flag, report
 from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcdcluster import addlearners, reset as reset_flow, upgrade as upgrade_flow
+from keel.mesh.etcdcluster.versionpolicy import version_text
 from keel.mesh.etcdform import form as form_flow, preflight
 from keel.mesh.node import store
 from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
 from keel.recordtypes import fields_of, replace
+from keel.types import parse_version
+
+NO_UPDATE = "apt's package indexes list no newer etcd; `apt-get update` refreshes them"
 
 
 @changes(
@@ -137,23 +142,17 @@ def _survey(survey: reset_flow.Survey) -> Report:
     ),
 )
 def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
-    """Type it on one member after the other; --dry-run says what runs where. Has apt install the
-    packages, after a snapshot, and restarts etcd once all other voters agree. The leader is the
-    last, and lets another one lead first. Refused for a version that would not start beside the
-    others'."""
+    """Installs a newer version or a newer Debian revision of etcd. Run it on one member after the
+    other; --dry-run shows what each member runs. It takes a snapshot, installs the packages with
+    apt, and restarts etcd once all other voters agree. The leader goes last, and transfers the
+    leadership first. A version that cannot run beside the other members' versions is refused."""
     node = store.require(host)
-    survey = upgrade_flow.survey_versions(host, node, packages)
+    # apt runs in another working directory
+    wanted = [str(Path(name).absolute()) if name.endswith(".deb") else name for name in packages]
+    survey = upgrade_flow.survey_versions(host, node, wanted)
+    notes = () if survey.is_due or packages else (NO_UPDATE,)
     if dry_run:
-        plan = upgrade_flow.plan(host, node, survey)
-        members, rows = [], []
-        for member in survey.members:
-            installed = survey.installed.get(member.name) or None
-            row = {"name": member.name, "runs": member.status.version, "installed": installed}
-            members.append({**row, "leads": member.leads})
-            rows.append({**row, "leads": "yes" if member.leads else "no"})
-        table = render.table(("MEMBER", "RUNS", "INSTALLED", "LEADS"), rows)
-        text = f"{table}\n\n{render.plan_text(plan)}"
-        return report("keel.plan/1", text, **render.plan_fields(plan), members=members)
+        return _upgrade_plan(survey, upgrade_flow.plan(host, node, survey), notes)
     with store.between_passes(host):
         result = upgrade_flow.upgrade(host, node, survey)
     if isinstance(result, Waiting):
@@ -161,9 +160,43 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
             "keel.upgrade/1",
             f"etcd {survey.gets} is installed, and not started yet: {result.text}",
             runs=None,
+            runs_package=None,
             waiting=result.text,
             notes=(f"hint: {RESUME}",),
             exit=Exit.INCOMPLETE,
         )
     after = f"; next: {', '.join(survey.next)}" if survey.next else ""
-    return report("keel.upgrade/1", f"etcd here is {result}{after}", runs=result, next=survey.next)
+    return report(
+        "keel.upgrade/1",
+        f"etcd here is {result}{after}",
+        runs=_upstream(result),
+        runs_package=result,
+        next=survey.next,
+        notes=notes,
+    )
+
+
+def _upgrade_plan(survey: upgrade_flow.Upgrade, plan: Plan, notes: tuple[str, ...]) -> Report:
+    """Each member's versions, then the plan."""
+    members, rows = [], []
+    for member in survey.members:
+        runs, installed = survey.running[member.name], survey.installed.get(member.name, "")
+        rows.append((member.name, runs, installed, "yes" if member.leads else "no"))
+        members.append(
+            {
+                "name": member.name,
+                "runs": member.status.version,
+                "installed": _upstream(installed),
+                "leads": member.leads,
+                "runs_package": runs,
+                "installed_package": installed or None,
+            }
+        )
+    table = render.table(("MEMBER", "RUNS", "INSTALLED", "LEADS"), rows)
+    text = f"{table}\n\n{render.plan_text(plan)}"
+    return report("keel.plan/1", text, **render.plan_fields(plan), members=members, notes=notes)
+
+
+def _upstream(version: str) -> str | None:
+    """A package's version without Debian's revision."""
+    return version_text(parse_version(version)) or None

@@ -120,8 +120,7 @@ def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
     assert set(acknowledged) <= {one.key for one in held}
     until(lambda: len({cluster.client(name).data_hash() for name in EVERYONE}) == 1)
     expect_only_the_corrupt_member_found(cluster)
-    found = databases(cluster)
-    upgrade.refuse_order(found, next(one for one in found if not one.leads), "3.6.0")
+    upgrade.refuse_series(databases(cluster), "3.6.0")
     for name in EVERYONE:  # the last one has them until the others have started once more
         cluster.members[name].kill()
         restart(cluster, name)

@@ -69,8 +69,10 @@ def newer_etcd(lab: Lab, report: Report) -> None:
         if "is the last" not in output:
             break
     report.expect(status == 0, output)
-    program = lab.exec(name, ["etcd", "--version"]).stdout.split()[2]
-    report.expect(f"etcd here is {program}; next:" in output, f"{program} runs")
+    package = lab.exec(name, ["dpkg-query", "-W", "-f=${Version}", "etcd-server"]).stdout
+    program = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]["version"]
+    runs = f"etcd here is {package}; next:" in output and package.startswith(f"{program}-")
+    report.expect(runs, f"{package} runs")
     report.expect(starts(lab, name) == before + 1, "apt did not restart it, and keel did once")
     report.expect(etcdcluster.get(lab, name, "before") == "kept", "and it serves")
 

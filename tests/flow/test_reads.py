@@ -60,7 +60,8 @@ TEND = {
 }
 STATUS = {"status reads it on both sides of its ping": "window.json cluster.json"}
 LOCAL_ETCD = {
-    "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived"
+    "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived",
+    "status reports what the step `updates` recorded": "etcd-package.json",
 }
 SYNC = {
     "under the lock, before a copy is written": "spec.yaml .spec.json genesis trust.json",

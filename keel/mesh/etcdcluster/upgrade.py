@@ -2,6 +2,8 @@
 
 Debian's package would restart etcd without asking. So it is installed with systemctl offline, and
 restarted in turn. The leader goes last and hands over first, which saves an election.
+
+Versions are those of the package, with Debian's revision: a security update changes nothing else.
 """
 
 import re
@@ -13,27 +15,24 @@ from keel.errors import Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca.healthprobe import capable_others
-from keel.mesh.etcdcluster import defragmentation, leadership, restart
+from keel.mesh.etcdcluster import defragmentation, etcdpackage, leadership, restart
 from keel.mesh.etcdcluster.defragmentation import Database
+from keel.mesh.etcdcluster.versionpolicy import BESIDE, version_text
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import LOCALHOST, parse_version
-
-Version = tuple[int, ...]
+from keel.types import parse_version
 
 PACKAGES = ("etcd-server", "etcd-client")
-BESIDE: dict[Version, Version] = {(3, 5): (3, 5, 0), (3, 6): (3, 5, 26)}
-"""For each series, the oldest release that may run beside it."""
 COUNT_LEARNERS = (
     *("grep", "--count", "--text", "--extended-regexp"),
     r'"peerURLs":\["https://[^"]*:2380"\][^}]*"isLearner":true',
 )
 """Counts the learners in a database file, free pages included."""
 APT_SECONDS = 3600.0  # 20 MB over a bad link
-APT = ("apt-get", "install", "--only-upgrade")
+APT = ("apt-get", "install", "--only-upgrade", "--allow-change-held-packages")
 INSTALL = (
     *("env", "SYSTEMD_OFFLINE=1", "DEBIAN_FRONTEND=noninteractive"),
     *(*APT, "-q", "-y", "-o", "Dpkg::Options::=--force-confold"),
@@ -41,28 +40,23 @@ INSTALL = (
 
 
 class Upgrade(Struct, frozen=True, kw_only=True):
-    """`members`: in the order to upgrade them. `installed`: the version on disk, by member name."""
+    """`running` and `installed` are by member name. Their versions lack Debian's revision where a
+    member does not tell it."""
 
-    members: tuple[Database, ...]
+    members: tuple[Database, ...]  # in the order to upgrade them
+    running: dict[str, str]
     installed: dict[str, str]
     own: Database
     gets: str  # the version that this member runs afterwards
     packages: tuple[str, ...]  # what apt is to install; none when the program is there already
-
-    @property
-    def is_due(self) -> bool:
-        return parse_version(self.gets) > parse_version(self.own.status.version)
+    is_due: bool
+    next: tuple[str, ...]  # the other members that run an older version than this member gets
 
     @property
     def heir(self) -> str | None:
         """The member that takes over if this one leads."""
         others = [db.name for db in self.members if db != self.own]
         return others[0] if self.own.leads and others else None
-
-    @property
-    def next(self) -> tuple[str, ...]:
-        """The others that run an older etcd than this member gets."""
-        return _older(self.members, self.own, parse_version(self.gets))
 
 
 def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
@@ -76,25 +70,55 @@ def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
             "no etcd of the cluster runs on this node",
             "type it on a member that `keel mesh etcd status` lists",
         )
-    installed = host.machine.etcd_version() or ""
+    host.console.waiting("asking apt and the members for their versions of etcd")
     offered = _offered(host, packages or PACKAGES)
-    newer = parse_version(offered) > parse_version(installed)
-    host.console.waiting("asking the members what is installed there")
-    reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
-    elsewhere = {member.display: report.etcd or "" for member, report in reports.items()}
+    running, installed = _versions(host, node, members, own)
+    installs = host.machine.is_newer(offered, than=installed[own.name])
+    gets = offered if installs else installed[own.name]
+    behind = [name for name, version in running.items() if _is_behind(host, version, gets)]
     return Upgrade(
         members=members,
-        installed=elsewhere | {own.name: installed},
+        running=running,
+        installed=installed,
         own=own,
-        gets=offered if newer else installed,
-        packages=tuple(packages or PACKAGES) if newer else (),
+        gets=gets,
+        packages=tuple(packages or PACKAGES) if installs else (),
+        is_due=installs or own.name in behind,
+        next=tuple(name for name in behind if name != own.name),
     )
+
+
+def _versions(
+    host: Host, node: Node, members: Sequence[Database], own: Database
+) -> tuple[dict[str, str], dict[str, str]]:
+    """What runs and what is installed, by member name. The program's own version counts where the
+    package's is unknown, or was recorded before the program changed."""
+    reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
+    installed = {member.display: report.etcd or "" for member, report in reports.items()}
+    installed[own.name] = host.machine.etcd_version() or ""
+    running = {db.name: db.status.version for db in members}
+    packages = etcdpackage.ask(host, node, capable_others(node))
+    if (own_package := etcdpackage.current(host)) is not None:
+        packages[own.name] = own_package
+    for name, package in packages.items():
+        if parse_version(package.running) == parse_version(running.get(name, "")):
+            running[name] = package.running
+        if parse_version(package.installed) == parse_version(installed.get(name, "")):
+            installed[name] = package.installed
+    return running, installed
+
+
+def _is_behind(host: Host, runs: str, gets: str) -> bool:
+    if "-" in runs and "-" in gets:  # both have a revision
+        return host.machine.is_newer(gets, than=runs)
+    return parse_version(runs) < parse_version(gets)
 
 
 def plan(host: Host, node: Node, survey: Upgrade) -> Plan:
     if not survey.is_due:
         return Plan()
-    refuse_order(survey.members, survey.own, survey.gets)
+    refuse_series(survey.members, survey.gets)
+    _refuse_leader_first(survey)
     if parse_version(survey.gets)[:2] > parse_version(survey.own.status.version)[:2]:
         _refuse_learners(host)
     heir = survey.heir
@@ -111,29 +135,42 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
     steps = plan(host, node, survey)
     if steps.waiting:
         raise restart.not_now(steps.waiting[0])
+    etcdpackage.refresh(host)  # after an interruption, only this record shows that a restart is due
     if not steps:
-        return survey.own.status.version
+        return survey.running[survey.own.name]
     daily.before_change(host)
     if survey.packages:
         host.console.waiting(f"apt installs etcd {survey.gets}")
-        host.proc.run((*INSTALL, *survey.packages), timeout_seconds=APT_SECONDS)
-        host.units.reload_configuration()
+        _install(host, survey.packages)
     if survey.heir is not None:
         leadership.move(host, node, survey.heir)
-    return restart.restart(host, node) or host.etcd_at(LOCALHOST).status().version
+    waiting = restart.restart(host, node)
+    etcdpackage.refresh(host)
+    return waiting or survey.gets
 
 
-def refuse_order(members: Sequence[Database], own: Database, gets: str) -> None:
-    """Refuse a version that cannot run beside the others', and a leader that is not the last."""
+def _install(host: Host, packages: Sequence[str]) -> None:
+    """A hold keeps `apt upgrade` from restarting etcd. An installation clears it: set it again."""
+    held = host.proc.run(("apt-mark", "showhold", *PACKAGES)).stdout.decode().split()
+    try:
+        host.proc.run((*INSTALL, *packages), timeout_seconds=APT_SECONDS)
+    finally:
+        if held:
+            host.proc.run(("apt-mark", "hold", *held))
+    host.units.reload_configuration()
+
+
+def refuse_series(members: Sequence[Database], gets: str) -> None:
+    """Refuse a version that cannot run beside the other members' versions."""
     wanted = parse_version(gets)
-    series = ".".join(str(number) for number in wanted[:2])
+    series = version_text(wanted[:2])
     least = BESIDE.get(wanted[:2])
     if least is None:
         raise Refused(
             "upgrade-unknown-series", f"this keel does not know etcd {series}", "upgrade keel first"
         )
-    if behind := _older(members, None, least):
-        needed = ".".join(str(number) for number in least)
+    if behind := [db.name for db in members if parse_version(db.status.version) < least]:
+        needed = version_text(least)
         raise Refused(
             "upgrade-in-between",
             f"etcd {series} wants {needed} or later on every member first; older:"
@@ -141,8 +178,11 @@ def refuse_order(members: Sequence[Database], own: Database, gets: str) -> None:
             "`keel mesh etcd upgrade etcd-server=VERSION etcd-client=VERSION` there, with the"
             f" newest {least[0]}.{least[1]} that `apt-cache madison etcd-server` lists",
         )
-    older = _older(members, own, wanted)
-    if own.leads and older:
+
+
+def _refuse_leader_first(survey: Upgrade) -> None:
+    older = survey.next
+    if survey.own.leads and older:
         raise Refused(
             "upgrade-leader-last",
             f"etcd here leads, and is the last: {', '.join(older)} first",
@@ -165,12 +205,8 @@ def _refuse_learners(host: Host) -> None:
         )
 
 
-def _older(members: Sequence[Database], own: Database | None, than: Version) -> tuple[str, ...]:
-    return tuple(db.name for db in members if db != own and parse_version(db.status.version) < than)
-
-
 def _offered(host: Host, packages: Sequence[str]) -> str:
     """The version of etcd-server that apt would install; "" when it would not."""
     output = host.proc.run((*APT, "-s", *packages)).stdout.decode(errors="replace")
-    match = re.search(r"^Inst etcd-server .*\((?:\d+:)?(\d+\.\d+\.\d+)", output, re.MULTILINE)
+    match = re.search(r"^Inst etcd-server [^(]*\(([^ )]+)", output, re.MULTILINE)
     return match[1] if match else ""

@@ -20,6 +20,7 @@ from keel.mesh.etcdca import (
 from keel.mesh.etcdcluster import (
     addlearners,
     bootstrap,
+    etcdpackage,
     memberplace,
     resetrecord,
     restart,
@@ -34,7 +35,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import RESET, RESTART, ROTATION, TYPED
+from keel.mesh.membership.records import PACKAGE, RESET, RESTART, ROTATION, TYPED
 from keel.mesh.membership.truststore import may_ask
 from keel.mesh.monitoring.commandlog import TypedAnswer
 from keel.mesh.node import selfrecord, store, units
@@ -71,6 +72,7 @@ def kinds() -> Mapping[str, Handler]:
         memberplace.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
         TYPED: Handler(Ask, _typed),
+        PACKAGE: Handler(Ask, etcdpackage.answer),
         RESET: Handler(AskReset, resetrecord.answer, SLOW),
     }
 

@@ -39,6 +39,7 @@ HANDOVER = "handover"  # moves the signer's keys to another member
 CREDENTIALS = "credentials"  # about the certificates of applications
 ROTATION = "rotation"  # asks a member how far it is with a new root
 TYPED = "typed"  # asks for a member's log of commands
+PACKAGE = "package"  # asks for the versions of a member's etcd package
 
 
 _KIB = 1024
@@ -254,9 +255,8 @@ that is too large to list could never be exchanged again."""
 UNKNOWN = Kind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
 """The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
-VERSIONS = tuple(
-    f"{kind}.v1" for kind in sorted((*KINDS, RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED))
-)
+_MESSAGES = (RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED, PACKAGE)
+VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))
 
 
 def check_length(items: Sequence[object], limit: int, what: str) -> None:

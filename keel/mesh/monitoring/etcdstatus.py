@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.etcdca import credentials, enrol, signerexport
-from keel.mesh.etcdcluster import memberlist, memberplace
+from keel.mesh.etcdcluster import etcdpackage, memberlist, memberplace, versionpolicy
 from keel.mesh.etcdcluster.memberlist import MemberList, Source
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
 from keel.mesh.etcdconf import localetcd, localetcdplan, localstatus
@@ -85,6 +85,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     disk_restored: bool = False  # the roster knows a higher age of this disk
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
+    package: etcdpackage.Versions | None = None
 
     def role_of(self, member: ClusterMember) -> Role | None:
         """None when it did not answer the ping."""
@@ -209,6 +210,7 @@ def _collect(
         disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
         corrupt_ids=localstatus.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=localetcd.settings_without_effect(host, unit) if capable else (),
+        package=etcdpackage.recorded(host, unit) if stage is Stage.FORMED else None,
     )
 
 
@@ -262,6 +264,8 @@ def _admission_wait(state: State, phase: Phase, roles: Roles, signer: str) -> Wa
     if phase is not Phase.READY:
         return None
     wait = memberplace.queue_wait(state.host, state.node.key, signer)
+    if wait is not None and versionpolicy.MISMATCH in wait.why:
+        return replace(wait, waiting_for=OPERATOR)
     if wait is None and any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
         why = "others formed the cluster; this node is in the queue"
         return Waiting(what=memberplace.A_PLACE, waiting_for=signer, why=why)

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from cryptography import x509
 
 from keel import codec
+from keel.mesh.etcdcluster.etcdpackage import Versions
 from keel.mesh.etcdcluster.memberlist import Source
 from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
 from keel.mesh.etcdconf import localetcdplan
@@ -74,10 +75,21 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
     yield from _certificates(etcd, now)
     if etcd.rotation is not None:
         yield from _rotation(etcd.rotation, now)
+    if etcd.package is not None and etcd.in_cluster:
+        yield from _update(etcd.package)
     for setting in etcd.ignored_settings:
         yield warn("etcd-setting-ignored", detail=setting)
     if not etcd.lost_signer and etcd.crl_next_update and etcd.crl_next_update < now:
         yield warn("crl-old", detail=codec.format_time(etcd.crl_next_update))
+
+
+def _update(package: Versions) -> Iterator[Warning]:
+    runs = f"this node runs {package.running}"
+    if package.available:
+        yield warn("etcd-update", detail=f"{package.available} is available, and {runs}")
+    elif package.installed != package.running:
+        detail = f"{package.installed} is installed, but {runs} until etcd is restarted"
+        yield warn("etcd-update", detail=detail)
 
 
 def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:

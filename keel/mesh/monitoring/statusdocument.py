@@ -15,7 +15,7 @@ from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warningcatalog import Warning, warn
 from keel.mesh.node.pendingchange import PendingChange
 from keel.ports import CHANNEL_PORT, etcdids
-from keel.recordtypes import replace
+from keel.recordtypes import fields_of, replace
 from keel.spec.model import Spec
 from keel.types import Capability
 
@@ -134,6 +134,7 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
             }
             for kind, certificate in etcd.certificates
         ],
+        "package": fields_of(etcd.package) if etcd.package else None,
         "crl": {"number": etcd.crl_number, "next_update": etcd.crl_next_update},
         "waiting": [
             {"what": wait.what, "for": wait.waiting_for, "since": wait.since, "why": wait.why}

@@ -16,6 +16,7 @@ from keel.mesh.etcdcluster import (
     bootstrap,
     defragmentation,
     diskage,
+    etcdpackage,
     memberplace,
     memberremoval,
     reset,
@@ -246,6 +247,7 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     ),
     "lived": lambda this: diskage.count_disk_age(this.state),
     "snapshot": lambda this: daily.snapshot_daily(this.state),
+    "updates": lambda this: etcdpackage.check_for_update(this.state),
     "alerts": lambda this: notify.raise_alerts(this.state, this.failures),
 }
 """The steps of a pass in their order: a later one may depend on an earlier one. Their names stand

@@ -1,0 +1,139 @@
+"""Debian publishes a security revision of etcd: the same upstream version in a newer package.
+Status reports the update, and its hint installs it on one member after the other. That includes a
+member that holds the package, and one whose first attempt ends between apt and the restart."""
+
+import json
+import re
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from netns import etcdcluster, image, mesh
+from netns.benches.cuts import leader_of
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.repository import APT_SECONDS
+from netns.scenario import Report
+from netns.scenarios.upgrade import starts
+from netns.topology import Name, names
+
+NAME = "etcd_revision"
+LINK = "5ms,0ms,0%"
+JOINED = True
+LONG = True
+
+EVERYONE = names(3)
+PACKAGES = ("etcd-server", "etcd-client")
+REPOSITORY = "/srv/security"
+UPGRADE = "keel mesh etcd upgrade"
+KILL_HOOK = "/etc/apt/apt.conf.d/99kill-keel"
+KILL_KEEL = """DPkg::Post-Invoke { "kill -KILL $(cat /run/upgrade.pid)"; };\n"""
+
+
+def run(lab: Lab, report: Report) -> None:
+    leader = leader_of(lab, EVERYONE)
+    first, second = (name for name in EVERYONE if name != leader)
+    old = installed(lab, first)
+    new = f"{old}+deb13u1"
+    lab.exec(first, etcdcluster.TEND, check=False)
+    report.expect(not update_warnings(lab, first), "status reports no update before there is one")
+    publish(lab, old, new)
+    plan = shell(lab, first, f"{UPGRADE} --dry-run").stdout
+    report.expect(f"etcd {new}" in plan, f"the dry run plans to install {new}:\n{plan}")
+    for name in (first, second):  # a member knows its revision from its first pass on
+        lab.exec(name, etcdcluster.TEND, check=False)
+    refusal = shell(lab, leader, UPGRADE)
+    report.expect("is the last" in refusal.stderr, f"the leader waits: {refusal.stderr}")
+    follow_hint(lab, report, first, new, then=f"{second}, {leader}")
+    interrupted(lab, report, second, new)
+    held(lab, report, leader, new)
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after the updates")
+
+
+def publish(lab: Lab, old: str, new: str) -> None:
+    """Offer Debian's own packages under a higher revision, in a repository on every member."""
+    with tempfile.TemporaryDirectory() as scratch:
+        repository = Path(scratch, "repository")
+        repository.mkdir()
+        for package in PACKAGES:
+            (deb,) = (image.layer("appliance") / "repo").glob(f"{package}_*.deb")
+            tree = Path(scratch, package)
+            subprocess.run(["dpkg-deb", "-R", deb, tree], check=True)
+            control = tree / "DEBIAN/control"
+            control.write_text(control.read_text().replace(old, new))
+            build = ["dpkg-deb", "--root-owner-group", "-Znone", "-b", str(tree)]
+            subprocess.run([*build, repository / f"{package}.deb"], check=True, capture_output=True)
+        image.write_repository(repository)
+        for name in EVERYONE:
+            lab.put_tree(name, repository, REPOSITORY)
+            lab.put(name, "/etc/apt/sources.list", f"deb [trusted=yes] file:{REPOSITORY} ./\n")
+            lab.exec(name, ["apt-get", "update", "-q"], timeout=APT_SECONDS)
+
+
+def follow_hint(lab: Lab, report: Report, name: Name, new: str, *, then: str) -> None:
+    """The pass that finds the update runs in its unit, with the unit's sandbox."""
+
+    def is_reported() -> bool:
+        lab.exec(name, ["systemctl", "start", "keel-mesh-etcd.service"])
+        return bool(update_warnings(lab, name))
+
+    lab.wait(is_reported, PATIENCE_SECONDS, f"status on {name} to report the update")
+    warnings = update_warnings(lab, name)
+    report.expect(len(warnings) == 1 and new in warnings[0]["text"], f"status: {warnings}")
+    before = starts(lab, name)
+    done = shell(lab, name, re.findall(r"`(.*?)`", warnings[0]["remedy"])[0])
+    report.expect(f"{new}; next: {then}" in done.stdout, done.stdout + done.stderr)
+    expect_upgraded(lab, report, name, new, before)
+
+
+def interrupted(lab: Lab, report: Report, name: Name, new: str) -> None:
+    """keel is killed when dpkg has finished. The packages are named as files, by relative paths."""
+    before = starts(lab, name)
+    lab.put(name, KILL_HOOK, KILL_KEEL)
+    command = f"{UPGRADE} ./etcd-server.deb ./etcd-client.deb"
+    shell(lab, name, f"echo $$ > /run/upgrade.pid; cd {REPOSITORY}; exec {command}")
+    lab.exec(name, ["rm", KILL_HOOK])
+    halfway = installed(lab, name) == new and starts(lab, name) == before
+    report.expect(halfway, f"{new} is installed on {name}, and etcd was not restarted")
+    lab.exec(name, etcdcluster.TEND, check=False)
+    warnings = update_warnings(lab, name)
+    report.expect(len(warnings) == 1 and "installed" in warnings[0]["text"], f"status: {warnings}")
+    done = shell(lab, name, UPGRADE)
+    report.expect(done.returncode == 0, done.stdout + done.stderr)
+    expect_upgraded(lab, report, name, new, before)
+
+
+def held(lab: Lab, report: Report, name: Name, new: str) -> None:
+    """docs/install.md has the package held where keel came by pip."""
+    before = starts(lab, name)
+    lab.exec(name, ["apt-mark", "hold", "etcd-server"])
+    done = shell(lab, name, f"{UPGRADE} --json")
+    report.expect(done.returncode == 0, done.stdout + done.stderr)
+    report.expect(json.loads(done.stdout)["next"] == [], "no member is left")
+    expect_upgraded(lab, report, name, new, before)
+    holds = lab.exec(name, ["apt-mark", "showhold"]).stdout.split()
+    report.expect(holds == ["etcd-server"], f"the package is still held: {holds}")
+
+
+def expect_upgraded(lab: Lab, report: Report, name: Name, new: str, starts_before: int) -> None:
+    script = 'readlink "/proc/$(systemctl show -P MainPID etcd)/exe"'
+    program = shell(lab, name, script).stdout.strip()
+    runs_new = installed(lab, name) == new and program == "/usr/bin/etcd"  # not "... (deleted)"
+    report.expect(runs_new, f"{name} runs the program of {new}: {program}")
+    report.expect(starts(lab, name) == starts_before + 1, "etcd was restarted once")
+    report.expect(not update_warnings(lab, name), "status reports no update any more")
+    plan = shell(lab, name, f"{UPGRADE} --dry-run").stdout
+    report.expect("nothing to do" in plan, "a second run has nothing to do")
+
+
+def update_warnings(lab: Lab, name: Name) -> list[dict[str, Any]]:
+    return [one for one in mesh.status(lab, name)["warnings"] if one["code"] == "etcd-update"]
+
+
+def installed(lab: Lab, name: Name) -> str:
+    return lab.exec(name, ["dpkg-query", "-W", "-f=${Version}", "etcd-server"]).stdout
+
+
+def shell(lab: Lab, name: Name, script: str) -> subprocess.CompletedProcess[str]:
+    return lab.exec(name, ["sh", "-c", script], check=False, timeout=APT_SECONDS)
