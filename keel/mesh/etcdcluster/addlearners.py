@@ -1,12 +1,13 @@
 """The signer adds and promotes learners, and replaces members that lost their data."""
 
+import contextlib
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import Refused
+from keel.errors import EtcdError, PeerError, Refused
 from keel.mesh.etcdca import signing
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import (
@@ -15,6 +16,7 @@ from keel.mesh.etcdcluster import (
     learnerplan,
     learnerpromotion,
     memberlist,
+    newcomer,
 )
 from keel.mesh.etcdcluster.learnerplan import AddLearner, Change, Promote, ScaleView, TakeOut
 from keel.mesh.etcdcluster.quorumpolicy import (
@@ -96,22 +98,50 @@ def add_and_promote(state: State) -> StepResult:
         if isinstance(snapshot, Waiting):
             return waits(snapshot)
         notes += _maintain(state, snapshot)
-        now = host.clock.now()
-        change = learnerplan.plan_change(snapshot.view, now)
+        view, change = _plan_change(host, state.node, snapshot)
         result = _execute(host, state.node, change, snapshot)
         if isinstance(result, str):
             notes.append(result)
             state = State(host, state.node)
         if not isinstance(result, str) or len(notes) >= MAX_STEPS:
             break
-    is_open = not isinstance(change, Waiting | None) or _learner_advances(snapshot.view, now)
-    waiting = _save_queue(state, snapshot.view, result if isinstance(result, Waiting) else None)
+    is_open = not isinstance(change, Waiting | None) or _learner_advances(view, host.clock.now())
+    waiting = _save_queue(state, view, result if isinstance(result, Waiting) else None)
     if notes:
         is_open |= files.load_record(host) != record  # another round writes etcd's settings by it
         return replace(done("; ".join(notes), is_open=is_open), waiting=waiting)
     if waiting:
         return waits(*waiting, is_open=is_open)
     return nothing("everybody who can be is in the cluster")
+
+
+def _plan_change(
+    host: Host, node: Node, snapshot: ClusterSnapshot
+) -> tuple[ScaleView, Change | None]:
+    """The next change. A node is asked for its version of etcd just before it would be added."""
+    view = snapshot.view
+    while isinstance(change := learnerplan.plan_change(view, host.clock.now()), AddLearner):
+        new = next(member for member in node.view.members if member.key == change.node.member.key)
+        obstacle = _version_obstacle(host, node, new, snapshot)
+        if obstacle is None:
+            break
+        view = replace(view, held_back={**view.held_back, new.key: obstacle})
+    return view, change
+
+
+def _version_obstacle(
+    host: Host, node: Node, new: Member, snapshot: ClusterSnapshot
+) -> Waiting | None:
+    what = f"{new.display} as a learner"
+    try:
+        newcomer.refuse_version(host, node, new, snapshot.etcd)
+    except Refused as error:
+        why = f"{error.summary()}; {error.remedy()}"
+        return Waiting(what=what, waiting_for="the operator", why=why)
+    except (PeerError, EtcdError) as error:
+        why = f"the versions of etcd could not be compared: {error.summary()}"
+        return Waiting(what=what, waiting_for="the next pass", why=why)
+    return None
 
 
 def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
@@ -183,6 +213,8 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     refuse_replacing(host, serves=False)
     snapshot = _require_snapshot(host, node)
     old = _check_replacement(host, snapshot, asker)
+    with contextlib.suppress(PeerError, EtcdError):  # an unknown version must not block a repair
+        newcomer.refuse_version(host, node, asker, snapshot.etcd)
     name = asker.display
     plan = Plan.of(
         (True, "remove-member", name, "its data is lost, so is its old ID"),
@@ -308,10 +340,10 @@ def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:
 def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple[Waiting, ...]:
     """Save why each queued node waits, for `place`. Returns the blocker and all that wait on it."""
     first = blocker.text if blocker else NEXT_TEND
-    reasons = {
-        node.member.key: learnerplan.ONE_AT_A_TIME if position else first
-        for position, node in enumerate(view.line)
-    }
+    able = [node for node in view.line if node.member.key not in view.held_back]
+    reasons = {node.member.key: learnerplan.ONE_AT_A_TIME for node in view.line}
+    reasons |= {node.member.key: first for node in able[:1]}
+    reasons |= {key: obstacle.why for key, obstacle in view.held_back.items()}
     now = state.host.clock.now()
     if learnerplan.queue_of(state.queue, reasons, now) != state.queue:
         with state.locked() as current:
@@ -320,10 +352,10 @@ def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple
         return ()
     behind = (
         Waiting(what=what, waiting_for=blocker.waiting_for, why=reasons[node.member.key])
-        for node in view.line
+        for node in able
         if (what := f"{node.name} as a learner") != blocker.what
     )
-    return (blocker, *behind)
+    return (blocker, *behind, *(wait for wait in view.held_back.values() if wait != blocker))
 
 
 def _check_replacement(

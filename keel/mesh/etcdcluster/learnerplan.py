@@ -7,7 +7,7 @@ started is never taken out but by the operator, however slow or silent it is.
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from keel.mesh.etcdcluster import learnerpromotion
 from keel.mesh.etcdcluster.bootstrapplan import Candidate
@@ -25,11 +25,13 @@ ONE_AT_A_TIME = "etcd takes one learner at a time"
 
 
 class ScaleView(Struct, frozen=True, kw_only=True):
-    """`line`: the nodes that wait to become learners, the next first."""
+    """`line`: the nodes that wait to become learners, the next first. `held_back`: why some of them
+    cannot be added; the nodes behind them pass."""
 
     members: tuple[ClusterMember, ...]
     line: tuple[Candidate, ...]
     log: LearnerLog
+    held_back: Mapping[SigningKey, Waiting] = field(default_factory=dict)
 
     @property
     def learner(self) -> ClusterMember | None:
@@ -67,7 +69,10 @@ def plan_change(view: ScaleView, now: datetime) -> Change | None:
 
 
 def _plan_addition(view: ScaleView) -> AddLearner | Waiting:
-    chosen = next((node for node in view.line if node.answers), None)
+    able = (node for node in view.line if node.member.key not in view.held_back)
+    chosen = next((node for node in able if node.answers), None)
+    if chosen is None and view.held_back:
+        return next(iter(view.held_back.values()))
     if chosen is None:
         why = "a place goes to those who answer now"
         return Waiting(what="a learner", waiting_for=", ".join(n.name for n in view.line), why=why)
