@@ -136,9 +136,9 @@ class BadSignature(KeelError):
     exit = Exit.REFUSED
     for_others = None
 
-    def __init__(self, what: str) -> None:
+    def __init__(self, what: str, problem: str = "does not verify", *, remedy: str = "") -> None:
         super().__init__(
-            f"{what} does not verify", "do not use it; get it again from the node that made it"
+            f"{what} {problem}", remedy or "do not use it; get it again from the node that made it"
         )
 
 

@@ -231,6 +231,9 @@ KINDS: Mapping[str, Kind] = {
         "{detail}", "`keel mesh etcd backup now` tries again and says what is wrong"
     ),
     "snapshot-not-copied": _warning("{detail}", "`keel mesh etcd backup copy` tries again"),
+    "snapshot-copy-unencrypted": _warning(
+        "{detail}", "`keel mesh etcd backup copy` names the files and checks again"
+    ),
     "certificate-ends": _critical(
         "the {subject} certificate ends {detail}", "`keel mesh etcd tend` renews what is due"
     ),
