@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from netns import build, etcdcluster, mesh, sources
-from netns.benches import alone, bare, bootstrap, cuts, rotation, weight, writes
+from netns.benches import alone, bare, bootstrap, cuts, reboot, rotation, weight, writes
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
 from netns.cli import EXPECTED
@@ -42,6 +42,7 @@ class Part(StrEnum):
     WRITES = "writes"
     REJOIN = "rejoin"
     ROTATION = "rotation"
+    REBOOT = "reboot"
 
 
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
@@ -91,6 +92,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             found += from_two(asked)
         if Part.WEIGHT in asked.parts:
             found += weighed()
+        if Part.REBOOT in asked.parts:
+            found.append(rebooted(asked))
         if set(asked.parts) & set(PAIRED):
             found += paired(asked)
     except EXPECTED as error:
@@ -170,6 +173,17 @@ def weighed() -> list[Row]:
             lab.up(members=len(THREE), link=SHORT, base=base)
             mesh.join_all(lab, THREE)
         return weight.measure(today, before)
+
+
+def rebooted(asked: Wanted) -> Row:
+    """Reboot the leader of three members, over the standard link."""
+    with Lab(f"{_instance()}-reboot") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        for name in THREE:
+            lab.set_link(name, STANDARD)
+        describe(lab)
+        return reboot.measure(lab, THREE, asked.rounds, out)
 
 
 def make_ready(side: Side) -> None:
