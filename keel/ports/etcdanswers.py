@@ -45,7 +45,7 @@ class Answer(Struct, frozen=True, kw_only=True):
     count: Number = 0
     responses: tuple[object, ...] = ()
     hash: Number = 0
-    compact_revision: Number = 0
+    compact_revision: int = 0  # -1 before the first compaction
     grantedTTL: Number = 0
     etcdcluster: str = ""
 

@@ -24,13 +24,11 @@ def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_lis
     kept.write_bytes(kept.read_bytes().replace(RIGHT, WRONG))
     b.start("abc")
     until(lambda: cluster.client("b").get(b"key") == WRONG)
-    wish = {"action": "ACTIVATE", "memberID": "0", "alarm": "CORRUPT"}  # as 3.5 raises it
-    cluster.client("a")._post("maintenance/alarm", wish, 10)
+    cluster.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
     found = memberlist.read_list(host(cluster))
     assert isinstance(found, memberlist.MemberList)
     assert found.corrupt == {NAMELESS}
-    output = datahash.fetch_hashes(host(cluster), found.members)
-    assert datahash.differing(output) == {member_id(address("b"), TOKEN)}
+    until(lambda: datahash.find_differing(host(cluster)) == {member_id(address("b"), TOKEN)})
     assert memberlist.disarm_gone(host(cluster), found) == ()
     b.kill()
     kept.write_bytes(kept.read_bytes().replace(WRONG, RIGHT))
