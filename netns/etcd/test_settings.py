@@ -6,10 +6,12 @@ import re
 import subprocess
 from pathlib import Path
 
+from keel.mesh.etcdconf import EtcdSettings, RecordState, render_env
 from keel.spec.etcdoverrides import HARM
-from netns import image
-from netns.etcd.cluster import binary
-from tests.spec.test_etcdoverrides import HARMLESS, OWN
+from netns import image, sources
+from netns.etcd.cluster import TOKEN, address, binary
+
+HARMLESS = sources.CHECKOUT / "tests/spec/harmless-etcd-settings.txt"
 
 
 def settings_of(program: Path) -> set[str]:
@@ -21,7 +23,9 @@ def settings_of(program: Path) -> set[str]:
 def test_every_setting_of_etcd_is_classified(tmp_path: Path) -> None:
     (package,) = (image.layer("newer") / "repo").glob("etcd-server_*.deb")
     subprocess.run(["dpkg-deb", "-x", package, tmp_path], check=True)
+    own = EtcdSettings(address=address("a"), members=(), state=RecordState.NEW, token=TOKEN)
+    known = re.findall(r"(?m)^ETCD_\w+", render_env(own).decode() + HARMLESS.read_text())
     for program in (binary(), tmp_path / "usr/bin/etcd"):
         settings = settings_of(program)
         assert "ETCD_DATA_DIR" in settings
-        assert settings - {*HARM, *HARMLESS, *OWN} == set()
+        assert settings - {*HARM, *known} == set()
