@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import shutil
 import subprocess
 import time
 from collections.abc import Sequence
@@ -17,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netns import anchor
-from netns.process import SHORT_PATIENCE_SECONDS, run
+from netns.process import SHORT_PATIENCE_SECONDS, copy, run
 from netns.topology import Mode, Name, Node, spec
 
 WAITS_FOR_OTHERS = "etcd.service"
@@ -117,6 +118,14 @@ class Machine:
 
     def unmount(self) -> None:
         self._within("umount", "--lazy", f"{anchor.DISKS}/{self.name}/root")
+
+    def replace_disk(self, upper: Path, lower: Sequence[Path]) -> None:
+        """Give the appliance, which must be off, a copy of another disk's upper directory."""
+        self.unmount()
+        for part in ("upper", "work"):
+            shutil.rmtree(self.disk / part)
+        copy(upper, self.disk / "upper")
+        self.mount(lower)
 
     def add_namespace(self) -> None:
         self._within("unshare", "--net", "sh", "-c", ADD_NAMESPACE, "add", self.name)

@@ -47,6 +47,7 @@ examples:
   netns/lab link b --cut                              b's uplink is gone; --heal brings it back
   netns/lab link b --set 300ms,50ms,5%                each direction to and from b
   netns/lab kill c; netns/lab start c                 a power cut, and power again
+  netns/lab clone b d; netns/lab start d              d boots from a copy of b's disk
   netns/lab save formed; netns/lab load formed        all disks, kept and brought back
   netns/lab down                                      nothing is left
 
@@ -115,6 +116,9 @@ def parser() -> argparse.ArgumentParser:
 
     _name(verbs.add_parser("kill", help="cut an appliance's power"))
     _name(verbs.add_parser("start", help="boot an appliance again, with the disk it had"))
+    clone = verbs.add_parser("clone", help="replace an appliance's disk by a copy of another's")
+    _name(clone)
+    clone.add_argument("target", metavar="TARGET", help="gets the copy, and is left off")
     for verb, about in (
         ("save", "keep all disks, as a power cut of all at once would leave them"),
         ("load", "replace the lab by a saved one"),
@@ -177,6 +181,8 @@ def _run(lab: Lab, options: argparse.Namespace) -> int:
             lab.kill(Name(options.name))
         case "start":
             lab.start(Name(options.name))
+        case "clone":
+            lab.clone(Name(options.name), Name(options.target))
         case "save":
             lab.save(options.snapshot)
         case "load":

@@ -294,11 +294,24 @@ class Lab:
         with state.locked(self.instance):
             machine = self.machine(name)
             self._power_off(machine)
-            machine.unmount()
-            for part in ("upper", "work"):
-                shutil.rmtree(machine.disk / part)
-            copy(_snapshot(snapshot) / name, machine.disk / "upper")
-            machine.mount(self.state().layers)
+            machine.replace_disk(_snapshot(snapshot) / name, self.state().layers)
+
+    def clone(self, source: Name, target: Name) -> None:
+        """Replace the disk of `target` by a copy of that of `source`, which may be running, as a
+        hypervisor clones a VM. `target` keeps its underlay addresses, and is left off."""
+        if source == target:
+            raise LabError(f"cannot clone {source} onto itself\nhint: name another appliance")
+        with state.locked(self.instance):
+            original, machine = self.machine(source), self.machine(target)
+            self._power_off(machine)
+            is_running = original.leader() is not None
+            try:
+                if is_running:
+                    original.freeze(frozen=True)
+                machine.replace_disk(original.disk / "upper", self.state().layers)
+            finally:
+                if is_running:
+                    original.freeze(frozen=False)
 
     def backends(self) -> dict[str, str]:
         """The backends in use: `link` and `wireguard`."""
