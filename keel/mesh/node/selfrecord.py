@@ -1,9 +1,11 @@
 """Keeps this node's self record in line with its spec, its keys and its trust roots."""
 
+from datetime import timedelta
+
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, truststore
 from keel.mesh.membership.records import KINDS, MAX_ENDPOINTS, SELF, VERSIONS, SelfRecord
-from keel.mesh.node import store
+from keel.mesh.node import clonewatch, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.recordtypes import replace
@@ -27,9 +29,11 @@ def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
 
 def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:
     """The next self record, if one is needed. None while this node is catching up: its disk may be
-    from a backup, and its next counter used already."""
-    me = node.me
-    if me is None or host.files.exists(host.paths.catching_up):
+    from a backup, and its next counter used already. A node with a clone answers that all the same,
+    because the clone may be what keeps it from catching up."""
+    me, signed = node.me, clonewatch.load(host, node)
+    is_behind = host.files.exists(host.paths.catching_up)
+    if me is None or (is_behind and not clonewatch.has_foreign_record(signed, node)):
         return None
     wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
     body = SelfRecord(
@@ -42,11 +46,12 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         roots=truststore.operator_roots(node.trust),
         versions=VERSIONS,
         lived=max(lived, me.lived),
-        counter=last.counter + 1 if last else 1,
+        counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
     )
-    same = last is not None and replace(body, counter=last.counter, time=last.time) == last
-    return None if same else body
+    if last is None or replace(body, counter=last.counter, time=last.time) != last:
+        return body
+    return body if clonewatch.needs_record(host, node, last) else None
 
 
 def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
@@ -54,8 +59,11 @@ def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
     body = due(host, spec, node, lived=lived)
     if body is None:
         return node
-    record = node.seal(SELF, body)
-    return store.merge_into(host, node, (record,))[0]
+    records = [node.seal(SELF, body)]
+    if clonewatch.is_cloned(host, node):  # two records of one counter are the proof
+        records.append(node.seal(SELF, replace(body, time=body.time + timedelta(seconds=1))))
+    clonewatch.note(host, node, body, records)
+    return store.merge_into(host, node, records)[0]
 
 
 def disk_age_in(node: Node, raw: bytes | None) -> int:

@@ -18,7 +18,15 @@ from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.members import list_names
 from keel.mesh.monitoring import alertwatch, livenessfile
 from keel.mesh.monitoring.liveness import PeerSample
-from keel.mesh.node import clockcheck, lastpass, netsettings, selfrecord, specfile, store
+from keel.mesh.node import (
+    clockcheck,
+    clonewatch,
+    lastpass,
+    netsettings,
+    selfrecord,
+    specfile,
+    store,
+)
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.wireguard import commitconfirm, tunnel
@@ -74,6 +82,10 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     _finish_join(host, node)
     was_away = host.files.exists(host.paths.catching_up)
     node, learned, errors = _exchange_rosters(host, spec, node)
+    if errors and not learned and (was_away or clonewatch.is_cloned(host, node)):
+        # A clone may hold this node's WireGuard sessions. WireGuard makes new ones after 15 s
+        # without a reply, which is longer than one attempt to connect.
+        node, learned, errors = _exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
     if reached or not errors:  # a node that is alone has nobody to catch up with
         host.files.remove(host.paths.catching_up)
@@ -82,10 +94,10 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     if reached and node.told_removed:
         host.files.remove(host.paths.told_removed)
         kick_tend(host)
-    if was_away:
+    if was_away or clonewatch.is_cloned(host, node):
         _announce_self(host, spec, reached)
-        if reached:
-            kick_tend(host)  # its steps have waited for this node to catch up
+    if was_away and reached:
+        kick_tend(host)  # its steps have waited for this node to catch up
     clockcheck.advance_highest_time(host)
     alertwatch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
@@ -137,10 +149,10 @@ def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
     with store.locked(host):
         before = store.require(host)
         node = selfrecord.refresh(host, spec, before)
-    record = selfrecord.newest(node)
-    if record is not None and node.roster != before.roster:
+    if node.me is not None and node.roster != before.roster:
+        records = tuple(node.roster.raws[record] for record in node.me.self_hashes)
         members = [member for member in others(node) if member.display in reached]
-        broadcast.push_records(host, node, members, (record,))
+        broadcast.push_records(host, node, members, records)
 
 
 def next_endpoint(
