@@ -10,11 +10,21 @@ from collections.abc import Iterable
 from ipaddress import IPv6Address
 from urllib.parse import urlsplit
 
+from msgspec import Struct
+
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, MeshId
 
 PEER_PORT = 2380
 CLIENT_PORT = 2379
 METRICS_PORT = 2381
+
+
+class DataIdentity(Struct, frozen=True, kw_only=True):
+    """Whose data a directory holds, by its write-ahead log."""
+
+    cluster_id: int
+    member_id: int
+    is_unused: bool  # the log has never seen an election, as after `etcdutl snapshot restore`
 
 
 def peer_url(address: IPv6Address) -> str:

@@ -6,15 +6,18 @@
 (U3) Only a stray member that keel-overlay-etcd marked is removed.
 """
 
+import io
 import socket
 from collections.abc import Callable, Mapping
 from ipaddress import IPv6Address
 from pathlib import Path
 
 from keel.errors import Refused
+from keel.mesh.etcdbackup import raftlog
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
 from keel.ports.etcd import DataState, StrayMember
+from keel.ports.etcdids import DataIdentity
 from keel.spec.etcdoverrides import find_unit_override
 from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
@@ -22,6 +25,7 @@ from keel.unitnames import ETCD_UNIT
 OWNER = "etcd"
 MASK_SECONDS = 20.0
 MAX_LAID_BYTES = 1 << 20
+LOG_HEAD_BYTES = 16 << 10  # more than the whole log that `etcdutl snapshot restore` writes
 
 
 class EtcdUnit:
@@ -116,9 +120,30 @@ class EtcdUnit:
         if not self._files.exists(self._paths.etcd_data):
             return DataState.ABSENT
         # etcd's own test for an existing member
-        if any(name.endswith(".wal") for name in self._files.names(self._paths.etcd_log)):
+        if self._log_files():
             return DataState.PRESENT
         return DataState.NO_LOG if self._files.names(self._paths.etcd_data) else DataState.EMPTY
+
+    def data_identity(self) -> DataIdentity | None:
+        """None if there is no log, or its beginning is damaged: etcd does not start over that."""
+        names = self._log_files()
+        if not names:
+            return None
+        path = self._paths.etcd_log / names[-1]  # each file begins with the IDs
+        with self._files.reading(path) as file:
+            head = file.read(LOG_HEAD_BYTES)
+        try:
+            log = raftlog.read((), io.BytesIO(head))
+        except ValueError:
+            return None
+        if not log.cluster:
+            return None
+        is_whole_log = len(names) == 1 and not any(head[log.end :])
+        is_unused = is_whole_log and log.last.term <= 1  # the first leader has term 2
+        return DataIdentity(cluster_id=log.cluster, member_id=log.member, is_unused=is_unused)
+
+    def _log_files(self) -> list[str]:
+        return [name for name in self._files.names(self._paths.etcd_log) if name.endswith(".wal")]
 
     def set_data_aside(self, label: str) -> Path | None:
         """Rename data and marker to NAME.label (U2); the new path, or None if there were none."""

@@ -69,12 +69,12 @@ def test_without_a_copy_it_stops_and_is_left_as_it_is(world):
     assert not host.files.exists(host.paths.damaged)
 
 
-def test_what_nobody_else_can_tell_is_left_for_a_person(world):
+def test_a_damaged_note_of_a_reset_that_is_over_is_set_aside(world):
     host = world.host("b")
     host.paths.etcd_reset.write_bytes(b"{")
     world.tend("b")
-    assert failed(world, "b") == ["state-corrupt"]
-    assert host.paths.etcd_reset.read_bytes() == b"{"
+    assert failed(world, "b") == []
+    assert (host.paths.damaged / "keel_etcd_reset.json").read_bytes() == b"{"
 
 
 def test_who_lost_a_removal_obeys_nobody_until_it_was_sent_again(world):

@@ -1,6 +1,7 @@
 """The disk's age (`lived` on disk and on the wire): a count of its hours and of etcd's starts.
 
 Peers remember the count, so a disk that was restored or copied shows a lower one than they do.
+With the count, the tend notes the machine and etcd's member ID, which the start guard compares too.
 """
 
 from __future__ import annotations
@@ -11,14 +12,15 @@ from collections.abc import Iterable
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcdcluster import resetrecord
-from keel.mesh.etcdconf import localstatus, startguard
+from keel.mesh.etcdconf import localstatus, machinecheck, startguard
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import selfrecord, store
+from keel.mesh.node import clonewatch, selfrecord, store
 from keel.mesh.node.store import Node, others
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Deadline, Host
+from keel.ports.etcd import EtcdStatus
 from keel.recordtypes import replace
 from keel.unitnames import SYNC_UNIT
 
@@ -31,15 +33,22 @@ def count_disk_age(state: State) -> StepResult:
     """The tend's step. It counts only while etcd serves, that is, after the guard has compared."""
     host, node = state.host, state.node
     start = loaded.invocation if (loaded := startguard.loaded_settings(host)) else ""
-    counted = _counted_lately(host, start)
-    if counted and _is_published(host, node):
+    # A copy that takes over after this machine has stopped must show a lower count.
+    outruns_copy = (
+        clonewatch.is_cloned(host, node) and node.published_age <= files.load_disk_age(host).counter
+    )
+    counted = _counted_lately(host, start) and not outruns_copy
+    lacks_id = state.cluster.stage is Stage.FORMED and state.cluster.member_id is None
+    if counted and _is_published(host, node) and not lacks_id:
         return nothing("counted within the hour")
-    if not localstatus.sees_leader(host):
+    status = localstatus.status(host)
+    if status is None or not (status.leader or outruns_copy):
         return nothing("etcd has no leader here")
     with store.locked(host):
+        _note_member_id(host, status)
         age = files.load_disk_age(host)
         if not counted:
-            age = replace(age, counter=age.counter + 1)
+            age = replace(age, counter=age.counter + 1, machine=machinecheck.identify(host))
             files.save_disk_age(host, age)
             # `start` as read above: a start since then has yet to be counted
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
@@ -49,6 +58,14 @@ def count_disk_age(state: State) -> StepResult:
         text = f"counted {age.counter}; told once the others were asked what is new"
         return done(text, is_open=True)
     return nothing(f"counted {age.counter}")
+
+
+def _note_member_id(host: Host, status: EtcdStatus) -> None:
+    """Hold the lock. etcd chooses the ID of a member that is added, so keel cannot compute it."""
+    cluster = files.load_cluster(host)
+    is_own = cluster.stage is Stage.FORMED and status.cluster_id == cluster.cluster_id
+    if is_own and cluster.member_id is None:
+        host.save(host.paths.etcd_cluster, replace(cluster, member_id=status.member_id))
 
 
 def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:

@@ -13,7 +13,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import daily
 from keel.mesh.etcdca import enrol
 from keel.mesh.etcdcluster import addlearners
-from keel.mesh.etcdconf import localstatus
+from keel.mesh.etcdconf import localstatus, machinecheck
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member
@@ -90,6 +90,8 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
                 "this node can't run etcd",
                 "install keel-overlay-etcd and set installation.mode: cloud_advanced in the spec",
             )
+        if (wait := machinecheck.wait_before_start(host, node)) is machinecheck.IS_COPY:
+            raise Refused("replace-on-copy", wait.why, wait.remedy)  # it would evict the original
         addlearners.refuse_replacing(host, serves=localstatus.serves(host))
         clockcheck.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused
+from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcdbackup import salvage
@@ -18,8 +18,8 @@ from keel.mesh.etcdbackup.salvage import REVISION_BUMP
 from keel.mesh.etcdbackup.snapshots import SnapshotNote
 from keel.mesh.etcdca.healthprobe import Answers, probe_capable
 from keel.mesh.etcdcluster import memberlist, resetrecord
-from keel.mesh.etcdconf import localetcd, localstatus
-from keel.mesh.etcdmsg import Ask, savereceived
+from keel.mesh.etcdconf import dataidentity, localetcd, localstatus
+from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
@@ -129,6 +129,8 @@ def _refuse_answers(
 
 def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
     """Only the newest log has every acknowledged write that survived."""
+    if not logs:  # the data of all members was replaced, so this member's is as good as any
+        return
     newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
     voters = logs[newest].voters
     alive = [m for m, log in logs.items() if log.member in voters]
@@ -172,7 +174,8 @@ def resume(state: State) -> StepResult:
     host = state.host
     begun = _in_progress(host, state.node)
     if begun is None:
-        for leftover in (host.paths.etcd_next_data, host.paths.etcd_reset):
+        paths = host.paths
+        for leftover in (paths.etcd_next_data, paths.etcd_reset, paths.etcd_reset_copy):
             host.files.remove(leftover)  # of a reset that was never signed, or is superseded
         return resetrecord.follow(state)
     _swap_data(host, begun)
@@ -200,9 +203,32 @@ def save_only(host: Host) -> tuple[Path, SnapshotNote]:
                 host.units.start(ETCD_UNIT, block=False)
 
 
+def load_begun(host: Host, path: Path) -> Reset | None:
+    """Read reset.json or its spare copy. Raises StateCorrupt unless a root signed its record."""
+    begun = host.load(Reset, path)
+    if begun is not None:
+        try:
+            verifygrants.read_record(begun.record, files.load_roots(host))
+        except Refused as error:
+            if not savereceived.is_of_old_root(begun.record, files.load_roots(host)):
+                raise StateCorrupt(path, error.summary()) from error
+    return begun
+
+
+def inspect_own_data(host: Host) -> LogAnswer:
+    """The answer to another survivor. Data that was replaced by hand has no log to compare."""
+    if why := _why_foreign(host):
+        raise Refused("reset-no-data", why, dataidentity.REPLACED)
+    return salvage.inspect_data(host)
+
+
+def _why_foreign(host: Host) -> str | None:
+    return dataidentity.why_foreign(host.overlay.data_identity(), files.load_cluster(host))
+
+
 def _in_progress(host: Host, node: Node) -> Reset | None:
     """The reset that was signed for this member, unless it is finished or superseded."""
-    begun = host.load(Reset, host.paths.etcd_reset)
+    begun = load_begun(host, host.paths.etcd_reset)
     newest = resetrecord.newest(State(host, node)) if begun else None
     if begun and newest and newest.epoch > savereceived.parse_record(begun.record).epoch:
         return None
@@ -243,6 +269,8 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
         with store.locked(host):
             savereceived.verify(State(host, node), without_cluster(files.load_cluster(host)), raw)
             begun = Reset(record=raw, revision=note.revision + REVISION_BUMP, keys=note.keys)
+            host.files.make_dir(host.paths.copies)
+            host.save(host.paths.etcd_reset_copy, begun)
             host.save(host.paths.etcd_reset, begun)
     except KeelError:
         if was_active:
@@ -284,6 +312,7 @@ def _finish(host: Host, begun: Reset) -> None:
             if cause_of(error) is not Cause.COMPACTED:
                 raise
     host.files.remove(host.paths.etcd_reset)
+    host.files.remove(host.paths.etcd_reset_copy)
     if count != begun.keys:
         raise Refused(
             "reset-keys-missing",
@@ -296,11 +325,13 @@ def _finish(host: Host, begun: Reset) -> None:
 def _read_logs(
     host: Host, node: Node, me: Member, members: Iterable[Member]
 ) -> dict[Member, LogAnswer | None]:
-    """How far the log goes here and on each member that answers; None for one without data."""
+    """How far the log goes here and on each member that answers; None for one without data
+    of its own."""
     host.console.waiting("comparing what the members hold")
     requests = {member: Ask() for member in members if member.speaks(RESET)}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
-    logs: dict[Member, LogAnswer | None] = {me: salvage.inspect_data(host)}
+    own = None if _why_foreign(host) else salvage.inspect_data(host)
+    logs: dict[Member, LogAnswer | None] = {me: own}
     for member, reply in replies.items():
         if not isinstance(reply, KeelError):
             logs[member] = reply.body

@@ -6,7 +6,7 @@ from cryptography import x509
 
 from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
-from keel.mesh.etcdconf import corruption, localetcdplan, localstatus, startguard
+from keel.mesh.etcdconf import corruption, localetcdplan, localstatus, machinecheck, startguard
 from keel.mesh.etcdconf.localetcdplan import Action, MemberView
 from keel.mesh.etcdconf.localstatus import LocalStatus
 from keel.mesh.etcdmsg import savereceived
@@ -43,6 +43,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     record = savereceived.current_record(state)
     leaves, granted = state.leaves, state.intermediate
     wanted = startguard.files_to_install(state, node.address)
+    is_down = own.status is None and not own.barred
     view = MemberView(
         address=node.address,
         capable=selfrecord.is_capable(host, spec),
@@ -62,6 +63,8 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         stray=host.overlay.stray(),
         data=host.overlay.data_state(),
         marker=files.load_marker(host),
+        identity=host.overlay.data_identity() if is_down else None,
+        clone_check=machinecheck.wait_before_start(host, node) if is_down else None,
         files_current=all(host.overlay.laid(name) == raw for name, raw in wanted.items()),
         drop_in_current=host.files.read(host.paths.etcd_drop_in) == _drop_in(host, spec, node),
         unit=localetcdplan.Unit(

@@ -8,10 +8,12 @@ from ipaddress import IPv6Address
 from msgspec import Struct, field
 
 from keel.errors import Refused
+from keel.mesh.etcdconf import dataidentity
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, is_behind, matches, state_older
 from keel.outcome import Plan, Step, Waiting
 from keel.ports.etcd import DataState, EtcdStatus, StrayMember
+from keel.ports.etcdids import DataIdentity
 from keel.recordtypes import replace
 from keel.unitnames import ETCD_UNIT
 
@@ -111,6 +113,8 @@ class MemberView(Struct, frozen=True, kw_only=True):
     drop_in_current: bool
     unit: Unit
     running: EtcdStatus | None
+    identity: DataIdentity | None = None  # of the data, while etcd is down
+    clone_check: Waiting | None = None  # why the guard holds the start back
     barred: bool = False  # etcd answers, but refuses keel
     stopped_as_corrupt: bool = False
     names: Mapping[IPv6Address, str] = field(default_factory=dict)
@@ -145,6 +149,8 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
     formed = view.cluster.stage is Stage.FORMED
     if view.barred:
         return (BARRED,)
+    if view.clone_check is not None:
+        return (view.clone_check,)
     if view.running is None:
         return (CRASHING if view.unit.crashing and formed else _until_quorum(view),)
     if view.running.cluster_id != view.cluster.cluster_id:
@@ -177,6 +183,8 @@ def _data_steps(view: MemberView) -> list[Step]:
     """Make sure that etcd starts over its own data or, the first time, over none."""
     ours = matches(view.marker, view.cluster)
     if ours and view.data is DataState.PRESENT:
+        if why := dataidentity.why_foreign(view.identity, view.cluster):
+            raise Refused("etcd-data-replaced", why, dataidentity.REPLACED)
         return []
     formed = view.cluster.stage is Stage.FORMED
     serving = view.running is not None and view.running.cluster_id == view.cluster.cluster_id

@@ -9,7 +9,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
-from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env, localstatus
+from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env, localstatus, machinecheck
 from keel.mesh.etcdconf.startpolicy import Allowed, StartView, judge_start
 from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
@@ -156,10 +156,16 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
         node = store.load(host)
         if node is not None and node.is_removed:
             return replace(view, removed=True)
+        # A copy that is held back asks nobody: each question takes the tunnel from the original.
+        if node is not None and (
+            wait := machinecheck.wait_before_start(host, node, is_cut_off=True)
+        ):
+            return replace(view, clone_check=wait)
         # after a reset this data counts however old the disk is, and the others may be gone
         alone = starts and record is not None and record.members == (view.address,)
         age = peers.remembered_age(patient=not alone)
-        return replace(view, remembered_age=None if alone else age)
+        wait = machinecheck.wait_before_start(host, node, is_cut_off=age is None) if node else None
+        return replace(view, remembered_age=None if alone else age, clone_check=wait)
     if record is None or not starts:
         return view
     if record.state is RecordState.NEW:
@@ -211,6 +217,7 @@ def _observe(host: Host) -> StartView:
         own=leaves.member,
         data=host.overlay.data_state(),
         marker=files.load_marker(host),
+        identity=host.overlay.data_identity(),
         disk_age=files.load_disk_age(host).counter,
     )
 

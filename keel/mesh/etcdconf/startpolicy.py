@@ -1,6 +1,8 @@
 """Decides whether etcd may start, for the start guard. Pure.
 
 * Never over data that keel's marker does not claim for this formation and attempt.
+* Never over data whose own IDs are not this member's (keel.mesh.etcdconf.dataidentity).
+* Never on a machine that may be a copy of a running member (keel.mesh.etcdconf.machinecheck).
 * Never over an empty directory once the cluster was formed: two wiped members of three would be a
   healthy, empty cluster. A directory without a write-ahead log counts as empty.
 * As `new` only while no member ever had a leader. A latecomer to a bootstrap starts as `existing`,
@@ -14,13 +16,16 @@ from cryptography import x509
 from msgspec import Struct
 
 from keel.errors import PkiRejected, Refused
+from keel.mesh.etcdconf import dataidentity
 from keel.mesh.etcdconf.localetcdplan import DATA_LOST, UNMARKED
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdpki import Credential
 from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, marker_for, matches
+from keel.outcome import Waiting
 from keel.ports.etcd import DataState
+from keel.ports.etcdids import DataIdentity
 
 RESTORED = (
     "put the newest disk back and `keel mesh etcd tend`; if there is none,"
@@ -37,6 +42,8 @@ class StartView(Struct, frozen=True, kw_only=True):
     own: Credential  # this member's newest certificate
     data: DataState
     marker: Marker | None
+    identity: DataIdentity | None = None
+    clone_check: Waiting | None = None  # why this machine may be a copy
     leaders: tuple[IPv6Address, ...] = ()  # members whose etcd ever had a leader
     awaited: bool = False  # their cluster is the record's, and lists this member as never started
     served: bool = False  # the cluster lists this member as started, so it had data
@@ -88,6 +95,8 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
             f"this member's certificate: {error.summary()}",
             "run `keel mesh etcd tend`, which renews it; a wrong clock looks like this as well",
         ) from error
+    if (wait := view.clone_check) is not None:
+        raise Refused("start-clone-check", wait.why, wait.remedy)
     if view.remembered_age is not None and view.remembered_age > view.disk_age:
         raise Refused(
             "start-restored",
@@ -112,6 +121,8 @@ def _over_data(view: StartView) -> Allowed:
             f" attempt {view.marker.attempt}",
             "run `keel mesh etcd tend`; it moves data of a formation that was given up aside",
         )
+    if why := dataidentity.why_foreign(view.identity, view.cluster):
+        raise Refused("start-data-replaced", why, dataidentity.REPLACED)
     # etcd ignores the initial state when it has data
     return Allowed(state=RecordState.EXISTING, marker=None, why="its own data of this formation")
 

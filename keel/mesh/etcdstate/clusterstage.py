@@ -35,6 +35,7 @@ class Cluster:
     cluster_id: EtcdClusterId | None = None
     given_up: tuple[FormationId, ...] = ()
     replaced: EtcdMemberId | None = None  # this node's previous member ID
+    member_id: EtcdMemberId | None = None  # with which its etcd has served in this attempt
     extra: Mapping[str, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -59,6 +60,7 @@ class Lived:
     """The disk's age, counted in etcd's starts and hours. A restored disk has a lower count."""
 
     counter: int = 0
+    machine: tuple[str, ...] | None = None  # what identified the machine at the last count
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
@@ -90,6 +92,7 @@ def start(
         epoch=epoch,
         cluster_id=cluster_id,
         replaced=replaced if new_id else cluster.replaced,
+        member_id=None,
     )
 
 

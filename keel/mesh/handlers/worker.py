@@ -6,7 +6,7 @@ A request has no arguments: what is done follows from this node's own state alon
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.channel.workerapi import WorkerRequest
-from keel.mesh.etcdbackup import salvage
+from keel.mesh.etcdcluster import reset
 from keel.mesh.etcdconf import localstatus
 from keel.mesh.etcdform import measure
 from keel.mesh.etcdstate import Stage, files
@@ -34,7 +34,7 @@ def answer(host: Host, name: str) -> bytes:
             marker = files.load_marker(host)
             return b"" if marker is None else codec.dumps(marker)
         case WorkerRequest.LOG:
-            return codec.dumps(salvage.inspect_data(host))
+            return codec.dumps(reset.inspect_own_data(host))
         case WorkerRequest.TYPED:
             return codec.dumps(commandlog.TypedAnswer(commands=commandlog.read(host)))
         case WorkerRequest.HALT:

@@ -14,6 +14,7 @@ from keel.errors import Refused, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.channel import catchup
 from keel.mesh.etcdca import signerrecord, stalesigner
+from keel.mesh.etcdcluster import reset
 from keel.mesh.etcdmsg import savereceived, verifygrants
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
@@ -132,9 +133,24 @@ def _disk_age(host: Host, _damage: StateCorrupt) -> bytes:
     return codec.dumps(store.load_hint(host, Lived, host.paths.disk_age_copy) or Lived())
 
 
+def _reset(host: Host, _damage: StateCorrupt) -> bytes | None:
+    """Without a spare copy the reset counts as interrupted before the signer's answer came."""
+    try:
+        begun = reset.load_begun(host, host.paths.etcd_reset_copy)
+    except StateCorrupt as error:
+        if error.path != host.paths.etcd_reset_copy:
+            raise
+        return None
+    return None if begun is None else codec.dumps(begun)
+
+
 ASKED_AGAIN = "it is asked for again"
 NEW_KEY = "a new one is made, and its certificate asked for"
 SIGNER_ASKS = "this signer signs nothing until the members showed what it had signed"
+RESET_AGAIN = (
+    "its spare copy is used, if there is one. If a reset was interrupted here and etcd does not"
+    " start, run `keel mesh etcd reset` again"
+)
 
 REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
     "keel/mesh/genesis": (_from_copy, "its copy was put in its place"),
@@ -158,6 +174,7 @@ REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
     "keel/etcd/server/*/key.pem": (_drop_certificate, NEW_KEY),
     "keel/etcd/leaf/*/*.pem": (None, "a new one is issued"),
     "keel/etcd/cluster.json": (_cluster, "it is rebuilt, if cluster record and data marker exist"),
+    "keel/etcd/reset.json": (_reset, RESET_AGAIN),
     "keel/etcd/record": (None, "the signer sends it again"),
     "keel/etcd/lived": (_disk_age, "its copy, if it has one, was put in its place"),
     "keel/etcd/queue.json": (None, "the tend asks again; type again any command that was waiting"),

@@ -1,0 +1,94 @@
+"""A copy of a voter's disk boots beside the original. Every member warns, and the copy's etcd never
+starts. The hint is typed: the cluster is healthy again, and the copy joins as a new member.
+"""
+
+from functools import partial
+
+from netns import etcdcluster, mesh
+from netns.lab import Lab
+from netns.scenario import Report
+from netns.topology import Mode, Name, names, node, spec
+
+NAME = "etcd_clone"
+LINK = "5ms,0ms,0%"
+MEMBERS = 4
+LONG = True
+
+A, B, C, COPY = EVERYONE = names(4)
+VOTERS = (A, B, C)
+WARNS_SECONDS = 600.0
+BESIDE_SECONDS = 420.0
+"""How long both machines run: longer than the five minutes for which a moved disk waits."""
+ENDS_SECONDS = 900.0
+ERASE = "rm -r /var/lib/keel/* /var/lib/keel-etcd/*"
+
+
+def run(lab: Lab, report: Report) -> None:
+    mesh.join_all(lab, VOTERS)
+    lab.exec(B, etcdcluster.TEND)
+    etcdcluster.expect_one_cluster(lab, report, VOTERS, "before")
+    lab.clone(B, COPY)
+    lab.start(COPY)
+    warnings_appear(lab, report)
+    hint_is_followed(lab, report)
+    copy_joins(lab, report)
+
+
+def warnings_appear(lab: Lab, report: Report) -> None:
+    """Waits by the journals' alerts, because a status would itself move the tunnel's sessions."""
+    waited = 0.0
+    for name in VOTERS:
+        waited += lab.wait(partial(has_alerted, lab, name), WARNS_SECONDS, f"{name} to alert")
+        report.note(f"{name} has alerted, {waited:.0f} s after the copy booted")
+    keys = 0
+
+    def has_run_long() -> bool:
+        nonlocal keys
+        keys += etcdcluster.put(lab, A, f"beside-{keys}", "kept")
+        uptime = lab.exec(COPY, ["ps", "-o", "etimes=", "-p", "1"]).stdout
+        return int(uptime) > BESIDE_SECONDS
+
+    lab.wait(has_run_long, 2 * BESIDE_SECONDS, "both machines to run side by side")
+    report.expect(keys > 0, f"the cluster took {keys} writes meanwhile")
+    for name in EVERYONE:
+        report.expect("clone" in hints(lab, name), f"status on {name} warns")
+    report.expect("shut this machine down" in hints(lab, COPY)["etcd-down"], "the copy knows it")
+    started = lab.journal(COPY, "-u", "etcd", "-b", "-o", "cat")
+    report.expect("etcd may start" not in started, "the copy's etcd never started")
+    report.expect("panic" not in lab.journal(B, "-u", "etcd"), "the original's did not panic")
+
+
+def hint_is_followed(lab: Lab, report: Report) -> None:
+    report.note(f"the hint: {hints(lab, A)['clone']}")
+    lab.exec(COPY, ["systemctl", "poweroff"], check=False)
+    etcdcluster.wait_for_voters(lab, VOTERS)
+    etcdcluster.expect_one_cluster(lab, report, VOTERS, "after")
+    report.expect(etcdcluster.get(lab, B, "beside-0") == "kept", "the original has caught up")
+    waited = 0.0
+    for name in VOTERS:
+        waited += lab.wait(partial(is_healthy, lab, name), ENDS_SECONDS, f"{name}'s warning to end")
+    report.note(f"no member warns any more after {waited:.0f} s")
+
+
+def copy_joins(lab: Lab, report: Report) -> None:
+    lab.cut(COPY)
+    lab.start(COPY)
+    lab.exec(COPY, ["sh", "-c", ERASE])
+    lab.put(COPY, "/etc/keel/spec.yaml", spec(node(COPY), Mode.CLOUD_ADVANCED))
+    lab.reboot(COPY)
+    lab.heal(COPY)
+    mesh.join(lab, COPY, mesh.invite(lab, A))
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "four")
+
+
+def has_alerted(lab: Lab, name: Name) -> bool:
+    return "(clone)" in lab.journal(name, "-u", "keel-mesh-etcd", "-u", "keel-passes")
+
+
+def hints(lab: Lab, name: Name) -> dict[str, str]:
+    return {one["code"]: one["remedy"] for one in mesh.status(lab, name)["warnings"]}
+
+
+def is_healthy(lab: Lab, name: Name) -> bool:
+    return hints(lab, name).keys() <= {"signer-unexported"}

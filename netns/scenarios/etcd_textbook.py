@@ -1,0 +1,97 @@
+"""etcd's textbook restore, `etcdutl snapshot restore` into the data directory, on one member and
+then on all. The guard starts no second cluster, and each way out that the hint names is typed.
+"""
+
+from functools import partial
+
+from netns import etcdcluster, mesh
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Report
+from netns.topology import Name, names
+
+NAME = "etcd_textbook"
+LINK = "5ms,0ms,0%"
+JOINED = True
+LONG = True
+
+A, B, C = EVERYONE = names(3)
+DATA, SNAPSHOT = "/var/lib/keel-etcd/data", "/root/snapshot.db"
+RESTORE = f"""\
+export $(grep -E '^ETCD_(NAME|INITIAL_)' /etc/etcd/keel/etcd.env)
+rm -rf {DATA}.old; mv {DATA} {DATA}.old
+etcdutl snapshot restore {SNAPSHOT} --data-dir {DATA} %s
+chown -R etcd: {DATA}"""
+SAME_IDS = (
+    "--name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER"
+    " --initial-cluster-token $ETCD_INITIAL_CLUSTER_TOKEN"
+    " --initial-advertise-peer-urls $ETCD_INITIAL_ADVERTISE_PEER_URLS"
+)
+DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
+
+
+def run(lab: Lab, report: Report) -> None:
+    etcdcluster.wait_for_write(lab, A, "key", "in the snapshot", PATIENCE_SECONDS)
+    for name in EVERYONE:
+        lab.exec(name, etcdcluster.TEND)
+        etcdcluster.get(lab, name, "key")  # this member has applied the write
+        etcdcluster.etcdctl(lab, name, "snapshot", "save", SNAPSHOT)
+    etcdcluster.wait_for_write(lab, A, "key", "later", PATIENCE_SECONDS)
+    harmful_setting(lab, report)
+    original_is_moved_back(lab, report)
+    member_is_replaced(lab, report)
+    cluster_is_reset(lab, report)
+
+
+def harmful_setting(lab: Lab, report: Report) -> None:
+    lab.put(C, DROP_IN, "[Service]\nEnvironment=ETCD_ENABLE_V2=true\n")
+    lab.exec(C, ["systemctl", "daemon-reload"])
+    done = lab.exec(C, ["keel", "mesh", "etcd", "restart"], check=False)
+    is_refused = done.returncode != 0 and "ETCD_ENABLE_V2" in done.stderr
+    report.expect(is_refused and etcdcluster.is_voter(lab, C), "no restart with the v2 API")
+    lab.exec(C, ["sh", "-c", f"rm {DROP_IN} && systemctl daemon-reload"])
+
+
+def original_is_moved_back(lab: Lab, report: Report) -> None:
+    etcdcluster.restart_around(lab, C, RESTORE % "")
+    expect_refusal(lab, report, C, "belongs to etcd cluster")
+    lab.exec(C, ["sh", "-c", f"mv {DATA} {DATA}.restored && mv {DATA}.old {DATA}"])
+    lab.exec(C, etcdcluster.TEND, check=False)
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    report.expect(etcdcluster.get(lab, C, "key") == "later", "c serves its own data again")
+
+
+def member_is_replaced(lab: Lab, report: Report) -> None:
+    etcdcluster.restart_around(lab, B, RESTORE % SAME_IDS)
+    expect_refusal(lab, report, B, "was restored from a snapshot without keel")
+    lab.exec(B, ["keel", "mesh", "etcd", "recover", "--replace"], check=False)
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    report.expect(etcdcluster.get(lab, B, "key") == "later", "b has the other members' data")
+    lab.exec(B, ["keel", "mesh", "etcd", "restore", SNAPSHOT])
+    report.expect(etcdcluster.get(lab, C, "key") == "in the snapshot", "keel restores the snapshot")
+    etcdcluster.wait_for_write(lab, A, "key", "later", PATIENCE_SECONDS)
+
+
+def cluster_is_reset(lab: Lab, report: Report) -> None:
+    for name in EVERYONE:
+        etcdcluster.restart_around(lab, name, RESTORE % SAME_IDS)
+    expect_refusal(lab, report, A, "was restored from a snapshot without keel")
+    lab.put(A, "/var/lib/keel/etcd/reset.json", "{")
+    lab.exec(A, etcdcluster.TEND, check=False)
+    codes = {one["code"] for one in mesh.status(lab, A)["warnings"]}
+    report.expect("state-damaged" in codes, "a damaged reset.json is set aside")
+    report.note(lab.exec(A, ["keel", "mesh", "etcd", "reset"]).stdout.strip())
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "whole")
+    report.expect(etcdcluster.get(lab, C, "key") == "in the snapshot", "it has the restored data")
+
+
+def expect_refusal(lab: Lab, report: Report, name: Name, cause: str) -> None:
+    lab.wait(partial(has_logged, lab, name, cause), PATIENCE_SECONDS, f"{name}'s guard to refuse")
+    report.expect(not etcdcluster.put(lab, name, "key", "lost"), f"{name} acknowledges no write")
+    warnings = [one for one in mesh.status(lab, name)["warnings"] if cause in one["text"]]
+    report.expect(len(warnings) == 1, f"status on {name}: {warnings}")
+
+
+def has_logged(lab: Lab, name: Name, text: str) -> bool:
+    return text in lab.journal(name, "-u", "etcd")
