@@ -1,5 +1,6 @@
-"""Sets overlays.etcd in the operator's spec, keeping comments, order and white space."""
+"""Sets overlays.etcd in the operator's spec, keeping comments, order, white space and encoding."""
 
+import codecs
 from contextlib import suppress
 
 from ruamel.yaml import YAML
@@ -8,14 +9,16 @@ from ruamel.yaml.nodes import MappingNode, Node
 from keel.errors import SpecError
 from keel.spec.model import Overlay
 from keel.spec.parse import parse_spec
+from keel.textinput import decode_text, encoding_of
 
 
 def set_etcd_overlay(raw: bytes, state: Overlay) -> bytes:
     """The same file with overlays.etcd set; unchanged bytes when it says so already."""
     if parse_spec(raw).overlays.etcd is state:
         return raw
-    text = raw.decode()
-    changed = _splice(text, YAML(pure=True).compose(text), state.value).encode()
+    text = decode_text(raw)
+    encoding = "utf-8-sig" if raw.startswith(codecs.BOM_UTF8) else encoding_of(raw)
+    changed = _splice(text, YAML(pure=True).compose(text), state.value).encode(encoding)
     with suppress(SpecError):
         if parse_spec(changed).overlays.etcd is state:
             return changed
@@ -33,8 +36,11 @@ def _splice(text: str, root: Node | None, value: str) -> str:
     if isinstance(root, MappingNode) and root.flow_style:
         at = root.start_mark.index + 1
         return f"{text[:at]}overlays: {{etcd: {value}}}{', ' if root.value else ''}{text[at:]}"
-    newline = "" if not text or text.endswith("\n") else "\n"
-    return f"{text}{newline}overlays: {{etcd: {value}}}\n"
+    newline = "\r\n" if "\r\n" in text else "\n"
+    if text and not text.endswith("\n"):
+        text += newline
+    indent = " " * root.start_mark.column if isinstance(root, MappingNode) else ""
+    return f"{text}{indent}overlays: {{etcd: {value}}}{newline}"
 
 
 def _replace_value(text: str, key: Node, value: Node, new: str) -> str:

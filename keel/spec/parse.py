@@ -21,10 +21,11 @@ from keel.errors import SpecError
 from keel.recordtypes import replace
 from keel.spec import model
 from keel.spec.recipient import parse_recipient
-from keel.types import Endpoint, Mode, parse_name
+from keel.types import Endpoint, Mode, NodeName, parse_name
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
+_NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of an address
 MAX_KEEPALIVE = 25  # a member is suspect at 25 s without a packet
 
 S = TypeVar("S", bound=Struct)
@@ -42,7 +43,7 @@ def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
     except SpecError as error:
         problem = error.problem
         if error.where:  # the YAML itself is valid
-            problem = yamltext.add_line(raw.decode(), error.where, problem)
+            problem = yamltext.add_line(yamltext.decode(raw), error.where, problem)
         raise SpecError(error.where, problem, file=file) from error.__cause__
 
 
@@ -88,26 +89,40 @@ def _mapping(value: object, path: str, keys: tuple[str, ...]) -> Mapping[str, An
         hint = "; behind a colon belongs a space" if glued else ""
         raise SpecError(path, f"expected a mapping{hint}")
     for key in value:
+        if not isinstance(key, str):
+            raise SpecError(path, f"{_quote(key)} is not a key; known are {', '.join(keys)}")
         if key not in keys:
-            where = f"{path}.{key}" if path else str(key)
+            where = f"{path}.{key}" if path else key
             raise SpecError(where, f"unknown key; known are {', '.join(keys)}")
     return value
 
 
 def _quote(value: object) -> str:
     """A value for an error message, with invisible characters escaped."""
-    return textwrap.shorten(json.dumps(value, default=str, skipkeys=True), 80, placeholder="...")
+    try:
+        text = json.dumps(value, default=str, skipkeys=True)
+    except ValueError:  # Python does not print a number of more than 4300 digits
+        return "a huge number"
+    return textwrap.shorten(text, 80, placeholder="...")
 
 
 def _text(value: object, path: str) -> str:
     if not isinstance(value, str):
         raise SpecError(path, "expected a text; put it in quotes")
+    if re.search("[\0\ud800-\udfff]", value):
+        raise SpecError(path, "the escape for U+0000, or for half a surrogate pair, is not allowed")
     return value
+
+
+def _word(value: object, path: str) -> str:
+    """A text in which blanks at either end have no meaning. A paste into quotes adds them, and a
+    block scalar adds a newline."""
+    return _text(value, path).strip()
 
 
 def _parse(parse: Callable[[str], Any], value: object, path: str) -> Any:
     try:
-        return parse(_text(value, path))
+        return parse(_word(value, path))
     except ValueError as error:
         raise SpecError(path, f"{_quote(value)}: {error}") from error
 
@@ -120,8 +135,14 @@ def _recipient(value: object, path: str) -> str:
         raise SpecError(path, str(error)) from error
 
 
+def _name(value: object, path: str) -> NodeName:
+    """Case does not matter, as in the host name, which is the default."""
+    name: NodeName = _parse(lambda text: parse_name(text.lower()), value, path)
+    return name
+
+
 def _interface(value: object, path: str) -> str:
-    name = _text(value, path)
+    name = _word(value, path)
     if not _INTERFACE.fullmatch(name):
         fault = f"an interface of keel's is keel and up to 11 letters or digits, not {_quote(name)}"
         raise SpecError(path, fault)
@@ -137,9 +158,15 @@ def _number(low: int, high: int, value: object, path: str) -> int:
 
 
 def _choice(kind: type[StrEnum], value: object, path: str) -> StrEnum:
-    if not isinstance(value, str) or value not in list(kind):
+    word = _keyword(value)
+    if word not in list(kind):
         raise SpecError(path, f"expected one of {', '.join(kind)}, not {_quote(value)}")
-    return kind(value)
+    return kind(word)
+
+
+def _keyword(value: object) -> str:
+    """`Cloud-Advanced` is `cloud_advanced`. What is not a text matches no keyword."""
+    return value.strip().lower().replace("-", "_") if isinstance(value, str) else ""
 
 
 def _list(read: Reader, value: object, path: str) -> tuple[Any, ...]:
@@ -166,8 +193,8 @@ def _endpoints(value: object, path: str) -> tuple[Endpoint, ...]:
 
 def _tagged(value: object, path: str, **kinds: tuple[type, str, Reader]) -> Any:
     """A mapping of a `type` and one more key; `kinds` has each type's class, key and reader."""
-    kind = value.get("type") if isinstance(value, Mapping) else None
-    if not isinstance(kind, str) or kind not in kinds:
+    kind = _keyword(value.get("type")) if isinstance(value, Mapping) else ""
+    if kind not in kinds:
         raise SpecError(f"{path}.type", f"expected one of {', '.join(kinds)}")
     cls, key, read = kinds[kind]
     given = _mapping(value, path, ("type", key)).get(key)
@@ -177,7 +204,9 @@ def _tagged(value: object, path: str, **kinds: tuple[type, str, Reader]) -> Any:
 
 
 def _directory(value: object, path: str) -> str:
-    directory = _text(value, path)
+    directory = _text(value, path).rstrip("\r\n")  # a block scalar ends in a newline
+    if directory.startswith(("~", "$")):
+        raise SpecError(path, "expected an absolute path; ~ and variables are not expanded")
     if not directory.startswith("/"):
         raise SpecError(path, "expected an absolute path")
     return directory
@@ -187,13 +216,11 @@ def _argv(value: object, path: str) -> tuple[str, ...]:
     argv = _list(_text, value, path)
     if not argv or not argv[0].startswith("/"):
         raise SpecError(path, "begins with the absolute path of a program")
-    if any("\0" in argument for argument in argv):
-        raise SpecError(path, "no argument of a program can hold U+0000")
     return argv
 
 
 def _url(value: object, path: str) -> str:
-    text = _text(value, path)
+    text = _word(value, path)
     if any(char.isspace() or not char.isprintable() for char in text):
         raise SpecError(path, "a URL has no spaces: write each as %20")
     try:
@@ -209,11 +236,13 @@ def _url(value: object, path: str) -> str:
 
 
 def _mail_address(value: object, path: str) -> str:
-    text = _text(value, path)
+    text = _word(value, path).removeprefix("mailto:")
+    if text.startswith("<") and text.endswith(">"):
+        text = text[1:-1]
     local, at, domain = text.rpartition("@")
-    unsafe = text.startswith("-") or not text.isprintable() or " " in text
+    unsafe = text.startswith("-") or not text.isprintable() or _NOT_IN_MAIL.search(text)
     if unsafe or not (local and at and domain):
-        raise SpecError(path, "expected a mail address")
+        raise SpecError(path, "expected a mail address, such as ops@example.org or root@localhost")
     return text
 
 
@@ -230,7 +259,7 @@ _copy = partial(
 )
 READERS: Mapping[str, Reader] = {
     "installation.mode": partial(_choice, Mode),
-    "node.name": partial(_parse, parse_name),
+    "node.name": _name,
     "network.wireguard.interface": _interface,
     "network.wireguard.port": partial(_number, 1, 65535),
     "network.wireguard.mtu": partial(_number, model.MIN_MTU, model.MAX_MTU),

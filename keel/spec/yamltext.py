@@ -1,7 +1,7 @@
-"""YAML text to plain values and back. Bounded: at most 64 KiB of UTF-8, one YAML 1.2 document, no
-aliases, no tags, no depth, no key twice. Errors name their line, and invisible characters."""
+"""YAML text to plain values and back. Bounded: at most 64 KiB of UTF-8 or UTF-16, one YAML 1.2
+document, no aliases, no tags, no depth, no key twice. Errors name their line, and invisible
+characters."""
 
-import codecs
 import io
 import re
 import unicodedata
@@ -16,6 +16,7 @@ from ruamel.yaml.parser import Parser
 from ruamel.yaml.reader import ReaderError
 
 from keel.errors import SpecError
+from keel.textinput import decode_text, encoding_of
 
 MAX_SPEC_BYTES = 64 * 1024
 MAX_DEPTH = 8  # the spec itself has five levels
@@ -23,16 +24,24 @@ _QUOTED = re.compile(r"""'[^'\n]*'|"[^"\n]*"|(?:^|(?<=\s))#.*""", re.MULTILINE)
 """Quoted values and comments, in which any character is allowed."""
 _BARE_ENDPOINT = re.compile(r"\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*\]:\d+")
 """YAML takes an unquoted IPv6 endpoint for a list followed by junk."""
+_OTHER_VERSION = re.compile(r"(?:^|[\n\x85\u2028\u2029])%YAML +(?!1\.[12]\b)\d")
 _CONTROLS = {"\t": "tab", "\v": "vertical tab", "\f": "form feed", "\0": "null"}
 _ODD = frozenset({"Cc", "Cf", "Pi", "Pf", "Zl", "Zp", "Zs"})
 """Unicode's categories of controls, format characters, typographic quotes and spaces."""
+
+
+def decode(raw: bytes) -> str:
+    """The text with LF line endings, so that all messages count lines as YAML does."""
+    return re.sub("\r\n?", "\n", decode_text(raw))
 
 
 def load(raw: bytes) -> object:
     if len(raw) > MAX_SPEC_BYTES:
         raise SpecError("", f"{len(raw)} bytes are more than the {MAX_SPEC_BYTES} allowed")
     try:
-        text = raw.decode("utf-8")
+        text = decode(raw)
+        if _OTHER_VERSION.search(text):
+            raise SpecError("", "this version of YAML is not supported: remove the %YAML line")
         yaml = YAML(typ="safe", pure=True)
         yaml.Parser = _PlainParser
         return yaml.load(text)
@@ -40,8 +49,10 @@ def load(raw: bytes) -> object:
         raise SpecError("", explain_encoding(raw, error)) from error
     except YAMLError as error:
         raise SpecError("", f"not YAML: {explain_yaml(text, error)}") from error
-    except ValueError as error:  # from ruamel, for a malformed date, number or escape
+    except (ValueError, OverflowError, IndexError) as error:  # for a bad date, number or escape
         raise SpecError("", f"not YAML: {ascii(str(error))[1:-1]}") from error
+    except TypeError as error:  # ruamel's, for a key that Python cannot hash
+        raise SpecError("", "a key is a list or a mapping: check the brackets") from error
 
 
 class _PlainParser(Parser):
@@ -72,10 +83,9 @@ def dump(value: object) -> str:
 
 
 def explain_encoding(raw: bytes, error: UnicodeDecodeError) -> str:
-    if raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "UTF-16, as editors on Windows save it, and not UTF-8: save it as UTF-8"
-    line = raw.count(b"\n", 0, error.start) + 1
-    return f"line {line}: not UTF-8: save the file as UTF-8"
+    encoding = encoding_of(raw)
+    line = raw[: error.start].decode(encoding, errors="replace").count("\n") + 1
+    return f"line {line}: not {encoding.upper()}: save the file as UTF-8"
 
 
 def explain_yaml(text: str, error: YAMLError) -> str:
@@ -120,7 +130,7 @@ def _spans(node: Node, path: str, first: int) -> Iterator[tuple[str, tuple[int, 
 
 def _find_odd_character(text: str, first: int, last: int) -> str | None:
     for number, line in enumerate(_strip_quoted(text).split("\n")[first : last + 1], first + 1):
-        for char in line.rstrip("\r"):
+        for char in line:
             if char != " " and unicodedata.category(char) in _ODD:
                 return _describe_character(number, char)
     return None
@@ -133,4 +143,4 @@ def _describe_character(line: int, char: str) -> str:
 
 
 def _strip_quoted(text: str) -> str:
-    return _QUOTED.sub("", text.removeprefix("\ufeff"))
+    return _QUOTED.sub("", text)

@@ -119,7 +119,11 @@ REFUSED_VALUES = {
     "network.tcp_bound": ["on"],
     "overlays.etcd": ["maybe"],
     "monitor.channels[0].type": ["[{type: pigeon}]", "[mail]"],
-    "monitor.channels[0].to": ["[{type: mail}]", "[{type: mail, to: '-f@x'}]"],
+    "monitor.channels[0].to": [
+        "[{type: mail}]",
+        "[{type: mail, to: '-f@x'}]",
+        "[{type: mail, to: 'a@['}]",
+    ],
     "monitor.channels[0].url": [
         "[{type: mail, to: a@b, url: x}]",
         *(
@@ -137,12 +141,19 @@ REFUSED_VALUES = {
         ),
     ],
     "monitor.channels[0].argv": [
-        '[{type: command, argv: [/bin/page, "a\\0b"]}]',
         "[{type: command, argv: [logger]}]",
+    ],
+    "monitor.channels[0].argv[1]": [
+        '[{type: command, argv: [/bin/page, "a\\0b"]}]',
+        '[{type: command, argv: [/bin/page, "\\ud800"]}]',
     ],
     "backup.keep": ["0"],
     "backup.copies[0].type": ["[{type: tape}]"],
-    "backup.copies[0].path": ["[{type: directory, path: far}]"],
+    "backup.copies[0].path": [
+        "[{type: directory, path: far}]",
+        "[{type: directory, path: ~/far}]",
+        '[{type: directory, path: "/\\0"}]',
+    ],
     "backup.copies[0].argv": ["[{type: command, argv: [ssh]}]"],
     "backup.recipient": ["age1xyz"],
 }
@@ -174,6 +185,10 @@ NO_SPEC = {
     "alias": (b"node: &a {}\noverlays: *a\n", ""),
     "python-tag": (b"node: !!python/object:os.system {}", ""),
     "no-character": (b'node: {name: "\\U00110000"}', ""),
+    "beyond-unicode": (b'"\\UFFFFFFFF"', ""),
+    "yaml-1.3": (b"%YAML 1.3\n---\n", ""),
+    "list-as-key": (b"[[a]]: b", ""),
+    "endless-hex-number": (b"etcd: {quota_mb: 0x" + b"f" * 5000 + b"}", "etcd.quota_mb"),
     "endless-number": (b"network: {wireguard: {port: " + b"9" * 5000 + b"}}", ""),
 }
 
@@ -214,6 +229,9 @@ EDITS = {
     "section-empty-flow": ("overlays: {}\n", "overlays: {etcd: enabled}\n"),
     "value-empty": ("overlays:\n  etcd:\n", "overlays:\n  etcd: enabled\n"),
     "whole-file-flow": ("{node: {}}", "{overlays: {etcd: enabled}, node: {}}"),
+    "indented": ("  node: {}\n", "  node: {}\n  overlays: {etcd: enabled}\n"),
+    "crlf": ("node: {}\r\n", "node: {}\r\noverlays: {etcd: enabled}\r\n"),
+    "bom": ("\ufeff{node: {}}", "\ufeff{overlays: {etcd: enabled}, node: {}}"),
     "quoted": ('"overlays": {"etcd": "disabled"}\n', '"overlays": {"etcd": enabled}\n'),
 }
 
@@ -358,8 +376,8 @@ def test_a_fault_is_told_with_its_value_its_line_and_its_cause(text, said):
 
 def test_another_encoding_is_named():
     text = "node: {name: web}\n# f\u00fcr mich\n"
-    with pytest.raises(SpecError, match="UTF-16, as editors on Windows save it"):
-        parse_spec(text.encode("utf-16"))
+    with pytest.raises(SpecError, match="line 2: not UTF-16"):
+        parse_spec(text.encode("utf-16")[:-1])
     with pytest.raises(SpecError, match="line 2: not UTF-8"):
         parse_spec(text.encode("latin-1"))
     assert parse_spec(text.encode("utf-8-sig")) == parse_spec(text.encode())
