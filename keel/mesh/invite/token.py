@@ -15,9 +15,11 @@ import io
 import re
 import struct
 import unicodedata
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from ipaddress import IPv6Address, IPv6Network, ip_address
+from itertools import islice
 
 from msgspec import Struct
 
@@ -38,8 +40,10 @@ from keel.types import (
 PREFIX = "keel1."
 VERSION = 1
 MAX_ENDPOINTS = 4
-MAX_TEXT = 4096  # far more than any token
+MAX_TEXT = 4096  # far more than any token, even with a blank after each character
+MAX_STARTS = 16  # places in a text that are searched for a token
 
+_START = re.compile(r"[Kk]eel1\.")  # a phone capitalizes the first letter
 _QUOTES = frozenset("\"'`<>()[]*")  # of mails, chats and shells
 _HYPHENS = str.maketrans({**dict.fromkeys("\u2010\u2011\u2012\u2013\u2212", "-"), "\u2014": "--"})
 _COPY = "copy the whole line that `keel mesh invite` printed and try again"
@@ -111,9 +115,38 @@ def encode_token(token: Token) -> str:
 
 
 def parse_token(text: str) -> Token:
-    """Parse a pasted token, or raise Refused. White space, quotes, invisible characters,
-    typographic hyphens and the zero bytes of UTF-16 do no harm."""
-    compact = "".join(filter(_is_significant, text[: MAX_TEXT + 1].translate(_HYPHENS)))
+    """Parse a pasted token, or raise Refused. White space, quotes, invisible characters and
+    typographic hyphens do no harm. Nor does text around the token, such as the rest of a mail or of
+    the output of `keel mesh invite`."""
+    text = text.translate(_HYPHENS)
+    starts = [match.start() for match in islice(_START.finditer(text), MAX_STARTS)]
+    tokens = {_token_at(text[start : start + MAX_TEXT]) for start in starts} - {""}
+    if len(tokens) > 1:
+        raise Refused("token-several", "there are several tokens in the input", _COPY)
+    if tokens:
+        return _parse_alone(tokens.pop())
+    return _parse_alone(PREFIX + text[starts[0] + len(PREFIX) :] if starts else text)
+
+
+def _token_at(text: str) -> str:
+    """The token that the text begins with, or "". The checksum shows at which word it ends."""
+    body = ""
+    for word in re.findall("[A-Za-z0-9_-]+", text[len(PREFIX) :]):
+        body += word
+        with suppress(binascii.Error):
+            raw = _from_base64(body)
+            if raw[-_CHECK_BYTES:] == _checksum(raw[:-_CHECK_BYTES]):
+                return PREFIX + body
+    return ""
+
+
+def _from_base64(body: str) -> bytes:
+    return base64.urlsafe_b64decode(body + "=" * (-len(body) % 4))
+
+
+def _parse_alone(text: str) -> Token:
+    """Parse a text that should be nothing but a token, and name the cause if it is none."""
+    compact = "".join(filter(_is_significant, text[: MAX_TEXT + 1]))
     if not compact:
         raise Refused("token-empty", "there is no token in the input", _COPY)
     if not re.match(r"keel[0-9]+\.", compact):
@@ -124,7 +157,7 @@ def parse_token(text: str) -> Token:
     if not re.fullmatch(r"[A-Za-z0-9_-]*", body):
         raise Refused("token-characters", "the token holds characters that no token has", _COPY)
     try:
-        raw = base64.urlsafe_b64decode(body + "=" * (-len(body) % 4))
+        raw = _from_base64(body)
     except binascii.Error as error:  # a length that base64 never has
         raise _damaged() from error
     fields, check = raw[:-_CHECK_BYTES], raw[-_CHECK_BYTES:]
