@@ -1,11 +1,13 @@
 """`keel mesh etcd signer`: show, export, move or replace the signer."""
 
+import os
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from keel import codec
-from keel.cli import prompt
-from keel.cli.commandtypes import Report, argument, changes, report
+from keel.cli import prompt, values
+from keel.cli.commandtypes import Report, absolute, argument, changes, report
 from keel.errors import UsageError
 from keel.mesh.etcdca import signerexport, signermove
 from keel.mesh.membership import members
@@ -43,18 +45,27 @@ def signer(
         raise UsageError("--from goes with `replace`")
     if passphrase_file and act != "export" and not source:
         raise UsageError("--passphrase-file goes with `export` and with `replace --from`")
+    if "-" in (what, source):
+        raise UsageError("a file's name is needed here, not - for a standard stream")
     if act in ("export", "move"):
         if not what:
             raise UsageError(f"`{act}` needs {'a member' if act == 'move' else 'a new file'}")
         if act == "move":
-            return _move(host, what)
-        return _export(host, Path(what).absolute(), passphrase_file)
+            return _move(host, _read(values.read_name, what))
+        return _export(host, absolute(_read(values.read_path, what)), passphrase_file)
     if source:
-        return _replace(host, Path(source).absolute(), passphrase_file)
+        return _replace(host, absolute(source), passphrase_file)
     if act == "replace":
         signerexport.begin_new_root(host, store.require(host))
         return _report_signer("this node", "`keel mesh etcd rotate-ca --follow` shows the progress")
     return _show(host)
+
+
+def _read(reader: Callable[[str], str], text: str) -> str:
+    try:
+        return reader(text)
+    except ValueError as error:
+        raise UsageError(str(error)) from error
 
 
 def _show(host: Host) -> Report:
@@ -91,7 +102,9 @@ def _move(host: Host, name: str) -> Report:
 
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, twice=False)
-    gone = signerexport.replace(host, store.require(host), source, None if source.is_dir() else ask)
+    gone = signerexport.replace(
+        host, store.require(host), source, None if os.path.isdir(source) else ask
+    )
     return _report_signer("this node", f"if {gone} is gone for good, `keel mesh remove {gone}`")
 
 

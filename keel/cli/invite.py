@@ -15,7 +15,13 @@ from keel.mesh.node import specfile, store
 from keel.ports import Deadline, Host
 
 DEFAULT_LIFE = "24h"
-UNITS = {"s": 1, "m": 60, "h": 3600}
+UNITS = {
+    **dict.fromkeys(("s", "sec", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hr", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86400),
+}
+_SPAN = re.compile(r"([0-9]{1,6}) ?([a-z]+) ?")
 
 
 @changes(
@@ -40,7 +46,7 @@ def invite(
     if list:
         yield _list(host)
     elif cancel is not None:
-        done = inviter.cancel(host, specfile.load(host), cancel.strip().lower())
+        done = inviter.cancel(host, specfile.load(host), cancel)
         yield report("keel.cancel/1", changes_text(done.changed), invite=done.value.invite)
     else:
         yield from _create(host, parse_life(life or DEFAULT_LIFE), wait=wait)
@@ -89,7 +95,8 @@ def _row(state: invitestate.InviteState, now: datetime) -> dict[str, str]:
 
 
 def parse_life(text: str) -> timedelta:
-    match = re.fullmatch(r"([0-9]{1,6})([smh])", text)
-    if not match:
-        raise UsageError("--life: a time is a number and s, m or h, as in 30m")
-    return timedelta(seconds=int(match[1]) * UNITS[match[2]])
+    """A time span as systemd writes it, such as 30m, 90min or 1h 30m."""
+    spans = _SPAN.findall(text.lower())
+    if not spans or _SPAN.sub("", text.lower()) or any(unit not in UNITS for _, unit in spans):
+        raise UsageError("--life: a time is a number and s, m or h, as in 30m or 1h30m")
+    return timedelta(seconds=sum(int(number) * UNITS[unit] for number, unit in spans))

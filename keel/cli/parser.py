@@ -1,10 +1,18 @@
 """From a command line to a command with its options.
 
-The words are looked up in the table; argparse reads the options between and after them.
+The words are looked up in the table; argparse reads the options between and after them, and
+keel.cli.values reads each value.
 """
 
 import re
-from argparse import ArgumentParser, Namespace, RawDescriptionHelpFormatter
+from argparse import (
+    Action,
+    ArgumentError,
+    ArgumentParser,
+    ArgumentTypeError,
+    Namespace,
+    RawDescriptionHelpFormatter,
+)
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import pairwise
@@ -15,11 +23,14 @@ from msgspec import Struct
 
 import keel
 from keel.cli import suggest
-from keel.cli.commandtypes import Command, Entry, Group
+from keel.cli.commandtypes import Command, Entry, Group, absolute
+from keel.cli.values import READERS, read_word
 from keel.errors import UsageError
 
 TEXT_WIDTH = 78
 COLOR_CHOICES = ("auto", "always", "never")
+_TYPOGRAPHIC_DASH = re.compile("-?[\u2010-\u2015\u2212]+-?([a-z][a-z-]*(=.*)?)")
+_WHOLE_TOKEN = re.compile(r"keel[0-9]+\.[A-Za-z0-9_-]{40}")  # a file may be called keel1.txt
 
 
 class Invocation(Struct, frozen=True, kw_only=True):
@@ -43,6 +54,17 @@ class Parser(ArgumentParser):
         return [name for name in self._option_string_actions if name.startswith("--")]
 
 
+class _StoreOnce(Action):
+    """argparse would silently drop the first value of `--root a --root b`."""
+
+    def __call__(
+        self, _parser: ArgumentParser, values: Namespace, value: Any, _option: str | None = None
+    ) -> None:
+        if getattr(values, self.dest) not in (self.default, value):
+            raise ArgumentError(self, "the option takes one value, and was given twice")
+        setattr(values, self.dest, value)
+
+
 def parse(tree: Group, argv: Sequence[str]) -> Invocation:
     """UsageError for a bad command line; SystemExit(0) after --help or --version."""
     nodes, path = tree.paths(), tree.name
@@ -61,6 +83,7 @@ def parse(tree: Group, argv: Sequence[str]) -> Invocation:
             )
         path += f" {rest.pop(0)}"
     parser = build(path, node)
+    _check_words(parser, argv)
     try:
         unknown += parser.parse_known_args(rest, values)[1]
     except UsageError as error:  # a missing option may be there, misspelt
@@ -71,15 +94,24 @@ def parse(tree: Group, argv: Sequence[str]) -> Invocation:
     if unknown:
         refuse_token(" ".join(unknown))
         raise suggest.unknown_arguments(path, unknown, parser.long_options())
-    # An unset shell variable must not pass for an omitted option: that may be another command.
-    for previous, word in pairwise(("", *argv)):
-        if not word or re.fullmatch("--[^=]*=", word):
-            parser.error(f"nothing stands after `{word or previous}`: is a variable not set?")
     if isinstance(node, Group):
         parser.error(f"`{path}` needs a command after it: {_names(node)}")
     options = vars(values)
     common = {name: options.pop(name) for name in ("json", "verbose", "color")}
     return Invocation(path=path, command=node.load(), options=options, **common)
+
+
+def _check_words(parser: Parser, argv: Sequence[str]) -> None:
+    """Refuse words that argparse would take for something that was not meant."""
+    for previous, word in pairwise(("", *argv)):
+        # An unset shell variable must not pass for an omitted option: that may be another command.
+        if not word or re.fullmatch("--[^=]*=", word):
+            parser.error(f"nothing stands after `{word or previous}`: is a variable not set?")
+        # A word processor changes the hyphens of --dry-run, which then passes for a file's name.
+        if option := _TYPOGRAPHIC_DASH.fullmatch(word):
+            parser.error(f"`{word}` begins with a typographic dash: type `--{option[1]}`")
+        if _WHOLE_TOKEN.search(word):
+            refuse_token(word)
 
 
 def _pop_options(words: list[str]) -> list[str]:
@@ -138,9 +170,23 @@ def build(path: str, node: Group | Entry) -> Parser:
 
 
 def add_arguments(parser: ArgumentParser, command: Command) -> None:
+    parser.register("action", None, _StoreOnce)
     for add in command.arguments:
         add(parser)
+    for action in parser._actions:
+        if action.nargs != 0 and action.dest != "color":
+            action.type = partial(_read_value, action.metavar, action.type or str)
     if command.changes:
         dry_run = "show what would be done and change nothing"
         parser.add_argument("--dry-run", action="store_true", help=dry_run)
     parser.add_argument("--json", action="store_true", help="print one JSON document")
+
+
+def _read_value(metavar: Any, convert: Any, text: str) -> Any:
+    """Read the text as its kind requires, and then convert it to the argument's own type."""
+    if text == "-" and convert is absolute:
+        raise ArgumentTypeError("a file's name is needed here, not - for a standard stream")
+    try:
+        return convert(READERS.get(metavar, read_word)(text))
+    except ValueError as error:
+        raise ArgumentTypeError(str(error)) from error

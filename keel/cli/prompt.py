@@ -1,119 +1,143 @@
-"""Input from the operator: an invite's token, a passphrase, the node's name before it leaves."""
+"""Input from the operator: an invite's token, a passphrase, the node's name before it leaves.
 
+Files, standard input and the terminal are all read as bytes, so that a value is decoded in the same
+way whichever way it comes in.
+"""
+
+import os
 import select
 import sys
 import termios
-import unicodedata
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TextIO
+from typing import BinaryIO
 
-from keel.cli import parser
+from keel.cli import parser, values
 from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
+from keel.textinput import encoding_of
 from keel.types import Secret
 
-MAX_FILE_BYTES = 64 * 1024
+MAX_FILE_BYTES = 256 * 1024  # room for the longest passphrase, in any encoding
 
 PASTE_SECONDS = 0.1
 """The next line of a paste arrives within this time, even over ssh; a typed one does not."""
 
-_INVISIBLE = ("Cf", "Cs")
-"""Unicode's categories of format characters (such as a BOM) and of surrogates."""
-
 
 def read_token(source: str | None) -> token.Token:
     """Read from a file, from stdin (-), or without a source from the terminal."""
-    if source is None:
-        return _ask_token()
-    parser.refuse_token(source)
-    with _open(source) as file:
-        return token.parse_token(file.read(MAX_FILE_BYTES))
+    if source is not None and not os.path.lexists(source):
+        parser.refuse_token(source)
+    with _open(source, "the token", "--token-file") as file:
+        if file.isatty():
+            return _ask_token(file)
+        return token.parse_token(_decode(file.read(MAX_FILE_BYTES)))
 
 
 def read_passphrase(source: str | None, *, twice: bool) -> Secret:
-    """The first line of a file or of stdin (-); without a source it is asked for."""
-    if source is not None:
-        with _open(source) as file:
-            return _first_line(file, new=twice)
-    if not sys.stdin.isatty():
-        raise UsageError("no terminal to ask for the passphrase; use --passphrase-file FILE or -")
-    with _no_echo():
-        typed = _ask_line("passphrase (not shown): ")
-        if twice and _ask_line("the same again: ") != typed:
-            raise UsageError("the two are not the same")
-    return Secret(typed.rstrip("\n").encode())
+    """The bytes that were entered, for keel.mesh.etcdca.passphrase to decode. They come from the
+    first line of a file or of stdin (-), or without a source from the terminal."""
+    with _open(source, "the passphrase", "--passphrase-file") as file:
+        if file.isatty():
+            entered = _ask_passphrase(file, twice=twice and source is None)
+        else:
+            entered = file.readline(MAX_FILE_BYTES)
+            if encoding_of(entered) != "utf-8":  # in UTF-16, a line does not end at the byte 10
+                entered += file.read(MAX_FILE_BYTES - len(entered))
+    if not _decode(entered).strip("\r\n"):
+        where = "no passphrase was typed" if source is None else "the first line has no passphrase"
+        raise UsageError(where if source in (None, "-") else f"{source}: {where}")
+    return Secret(entered)
 
 
 @contextmanager
-def _open(source: str) -> Iterator[TextIO]:
-    """A file, or stdin for -."""
-    if source == "-":
-        yield sys.stdin
-        return
+def _open(source: str | None, what: str, option: str) -> Iterator[BinaryIO]:
+    """A file, stdin for -, or without a source the terminal."""
+    if source is None and not sys.stdin.isatty():
+        raise UsageError(f"no terminal to ask for {what}; use {option} FILE or -")
     try:
-        with Path(source).open(encoding="utf-8", errors="replace") as file:
-            yield file
+        if source is None or source == "-":
+            yield sys.stdin.buffer
+        else:
+            with Path(source).open("rb") as file:
+                yield file
     except OSError as error:
-        raise UsageError(f"{source}: {error.strerror}") from error
+        name = "standard input" if source in (None, "-") else source
+        raise UsageError(f"{name}: {error.strerror}") from error
 
 
-def _first_line(file: TextIO, *, new: bool) -> Secret:
-    """A new passphrase must be one that can be typed again. An old one is taken as it is: it may
-    have encrypted something."""
-    line = file.readline(MAX_FILE_BYTES).rstrip("\n")
-    if new and any(char in "\0\ufffd" or unicodedata.category(char) in _INVISIBLE for char in line):
-        raise UsageError("the passphrase has invisible or invalid bytes: save it as UTF-8, no BOM")
-    return Secret(line.encode(errors="surrogateescape"))
+def _decode(raw: bytes) -> str:
+    return raw.decode(encoding_of(raw), errors="replace")
 
 
-def _ask_token() -> token.Token:
+def _ask_passphrase(terminal: BinaryIO, *, twice: bool) -> bytes:
+    with _no_echo(terminal):
+        typed = _ask_line(terminal, "passphrase (not shown): ")
+        if (
+            twice
+            and typed.strip()
+            and _ask_line(terminal, "the same again: ").strip() != typed.strip()
+        ):
+            raise UsageError("the two passphrases are not the same")
+    return typed
+
+
+def _ask_token(terminal: BinaryIO) -> token.Token:
     """Read lines until they make a token: mail programs break lines and add empty ones."""
-    if not sys.stdin.isatty():
-        raise UsageError("no terminal to ask for the token; use --token-file FILE or -")
     text = ""
     prompt = "token (not shown): "
-    with _no_echo():
-        while not _ends_input(line := _ask_line(prompt), begun=bool(text)):
-            text += line.strip()
+    with _no_echo(terminal):
+        while not _ends_input(terminal, line := _ask_line(terminal, prompt), begun=bool(text)):
+            text = f"{text}\n{_decode(line)}".strip()
             try:
                 return token.parse_token(text)
             except Refused as error:
-                if error.rule not in ("token-damaged", "token-empty"):
+                incomplete = error.rule in ("token-damaged", "token-empty")
+                if not incomplete and not (error.rule == "token-prefix" and _is_pasting(terminal)):
                     raise  # more lines would not make it a token
                 prompt = "goes on (empty line: that was all): " if text else prompt
         return token.parse_token(text)
 
 
 @contextmanager
-def _no_echo() -> Iterator[None]:
+def _no_echo(terminal: BinaryIO) -> Iterator[None]:
     """Unlike getpass, this keeps all lines of a paste. Unread input is dropped at the end, so that
     the rest of a token does not reach the shell's history."""
-    before = termios.tcgetattr(sys.stdin)
+    before = termios.tcgetattr(terminal)
     silent = [*before]
     silent[3] &= ~termios.ECHO
-    termios.tcsetattr(sys.stdin, termios.TCSADRAIN, silent)
+    termios.tcsetattr(terminal, termios.TCSADRAIN, silent)
     try:
         yield
     finally:
-        termios.tcsetattr(sys.stdin, termios.TCSAFLUSH, before)
+        with suppress(termios.error):  # the terminal was closed meanwhile
+            termios.tcsetattr(terminal, termios.TCSAFLUSH, before)
 
 
-def _ends_input(line: str, *, begun: bool) -> bool:
+def _ends_input(terminal: BinaryIO, line: bytes, *, begun: bool) -> bool:
     """Ctrl-D, or an empty line after the token has begun, unless a paste is still arriving."""
     if not line or line.strip() or not begun:
         return not line
-    return not select.select([sys.stdin], [], [], PASTE_SECONDS)[0]
+    return not _is_pasting(terminal)
 
 
-def _ask_line(prompt: str) -> str:
-    sys.stderr.write(prompt)
-    sys.stderr.flush()
+def _is_pasting(terminal: BinaryIO) -> bool:
+    return bool(select.select([terminal], [], [], PASTE_SECONDS)[0])
+
+
+def _ask_line(terminal: BinaryIO, prompt: str) -> bytes:
+    _show(prompt)
     try:
-        return sys.stdin.readline()
+        return terminal.readline(MAX_FILE_BYTES)
     finally:
-        sys.stderr.write("\n")
+        _show("\n")
+
+
+def _show(text: str) -> None:
+    with suppress(OSError):  # a broken stderr must not stop the command
+        sys.stderr.write(text)
+        sys.stderr.flush()
 
 
 def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
@@ -127,12 +151,13 @@ def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
             f"`keel mesh leave --yes` in a script, or `keel mesh leave --confirm {name}`",
         )
     if given is None:
-        sys.stderr.write(
+        _show(
             f"keel: {name} leaves its mesh, for good: a node that joins again has new keys and a"
             " new address\nkeel: type its name to go on: "
         )
-        sys.stderr.flush()
         given = sys.stdin.readline().strip()
+        with suppress(ValueError):  # a line that is not a name is refused below
+            given = values.read_name(given)
     if given != name:
         raise Refused(
             "name-not-typed",

@@ -1,6 +1,5 @@
 """Where a token may come from."""
 
-import io
 import os
 import pty
 import select
@@ -17,7 +16,7 @@ from keel.cli.invite import parse_life
 from keel.errors import Refused, UsageError
 from tests.cases import cases
 from tests.cli.test_golden import parse
-from tests.cli.typed import streams
+from tests.cli.typed import piped, streams
 from tests.raises import raises
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "invite.txt"
@@ -67,7 +66,7 @@ def test_a_file_may_be_wrapped_and_indented(tmp_path):
 def test_a_huge_or_binary_file_is_no_token(tmp_path):
     path = tmp_path / "disk.img"
     path.write_bytes(b"\xff\x00" * (1 << 20))
-    with raises(Refused, "token-empty"):
+    with raises(Refused, "token-prefix"):
         prompt.read_token(str(path))
 
 
@@ -75,10 +74,16 @@ def test_a_huge_or_binary_file_is_no_token(tmp_path):
 def test_a_file_may_be_saved_by_an_editor_on_windows(tmp_path, encoding):
     path = tmp_path / "token.txt"
     path.write_bytes(f"\u201c{TOKEN}\u201d\r\n".encode(encoding))
-    plain = read_from(io.StringIO(TOKEN))
+    plain = read_from(piped(TOKEN.encode()))
     assert prompt.read_token(str(path)) == plain
     with path.open(encoding="utf-8", errors="replace") as stdin:  # as keel's own is opened
         assert read_from(stdin) == plain
+
+
+def test_a_file_may_have_a_name_that_looks_like_a_token(tmp_path):
+    path = tmp_path / "keel1.txt"
+    path.write_text(TOKEN)
+    assert prompt.read_token(str(path)).invite
 
 
 def test_a_file_that_is_missing_is_the_command_lines_fault(tmp_path):
@@ -87,11 +92,11 @@ def test_a_file_that_is_missing_is_the_command_lines_fault(tmp_path):
 
 
 def test_stdin():
-    assert read_from(io.StringIO(TOKEN)).invite
+    assert read_from(piped(TOKEN.encode())).invite
 
 
 def test_without_a_terminal_nobody_is_asked():
-    with streams(io.StringIO(TOKEN)), pytest.raises(UsageError, match="--token-file"):
+    with streams(piped(TOKEN.encode())), pytest.raises(UsageError, match="--token-file"):
         prompt.read_token(None)
 
 
@@ -125,12 +130,13 @@ def pasted(text, *, seen=None):
         "with empty lines between": f"{TOKEN[:60]}\r\n{TOKEN[60:]}\r\n",
         "in quotes": f'"{TOKEN[:60]}\n{TOKEN[60:]}"\n',
         "out of an answer": f"> {TOKEN[:60]}\n> {TOKEN[60:]}\n",
+        "with the mail around it": f"Hello,\n\nuse {TOKEN[:60]}\n{TOKEN[60:]}.\nAna\n",
         "with a line that nobody asked for": f"{TOKEN}\nkeel mesh status\n",
     },
 )
 def test_a_prompt_takes_a_token_as_it_is_pasted_and_shows_none_of_it(text):
     seen: list[bytes] = []
-    assert pasted(text, seen=seen) == read_from(io.StringIO(TOKEN))
+    assert pasted(text, seen=seen) == read_from(piped(TOKEN.encode()))
     assert b"token (not shown): " in seen[0]
     assert not [part for part in text.split() if part.encode() in b"".join(seen)]
 
@@ -166,12 +172,23 @@ def test_a_token_in_the_place_of_its_file_is_not_echoed():
     assert TOKEN[6:] not in caught.value.summary()
 
 
-@pytest.mark.parametrize(("text", "seconds"), [("90s", 90), ("30m", 1800), ("24h", 86400)])
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("90s", 90),
+        ("30m", 1800),
+        ("24h", 86400),
+        ("1d", 86400),
+        ("30M", 1800),
+        ("1h 30min", 5400),
+        ("2 hours", 7200),
+    ],
+)
 def test_a_life(text, seconds):
     assert parse_life(text).total_seconds() == seconds
 
 
-@pytest.mark.parametrize("text", ["", "30", "m", "-5m", "1d", "9999999s", "1.5h"])
+@pytest.mark.parametrize("text", ["", "30", "m", "-5m", "1w", "1h30", "9999999s", "1.5h"])
 def test_no_life(text):
     with pytest.raises(UsageError, match="a number and"):
         parse_life(text)

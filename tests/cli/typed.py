@@ -13,6 +13,11 @@ class Typed(io.StringIO):
         return True
 
 
+def piped(raw: bytes) -> TextIO:
+    """Standard input as a pipe with these bytes."""
+    return io.TextIOWrapper(io.BytesIO(raw), "utf-8", errors="replace", newline="\n")
+
+
 @contextmanager
 def streams(stdin: TextIO, stderr: TextIO | None = None) -> Iterator[None]:
     """These are the process's own meanwhile."""

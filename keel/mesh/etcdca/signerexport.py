@@ -4,17 +4,27 @@ With an export or the old disk, the same root goes on signing. Without either, a
 it as in a rotation (keel.mesh.rotation), but with no rollback.
 """
 
+import errno
 import hashlib
+import os
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
 
 from msgspec import Struct, structs
 
 from keel import codec
-from keel.errors import BadSignature, BadValue, Refused, StateCorrupt
+from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcdca import healthprobe, signerrecord, signerstate, signing, stalesigner
+from keel.mesh.etcdca import (
+    healthprobe,
+    passphrase,
+    signerrecord,
+    signerstate,
+    signing,
+    stalesigner,
+)
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, files, signer
 from keel.mesh.etcdstate.state import State
@@ -22,10 +32,10 @@ from keel.mesh.membership.keypairs import SALT_BYTES, WgPair, passphrase_pair, s
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.textinput import UnreadableFile, read_file
 from keel.types import Fingerprint, MeshId, Secret, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
-MIN_PASSPHRASE = 12
 EXPORTED_WITHIN = timedelta(days=7)
 
 
@@ -36,21 +46,24 @@ class Exported(Struct, frozen=True, kw_only=True):
     root: Fingerprint
 
 
+class _Encrypted(Struct, frozen=True, kw_only=True):
+    file: Path
+    mesh: MeshId
+    sealed: bytes
+
+
 def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> None:
     """Write the signer's files, encrypted, to a new file. `ask` prompts for the passphrase."""
     authority = signing.require_authority(host)
     store.refuse_existing(host, file)
+    if not os.path.isdir(file.parent):
+        problem = f"there is no directory {file.parent}"
+        raise Refused("directory-missing", problem, "create the directory, or name another file")
     host.begin((True, "write", str(file), "the root's key and the ledger, encrypted"))
-    passphrase = ask()
-    if len(passphrase.reveal()) < MIN_PASSPHRASE:
-        raise Refused(
-            "passphrase-short",
-            f"a passphrase needs at least {MIN_PASSPHRASE} characters: a thief can guess for ever",
-            "four random words are easy to keep",
-        )
+    words = passphrase.for_new_export(ask())
     with store.locked(host):
         state = signerstate.collect(host, node)
-    sealed = seal(_derive_key(node.mesh, passphrase).public, codec.dumps(state))
+    sealed = seal(_derive_key(node.mesh, words).public, codec.dumps(state))
     # again, after the prompt; `files.create` needs hard links, which FAT lacks
     store.refuse_existing(host, file)
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
@@ -77,11 +90,14 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     """Become the signer, from an export or (without `ask`) from a copy of the old signer's
     /var/lib/keel/etcd. Returns the old signer's name."""
     gone = _require_signer_gone(host, node)
+    encrypted = _read_export(source) if ask else None  # a wrong file is refused before the prompt
     instead = f"with the same root, instead of {gone}; nothing restarts"
     host.begin((True, "sign", "this node", instead))
-    state = decrypt(host, source, ask()) if ask else signerstate.collect(host, node, source)
-    if ask:
+    if ask and encrypted:
+        state = _open(encrypted, ask())
         _require_signer_gone(host, store.require(host))  # the prompt may have stood for hours
+    else:
+        state = signerstate.collect(host, node, source)
     with State(host).locked() as current:
         raw = signerrecord.draft_takeover(host, current.node, state)
         now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
@@ -184,26 +200,42 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     )
 
 
-def decrypt(host: Host, file: Path, passphrase: Secret) -> signerstate.SignerState:
+def decrypt(_host: Host, file: Path, entered: Secret) -> signerstate.SignerState:
+    """Open an export with the passphrase as it was entered."""
+    return _open(_read_export(file), entered)
+
+
+def _read_export(file: Path) -> _Encrypted:
     try:
-        raw = host.files.read(file, max_bytes=signerstate.MAX_BYTES)
-    except StateCorrupt as error:  # whose remedy fits only keel's own files
-        raise _no_export(error.summary()) from error
-    if raw is None:
-        raise _no_export(f"{file} is not there")
+        raw = read_file(file, max_bytes=signerstate.MAX_BYTES)
+    except UnreadableFile as error:
+        missing = error.error_number == errno.ENOENT
+        why = f"{file} is not there" if missing else f"{file}: {error.problem}"
+        raise _no_export(why) from error
     first, _, sealed = raw.partition(b"\n")
     try:
         mesh = MeshId(parse_hex(first.removeprefix(MAGIC).decode("ascii"), size=16))
     except ValueError as error:
+        if MAGIC in first.replace(b"\0", b""):  # with a CR, a byte order mark, or in UTF-16
+            raise Refused(
+                "signer-state",
+                f"{file} is damaged: an export is a binary file, and this one was copied as text",
+                "copy the original export again, for example with scp",
+            ) from error
         raise _no_export(f"{file} is no export of a signer") from error
-    try:
-        return signerstate.parse(unseal(_derive_key(mesh, passphrase).private, sealed))
-    except (BadSignature, BadValue) as error:
-        raise Refused(
-            "passphrase-wrong",
-            f"the passphrase does not open {file}, or that is damaged",
-            "type it again; `sha256sum` tells a damaged copy from a good one",
-        ) from error
+    return _Encrypted(file=file, mesh=mesh, sealed=sealed)
+
+
+def _open(export: _Encrypted, entered: Secret) -> signerstate.SignerState:
+    for words in passphrase.candidates(entered):
+        with suppress(BadSignature, BadValue):
+            private = _derive_key(export.mesh, words).private
+            return signerstate.parse(unseal(private, export.sealed))
+    raise Refused(
+        "passphrase-wrong",
+        f"the passphrase does not open {export.file}, or that is damaged",
+        "type it again; `sha256sum` tells a damaged copy from a good one",
+    )
 
 
 def _no_export(why: str) -> Refused:
@@ -215,6 +247,6 @@ def _no_export(why: str) -> Refused:
     )
 
 
-def _derive_key(mesh: MeshId, passphrase: Secret) -> WgPair:
+def _derive_key(mesh: MeshId, words: Secret) -> WgPair:
     salt = hashlib.sha256(f"keel signer {mesh}".encode()).digest()[:SALT_BYTES]
-    return passphrase_pair(passphrase, salt)
+    return passphrase_pair(words, salt)
