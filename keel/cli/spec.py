@@ -44,13 +44,13 @@ def show(host: Host) -> Report:
 
 @reads(
     "keel spec check spec-new.yaml",
-    argument("file", "FILE", "instead of the spec", nargs="?", type=Path),
+    argument("file", "FILE", "instead of the spec; - for stdin", nargs="?", type=Path),
     needs_root=False,
 )
 def check(host: Host, *, file: Path | None) -> Report:
     """Reads the spec, or FILE, and names the first fault with its dotted path and line. Exit status
     2 when there is one."""
-    path = file or host.paths.spec
+    path = Path("/dev/stdin") if file == Path("-") else file or host.paths.spec
     spec = _read_spec(host, path, needed=True)
     if host.machine.is_root() and store.load(host) is not None:
         apply_flow.refuse_interface(host, spec)

@@ -5,6 +5,7 @@ is in /etc/keel, where the channel cannot write: the spec names programs that ro
 """
 
 import contextlib
+import errno
 import hashlib
 from pathlib import Path
 
@@ -15,8 +16,10 @@ from keel.mesh.node import netsettings, store
 from keel.ports import Host
 from keel.spec import model, parse
 from keel.spec.model import Installation, Monitor, Network, Overlay, Overlays, Spec, TcpBound
+from keel.textinput import UnreadableFile, read_file
 from keel.types import Mode
 
+MAX_FILE_BYTES = 1 << 20
 NEW_SPEC = b"# This node's spec; keel.spec(5) describes it. Check it with `keel spec check`.\n"
 
 
@@ -60,7 +63,7 @@ def _from_state(host: Host, error: SpecError) -> Spec:
 def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -> Spec:
     """The operator's spec. A missing file means the defaults, unless it is `needed`."""
     file = path or host.paths.spec
-    raw = _read(host, file)
+    raw = _read(host, file) if file == host.paths.spec else _read_named(file)
     if raw is None and needed:
         raise SpecError("", "no such file", file=file)
     cached = _load_cached(host, raw) if path is None and raw else None
@@ -133,6 +136,16 @@ def _refuse_emptied(host: Host, spec: Spec) -> None:
 def _read(host: Host, file: Path) -> bytes | None:
     """A directory or an oversized file is an error of the spec, not of keel's state."""
     try:
-        return host.files.read(file)
+        return host.files.read(file, max_bytes=MAX_FILE_BYTES)
     except StateCorrupt as error:
+        raise SpecError("", error.problem, file=file) from error
+
+
+def _read_named(file: Path) -> bytes | None:
+    """The FILE of `keel spec check`, which may be a link or a pipe."""
+    try:
+        return read_file(file, max_bytes=MAX_FILE_BYTES)
+    except UnreadableFile as error:
+        if error.error_number == errno.ENOENT:
+            return None
         raise SpecError("", error.problem, file=file) from error

@@ -1,0 +1,144 @@
+"""Every command accepts the same spellings of a value, because each kind has one reader."""
+
+import io
+import os
+import shlex
+from pathlib import Path
+
+import pytest
+
+from keel.cli import values
+from keel.cli.commandtree import TREE
+from keel.cli.parser import build, parse
+from keel.cli.prompt import ask_name
+from keel.entrypoints.command import main
+from keel.errors import UsageError
+from tests.cases import cases
+from tests.cli.test_manual import VERBS
+from tests.cli.test_token_prompt import TOKEN
+from tests.cli.typed import Typed, streams
+from tests.flow.arranged import given
+from tests.flow.growing import three_voters
+
+world = given(three_voters)
+WORDS = {"USER", "TIME", "FINGERPRINT", "PACKAGE"}
+"""The metavars for which `read_word` is the right reader."""
+
+
+def options(*words):
+    return parse(TREE, ["mesh", *words]).options
+
+
+def run(world, *argv):
+    output = io.StringIO()
+    status = main(argv, stdout=output, stderr=output, make_host=lambda *_: world.host("a"))
+    return status, output.getvalue()
+
+
+def test_every_argument_is_of_a_known_kind():
+    """A new metavar needs a decision: a path, for example, must not be read as a word."""
+    metavars = {
+        argument.metavar
+        for path, _ in VERBS
+        for argument in build(path, TREE.paths()[path])._actions
+        if argument.nargs != 0 and not argument.choices
+    }
+    assert metavars - WORDS - set(values.READERS) == set()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "remove {} --dry-run",
+        "trust add --root {} --dry-run",
+        "etcd leader {} --dry-run",
+        "etcd compare {}",
+        "etcd signer move {} --dry-run",
+    ],
+)
+def test_every_spelling_of_a_member_names_that_member(world, line):
+    member = world.loaded("b")
+    address = member.address
+    spellings = (
+        *("B", "b\r", " b ", "\u201cb\u201d", "\u200bb", "member/b", member.key.upper()),
+        *(f"[{address}]", f"{address}/128", address.exploded, str(address).upper()),
+    )
+    expected = run(world, "mesh", *line.format("b").split())
+    assert expected[0] == 0
+    for spelling in spellings:
+        status, output = run(world, "mesh", *(word.format(spelling) for word in line.split()))
+        output = output.replace(str(address), "b").replace(member.key, "b")
+        assert (status, output.split()) == (0, expected[1].replace(str(address), "b").split())
+
+
+def test_a_name_that_confirms_is_read_like_any_other():
+    assert options("leave", "--confirm", "Web-3\r")["confirm"] == "web-3"
+    with streams(Typed("Web-3\u00a0\r\n")):
+        assert ask_name("web-3", None, yes=False) == "web-3"
+
+
+@cases(
+    "words, name, value",
+    {
+        "an invite as keel prints it": (("invite", "--cancel", "invite/12AB"), "cancel", "12ab"),
+        "a user": (("etcd", "credentials", "p", "--owner", "Ana\r"), "owner", "Ana"),
+        "a fingerprint": (
+            ("etcd", "credentials", "--acknowledge", "AB:CD\r"),
+            "acknowledge",
+            "AB:CD",
+        ),
+        "a command": (("etcd", "credentials", "--run", "echo 'A'\r"), "run", "echo 'A'"),
+        "a choice": (("etcd", "rotate-ca", "start\r"), "step", "start"),
+        "a repeated option": (("etcd", "reset", "--dead", "B", "--dead", "c"), "dead", ["b", "c"]),
+        "a path with blanks": (("join", "--token-file", " My Token"), "token_file", " My Token"),
+    },
+)
+def test_what_a_paste_adds_is_not_part_of_the_value(words, name, value):
+    assert options(*words)[name] == value
+
+
+def test_a_tilde_that_the_shell_left_is_the_home_directory(monkeypatch):
+    monkeypatch.setenv("HOME", "/home/ana")
+    assert options("join", "--token-file=~/token")["token_file"] == "/home/ana/token"
+    assert options("etcd", "credentials", "--out=~/new")["out"] == Path("/home/ana/new")
+
+
+@cases(
+    "line, cause",
+    {
+        "CRLF script": ("etcd backup key 'new\r'", "save the script with LF line endings"),
+        "blank name": ("remove ' '", "is a variable not set?"),
+        "blank path": ("etcd backup key ' '", "is a variable not set?"),
+        "long path": (f"etcd signer replace --from {'n' * 256}", "the path is too long"),
+        "not UTF-8": ("remove caf\udce9", "bytes that are not UTF-8"),
+        "no standard output": ("etcd backup key -", "a file's name is needed here"),
+        "en dash": ("etcd signer export \u2013dry-run", "type `--dry-run`"),
+        "em dash": ("etcd upgrade \u2014dry-run", "type `--dry-run`"),
+        "two values": ("trust add --root b --root c", "was given twice"),
+        "token as an ID": (f"invite --cancel {TOKEN}", "a token is never an argument"),
+    },
+)
+def test_a_value_that_would_be_misread_is_refused_with_the_cause(line, cause):
+    with pytest.raises(UsageError) as caught:
+        options(*shlex.split(line))
+    assert cause in caught.value.summary()
+    assert TOKEN[6:46] not in caught.value.summary()
+
+
+def test_a_relative_path_in_a_deleted_directory_is_refused(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    tmp_path.rmdir()
+    with pytest.raises(UsageError, match="the current directory was deleted"):
+        options("etcd", "backup", "key", "new")
+    assert options("etcd", "backup", "key", "/new")["file"] == Path("/new")
+
+
+def test_spec_check_reads_a_link_and_a_pipe(world, tmp_path):
+    link = tmp_path / "link.yaml"
+    link.symlink_to(world.host("a").paths.spec)
+    reading, writing = os.pipe()
+    os.write(writing, link.read_bytes())
+    os.close(writing)
+    for file in (str(link), f"/dev/fd/{reading}"):
+        assert run(world, "spec", "check", file) == (0, f"{file} is valid\n")
+    os.close(reading)
