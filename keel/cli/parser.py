@@ -57,9 +57,8 @@ class Parser(ArgumentParser):
 class _StoreOnce(Action):
     """argparse would silently drop the first value of `--root a --root b`."""
 
-    def __call__(
-        self, _parser: ArgumentParser, values: Namespace, value: Any, _option: str | None = None
-    ) -> None:
+    def __call__(self, *arguments: Any, **_: Any) -> None:
+        _parser, values, value, *_option = arguments
         if getattr(values, self.dest) not in (self.default, value):
             raise ArgumentError(self, "the option takes one value, and was given twice")
         setattr(values, self.dest, value)

@@ -110,7 +110,7 @@ def test_a_tilde_that_the_shell_left_is_the_home_directory(monkeypatch):
         "blank name": ("remove ' '", "is a variable not set?"),
         "blank path": ("etcd backup key ' '", "is a variable not set?"),
         "long path": (f"etcd signer replace --from {'n' * 256}", "the path is too long"),
-        "not UTF-8": ("remove caf\udce9", "bytes that are not UTF-8"),
+        "not UTF-8": ("remove name\udce9", "bytes that are not UTF-8"),
         "no standard output": ("etcd backup key -", "a file's name is needed here"),
         "en dash": ("etcd signer export \u2013dry-run", "type `--dry-run`"),
         "em dash": ("etcd upgrade \u2014dry-run", "type `--dry-run`"),

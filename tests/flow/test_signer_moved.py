@@ -387,7 +387,7 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
 
 @pytest.mark.parametrize(
     ("file", "expected"),
-    [("", "is not a regular file"), ("words", "is no export"), ("none", "is not there")],
+    [("", "is a directory"), ("words", "is no export"), ("none", "is not there")],
 )
 def test_another_file_than_an_export_makes_none(world, file, expected):
     root = world.net.nodes["a"].root

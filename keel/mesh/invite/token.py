@@ -130,7 +130,7 @@ def parse_token(text: str) -> Token:
 
 def _token_at(text: str) -> str:
     """The token that the text begins with, or "". The checksum shows at which word it ends."""
-    body = ""
+    body: str = ""
     for word in re.findall("[A-Za-z0-9_-]+", text[len(PREFIX) :]):
         body += word
         with suppress(binascii.Error):
