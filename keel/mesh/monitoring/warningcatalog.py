@@ -61,8 +61,10 @@ KINDS: Mapping[str, Kind] = {
     ),
     "clone": _critical(
         "{subject} runs twice: {detail}",
-        "stop the copy, and erase /var/lib/keel and /var/lib/keel-etcd on it before it joins"
-        " again; no `keel mesh leave`: both have one key, and both would be out",
+        "shut the copy down; this warning ends five minutes later. If etcd on {subject} does not"
+        " serve then, run `keel mesh etcd recover --replace` there. Erase /var/lib/keel and"
+        " /var/lib/keel-etcd on the copy before it joins as a new member. Do not run `keel mesh"
+        " leave`: it would remove both machines",
     ),
     "wireguard-key-twice": _critical(
         "{subject} claims another member's WireGuard key: {detail}",
@@ -189,7 +191,8 @@ KINDS: Mapping[str, Kind] = {
     ),
     "restored": _critical(
         "this disk was put back or copied: its peers know a later state of it",
-        "put the newest disk back; if there is none, `keel mesh etcd recover --replace`",
+        "put the newest disk back. If there is none, run `systemctl stop etcd` and then `keel mesh"
+        " etcd recover --replace`",
     ),
     "etcd-still-listed": _warning(
         "etcd still counts {subject}, which was removed from the mesh",
