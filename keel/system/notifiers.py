@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
+from keel.mesh.node.launcher import command_line, is_missing_program
 from keel.ports import Processes
 
 SENDMAIL = "/usr/sbin/sendmail"
@@ -19,12 +20,8 @@ SENDMAIL = "/usr/sbin/sendmail"
 
 
 CONNECT_SECONDS = 8.0  # per address of the host: the fourth SYN is sent after seven seconds
-_GRACE_SECONDS = 5.0  # systemd kills a program this long after keel stopped waiting for it
 _REASON_SECONDS = 1.0  # added to a channel's own timeout, so that it can report its own reason
 
-_NO_PROGRAM = (126, 127, 203)
-"""The exit statuses of shells and of systemd for a program that cannot be executed."""
-_NOT_FOUND = "Failed to find executable"  # systemd-run's message for the same
 MAIL_SERVER = "mail needs a mail server, such as dma: `apt install dma`"
 
 Launcher = Callable[[Sequence[str], float, bool], Sequence[str]]
@@ -33,16 +30,8 @@ _Ended = tuple[str, AlertFailed | None]
 
 
 def in_transient_unit(argv: Sequence[str], seconds: float, detaches: bool) -> Sequence[str]:
-    """The description keeps the argv out of the journal. `$` is doubled because systemd expands it,
-    and Debian 12's has no option against that."""
-    program, *arguments = argv
-    return (
-        *("systemd-run", "--quiet", "--collect", "--pipe", "--wait", "--service-type=exec"),
-        "--description=keel: tell a channel of the monitor",
-        f"--property=RuntimeMaxSec={seconds + _GRACE_SECONDS:.0f}",
-        *(("--property=KillMode=process",) if detaches else ()),
-        *("--", program, *(argument.replace("$", "$$") for argument in arguments)),
-    )
+    options = ("--pipe", *(("--property=KillMode=process",) if detaches else ()))
+    return command_line(argv, description="send an alert", seconds=seconds, options=options)
 
 
 class Notifiers:
@@ -123,7 +112,7 @@ class Notifiers:
         try:
             self._proc.run(launched, stdin=stdin, timeout_seconds=timeout_seconds)
         except ProcFailed as error:
-            if error.returncode in _NO_PROGRAM or _NOT_FOUND in error.stderr_tail:
+            if is_missing_program(error):
                 how = MAIL_SERVER if argv[0] == self._sendmail else "see the path and its rights"
                 raise AlertFailed(f"{argv[0]} is missing or cannot be run: {how}") from error
             raise AlertFailed(

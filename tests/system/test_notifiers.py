@@ -164,14 +164,12 @@ def test_programs_run_outside_keels_sandbox_and_what_mail_leaves_behind_goes_on(
     found = Notifiers(proc)
     found.mail("root@localhost", "subject", "text", timeout_seconds=30.0)
     found.command(["/usr/bin/page", "${m}", "$5"], b"{}", timeout_seconds=30.0)
-    unit = [
-        *("systemd-run", "--quiet", "--collect", "--pipe", "--wait", "--service-type=exec"),
-        *("--description=keel: tell a channel of the monitor", "--property=RuntimeMaxSec=35"),
-    ]
-    assert proc.argvs == [
-        [*unit, "--property=KillMode=process", "--", SENDMAIL, "-i", "--", "root@localhost"],
-        [*unit, "--", "/usr/bin/page", "$${m}", "$$5"],
-    ]
+    mail, command = proc.argvs
+    assert mail[0] == command[0] == "systemd-run"
+    assert {"--pipe", "--property=RuntimeMaxSec=35"} <= set(mail) & set(command)
+    assert set(mail[: mail.index("--")]) - set(command) == {"--property=KillMode=process"}
+    assert mail[mail.index("--") :] == ["--", SENDMAIL, "-i", "--", "root@localhost"]
+    assert command[command.index("--") :] == ["--", "/usr/bin/page", "$${m}", "$$5"]
 
 
 def test_a_command_that_fails_did_not_take_it(tmp_path):

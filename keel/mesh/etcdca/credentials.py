@@ -27,7 +27,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
-from keel.mesh.node import setaside
+from keel.mesh.node import launcher, setaside
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
@@ -262,17 +262,16 @@ def load_command(host: Host, name: str) -> str:
 def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
     """Run the command in a transient unit, outside the tend's sandbox."""
     command, unit = load_command(host, name), f"keel-credential-{name}"
-    argv = (
-        *("systemd-run", "--quiet", "--collect", "--wait", "--service-type=exec"),
-        f"--unit={unit}",
-        f"--description=keel: new certificate of {name}",  # the default would log the command
-        f"--property=RuntimeMaxSec={COMMAND_SECONDS:.0f}",
-        *("--", "/bin/sh", "-c", command.replace("$", "$$")),  # systemd would expand variables
+    argv = launcher.command_line(
+        ("/bin/sh", "-c", command),
+        description=f"new certificate of {name}",
+        seconds=COMMAND_SECONDS,
+        options=(f"--unit={unit}",),
     )
     failure = ""
     try:
         if command:
-            result = host.proc.run(argv, timeout_seconds=COMMAND_SECONDS + 5, check=False)
+            result = host.proc.run(argv, timeout_seconds=COMMAND_SECONDS, check=False)
             failure = f"ended with status {result.returncode}" if result.returncode else ""
     except DeadlinePassed:
         failure = f"was not done in {COMMAND_SECONDS:.0f} s"
