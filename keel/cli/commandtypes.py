@@ -79,6 +79,8 @@ class Command(Struct, frozen=True, kw_only=True):
     read_only: Callable[[Mapping[str, Any]], object] = lambda _: False
     """Whether a command that `changes` leaves everything alone with these arguments."""
     needs_root: bool = True
+    own_files_only: Callable[[Mapping[str, Any]], object] = lambda _: False
+    """Whether a command that `needs_root` does without it with these arguments."""
     resume: str = RESUME  # the hint after Ctrl-C
 
     @property

@@ -34,6 +34,7 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
     argument("--passphrase-file", "FILE", "its first line opens --bundle; - for stdin"),
     flag("--revoke", "end every certificate that it was given"),
     read_only=lambda options: not any(map(options.get, ACTS)),
+    own_files_only=lambda options: options["bundle"],
 )
 def credentials(
     host: Host,
@@ -50,7 +51,7 @@ def credentials(
     """Without options: a list of all. With --owner: certificate, key and roots below
     /etc/keel/credentials/NAME, readable by that user alone and renewed every month, for ever. With
     --out: the same in a new directory, for a year, to be taken elsewhere. All of a member's go with
-    it when it is removed. With --bundle it needs no cluster."""
+    it when it is removed. With --bundle it needs no cluster, and no root for your own files."""
     chosen = [bool(owner), bool(out or bundle), bool(acknowledge), revoke]
     if sum(chosen) > 1:
         raise UsageError("choose one of --owner, --out, --acknowledge and --revoke")

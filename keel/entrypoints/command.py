@@ -51,7 +51,8 @@ def main(
 
 
 def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) -> int:
-    if call.command.needs_root and not host.machine.is_root():
+    needs_root = call.command.needs_root and not call.command.own_files_only(call.options)
+    if needs_root and not host.machine.is_root():
         raise NotRoot
     status, ended = Exit.DONE, Exit.INCOMPLETE
     try:
@@ -97,11 +98,11 @@ def plan_command(host: Host, command: Callable[[Host], object]) -> Plan:
 
 
 def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
-    """Record for `keel mesh log` a change that a person, not a systemd unit, asked for."""
+    """Record for `keel mesh log` a change that root, not a systemd unit, asked for."""
     command, options = call.command, call.options
     if not command.changes or options["dry_run"] or command.read_only(options):
         return
-    if status in UNCHANGED or "INVOCATION_ID" in os.environ:
+    if status in UNCHANGED or "INVOCATION_ID" in os.environ or not host.machine.is_root():
         return
     from keel.mesh.monitoring import commandlog  # no pass needs it, nor --help
 

@@ -159,7 +159,7 @@ def _stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Pat
     """Write the files beside `to`, so that one rename makes them all appear."""
     staged = to.with_name(f".{to.name}.keel")
     host.files.remove(staged)
-    host.files.make_dir(staged, owner="root")
+    host.files.make_dir(staged, owner="root" if host.machine.is_root() else None)
     for file, raw in contents.items():
         host.files.write(staged / file, raw)
     return staged
@@ -226,7 +226,8 @@ def issue_offline(
     This works on any machine, without the mesh. Returns leaf, root and the export's time."""
     store.refuse_existing(host, to, NEW_DIRECTORY)
     host.begin((True, "write", str(to), "certificate for a week, key and roots"))
-    clockcheck.refuse_wrong_clock(host)
+    if host.machine.is_root():  # only root can read what this machine knows of the time
+        clockcheck.refuse_wrong_clock(host)
     export = signerexport.decrypt(host, source, ask())
     root, trusted = _choose_root(host, source, export)
     key, now = files.new_key(host, certs.algorithm_of(root.certificate)), host.clock.now()
@@ -251,7 +252,8 @@ def _choose_root(
 ) -> tuple[certs.Authority, tuple[x509.Certificate, ...]]:
     """The root to sign with and those to trust: as this machine knows them, else as exported."""
     exported = signerstate.authorities(export)
-    known = tuple(root for root in files.load_roots(host) if certs.mesh_of(root) == export.mesh)
+    readable = files.load_roots(host) if host.machine.is_root() else ()
+    known = tuple(root for root in readable if certs.mesh_of(root) == export.mesh)
     if not known:
         return exported[0], tuple(authority.certificate for authority in exported)
     signs = signer.signing_root(State(host), programs=True) or known[0]
