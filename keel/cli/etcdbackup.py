@@ -5,6 +5,7 @@ from pathlib import Path
 from keel import codec
 from keel.cli import render
 from keel.cli.commandtypes import Report, absolute, argument, changes, flag, reads, report
+from keel.errors import Exit
 from keel.mesh.etcdbackup import copies, daily, encryption, snapshots
 from keel.mesh.node import specfile, store
 from keel.ports import Host
@@ -27,7 +28,7 @@ def now(host: Host, *, if_due: bool) -> Report:
     node, spec = store.require(host), specfile.load(host)
     if if_due and not daily.is_turn(host, node):
         return _copy_newest(host)
-    taken = daily.take(host, spec)
+    taken = daily.take_scheduled(host, spec) if if_due else daily.take(host, spec)
     note = snapshots.load_note(host, taken)
     path = str(snapshots.path(host, taken))
     without_leader = note is not None and note.without_leader
@@ -64,8 +65,9 @@ def list_snapshots(host: Host) -> Report:
 
 @changes("keel mesh etcd backup copy")
 def copy(host: Host) -> Report:
-    """The places are backup.copies in the spec; with backup.recipient each copy is encrypted. The
-    tend tries again every hour what failed."""
+    """The destinations are backup.copies in the spec. With backup.recipient each copy is encrypted.
+    A directory is pruned to backup.keep copies of this node, mesh and cluster. A copy that fails is
+    retried every hour."""
     copied = _copy_newest(host)
     return copied if specfile.load(host).backup.copies else replace(copied, notes=(_NOWHERE,))
 
@@ -74,38 +76,43 @@ def _copy_newest(host: Host) -> Report:
     backup = specfile.load(host).backup
     if not backup.copies:
         return report("keel.copied/1", "", took=(), missing=())
-    outcome = copies.copy(host, backup, store.require(host).name)
+    outcome = copies.copy(host, backup, store.require(host))
     notes = [f"not copied to {failure}" for failure in outcome.missing]
+    if notes:
+        notes.append(f"hint: {copies.REMEDY}")
     return report(
         "keel.copied/1",
-        "\n".join(f"copied to {place}" for place in outcome.value),
-        took=outcome.value,
+        "\n".join(f"copied to {place}" for place in outcome.took),
+        took=outcome.took,
         missing=outcome.missing,
-        notes=(*notes, f"hint: {copies.REMEDY}") if notes else (),
-        exit=outcome.exit,
+        notes=(*outcome.notes, *notes),
+        exit=Exit.INCOMPLETE if outcome.missing else Exit.DONE,
     )
 
 
 @changes(
     "keel mesh etcd backup key /root/backup.key",
-    argument("file", "FILE", "a new file for the private half", type=absolute),
+    argument("file", "FILE", "a new file for the private key", type=absolute),
+    needs_root=False,
 )
 def key(host: Host, *, file: Path) -> Report:
-    """Writes the private half to a new file, to be kept anywhere but on the members, and prints the
-    public half for backup.recipient in every member's spec."""
+    """Writes a private key to a new file, and prints the public key for backup.recipient in every
+    member's spec. Store the file outside the mesh. Only keel opens copies for this key; with an age
+    or SSH public key as the recipient, copies also open without keel."""
     public = encryption.make_key(host, file)
     return report("keel.backup-key/1", public, recipient=public)
 
 
 @changes(
-    "keel mesh etcd backup open web-1-monday.sealed --key backup.key --to old.db",
+    "keel mesh etcd backup open copy.sealed --key backup.key --to old.db",
     argument("file", "FILE", "an encrypted copy", type=absolute),
-    argument("--key", "FILE", "what `backup key` wrote", type=absolute, required=True),
+    argument("--key", "FILE", "the recipient's private key", type=absolute, required=True),
     argument("--to", "FILE", "a new file for the snapshot", type=absolute, required=True),
+    needs_root=False,
 )
 def decrypt(host: Host, *, file: Path, key: Path, to: Path) -> Report:
-    """Writes the snapshot to a new file, for etcdutl; refused when the copy is not whole or is for
-    another key. Works on any machine with keel."""
+    """Decrypts a .sealed or .age copy into a new file. A copy that is damaged or is for another key
+    is refused. Works on any machine with keel, and needs no root for your own files."""
     encryption.begin_new_file(host, to)
     encryption.decrypt(host, file, key, to)
     return report("keel.opened/1", str(to), path=str(to))

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -50,7 +51,7 @@ class SnapshotDisk:
         return self._convert(source, target, partial(sealing.decrypt, private=private))
 
     def head(self, path: Path, size: int) -> bytes:
-        """The first bytes of a file that the operator named. It may be a link or a pipe."""
+        """The first bytes of a file that the operator named. It may be a symbolic link."""
         with files.disk_errors(path), path.open("rb") as file:
             return file.read(size)
 
@@ -73,6 +74,11 @@ class SnapshotDisk:
                 raise DiskTrouble(Path(error.filename or target), error.errno or 0) from error
             raise
         return result
+
+    def directory_program(self) -> tuple[str, ...]:
+        """The command that runs keel.system.copydirectory with this keel's own interpreter."""
+        code = 'from keel.__main__ import guarded; guarded("keel.system.copydirectory")'
+        return (sys.executable, "-P", "-c", code)
 
     def size(self, path: Path) -> int:
         with files.disk_errors(path):

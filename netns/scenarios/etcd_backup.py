@@ -1,6 +1,7 @@
 """Snapshots of a real cluster: every member takes its own by itself, in the sandbox of its unit;
 one is copied, encrypted, and decrypted; and from that copy alone every key comes back that was
-deleted since, then once more on three new machines.
+deleted since, then once more on three new machines. These have the same names and spec, and their
+first copies replace none of the old mesh's.
 """
 
 import base64
@@ -74,9 +75,17 @@ def run(lab: Lab, report: Report) -> None:
 def on_new_machines(lab: Lab, report: Report, copy: str) -> None:
     """Restore the copy on three new machines; the old ones are gone."""
     raw = lab.exec(A, ["base64", "--wrap=0", copy]).stdout
+    spec = lab.exec(A, ["cat", "/etc/keel/spec.yaml"]).stdout
+    share = lab.exec(A, ["sh", "-c", f"tar -C {FAR} -c . | base64"]).stdout
     lab.down()
     lab.up(members=len(EVERYONE), link=SHORT)
+    lab.exec(A, ["sh", "-c", f"mkdir {FAR} && base64 -d | tar -C {FAR} -x"], input=share)
+    old = checksums(lab)
     mesh.join_all(lab, EVERYONE)
+    lab.put(A, "/etc/keel/spec.yaml", f"{spec}  keep: 1\n", mode=0o640)
+    lab.exec(A, ["systemctl", "start", "keel-mesh-backup.service"])
+    lab.exec(A, ["keel", "mesh", "etcd", "backup", "now"])
+    report.expect(old < checksums(lab), "the new mesh's copies lie beside all of the old mesh's")
     lab.put(B, copy, base64.b64decode(raw), mode=0o600)
     lab.exec(B, ["keel", "mesh", "etcd", "restore", copy])
     found = etcdcluster.query(lab, C, "get", "kept-", "--prefix")["kvs"]
@@ -104,6 +113,10 @@ def far_copy(lab: Lab, report: Report, held: int) -> str:
     lab.exec(A, ["cmp", opened, str(taken["path"])])
     report.expect(True, "the encrypted copy opens to the same bytes")
     return opened
+
+
+def checksums(lab: Lab) -> set[str]:
+    return set(lab.exec(A, ["sh", "-c", f"sha256sum {FAR}/*"]).stdout.splitlines())
 
 
 def text(raw: str) -> str:

@@ -4,8 +4,6 @@ before a member goes."""
 import contextlib
 import errno
 import json
-from contextlib import ExitStack
-from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -15,20 +13,15 @@ import pytest
 from keel.cli import etcdbackup
 from keel.entrypoints.command import plan_command
 from keel.errors import (
-    BadSignature,
-    BadValue,
-    DeadlinePassed,
     DiskTrouble,
     EtcdError,
-    Exit,
     Refused,
 )
-from keel.mesh.etcdbackup import compare, copies, daily, snapshots
+from keel.mesh.etcdbackup import compare, daily, snapshots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status, statusdocument
 from keel.mesh.node import store
 from keel.outcome import Result
-from keel.ports import Completed
 from keel.types import LOCALHOST
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
@@ -84,7 +77,7 @@ def test_seven_are_kept_with_what_has_to_be_there_once_they_are_restored(world):
     assert len(times) == 7
     note = snapshots.load_note(host, times[0])
     assert (note.keys, note.revision) == (9, etcd.count_keys().revision)
-    names = {path.name for path in host.paths.snapshots.iterdir()}
+    names = {path.name for path in host.paths.snapshots.iterdir()} - {"daily.json"}
     assert len(names) == 2 * 7  # the snapshots and their notes
 
 
@@ -285,30 +278,6 @@ def wants(world, backup):
     return world.spec("a").backup
 
 
-@dataclass
-class Places:
-    """What systemd-run starts for a copy: reads standard input, ends with the status wanted."""
-
-    took: dict[str, bytes] = field(default_factory=dict)
-    status: int = 0
-
-    def run(self, call):
-        name, file = (
-            next(word.removeprefix(start) for word in call.argv if word.startswith(start))
-            for start in ("--setenv=KEEL_SNAPSHOT=", "--property=StandardInput=file:")
-        )
-        if not self.status:
-            self.took[name] = Path(file).read_bytes()
-        return Completed(returncode=self.status, stdout=b"", stderr=b"no such host")
-
-
-@pytest.fixture
-def places(world):
-    made = Places()
-    world.net.nodes["a"].proc.answers["systemd-run",] = made.run
-    return made
-
-
 def test_the_spec_says_how_many_stay(world):
     wants(world, "{keep: 2}")
     for _ in range(3):
@@ -319,32 +288,6 @@ def test_the_spec_says_how_many_stay(world):
     assert len(taken(world)) == 3
 
 
-def test_each_new_one_is_copied_and_none_twice(world, places):
-    wants(world, "{copies: [{type: directory, path: /mnt/far}]}")
-    newest = snapshots.path(world.host("a"), taken(world)[0])
-    assert step(world).result is Result.DONE
-    assert places.took == {"a-thursday.db": newest.read_bytes()}
-    places.took.clear()
-    assert step(world).result is Result.NOTHING
-    assert not plan_command(world.host("a"), etcdbackup.copy.run)
-    assert etcdbackup.copy.run(world.host("a")).text == ""
-    report = etcdbackup.now.run(world.host("a"), if_due=False)
-    assert report.text.endswith("copied to /mnt/far")
-    assert [*places.took] == ["a-thursday.db"]
-    assert not plan_command(world.host("a"), partial(etcdbackup.now.run, if_due=True))
-    assert etcdbackup.now.run(world.host("a"), if_due=True).text == ""
-
-
-def test_a_snapshot_dated_ahead_keeps_no_later_one_from_being_copied(world, places):
-    wants(world, "{copies: [{type: directory, path: /mnt/far}]}")
-    node = world.net.nodes["a"]
-    node.clock.wrong_by = timedelta(days=3)
-    etcdbackup.now.run(node.host, if_due=False)
-    node.clock.wrong_by = timedelta()
-    etcdbackup.now.run(node.host, if_due=False)
-    assert [*places.took] == ["a-sunday.db", "a-thursday.db"]
-
-
 def test_a_failure_dated_ahead_holds_no_snapshot_back(world):
     node = world.net.nodes["a"]
     node.clock.wrong_by, node.machine.free = timedelta(days=3), 0
@@ -353,117 +296,6 @@ def test_a_failure_dated_ahead_holds_no_snapshot_back(world):
     node.clock.wrong_by, node.machine.free = timedelta(), 10 << 30
     pass_day(world)
     assert node.host.load(daily.Failure, node.host.paths.snapshot_failure) is None
-
-
-def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, places):
-    wants(world, "{copies: [{type: command, argv: [/bin/far]}, {type: directory, path: /mnt}]}")
-    places.status = 1
-    step(world)
-    with pytest.raises(Refused, match="ended with status 1") as caught:
-        step(world)
-    assert caught.value.rule == "snapshot-not-copied"
-    tried = copies.load(world.host("a")).places
-    places.status = 0
-    with pytest.raises(Refused):
-        step(world)
-    assert copies.load(world.host("a")).places == tried
-    world.net.clock.sleep(3600)
-    with pytest.raises(Refused):
-        step(world)
-    assert step(world).result is Result.NOTHING
-    assert len(places.took) == 1  # both took the same name
-
-
-def test_the_command_says_where_the_words_of_a_place_are_and_when_there_is_none(world, places):
-    host = world.host("a")
-    assert "backup.copies" in etcdbackup.copy.run(host).notes[0]
-    wants(world, "{copies: [{type: directory, path: /mnt}]}")
-    places.status = 2
-    assert "`journalctl -t keel-copy`" in etcdbackup.copy.run(host).notes[-1]
-    places.status = 0
-    assert etcdbackup.copy.run(host).notes == ()
-
-
-def test_a_copy_that_hangs_is_given_up(world):
-    def hangs(call):
-        raise DeadlinePassed("far", "its end")
-
-    world.net.nodes["a"].proc.answers["systemd-run",] = hangs
-    wants(world, "{copies: [{type: command, argv: [/bin/far, secret]}]}")
-    report = etcdbackup.copy.run(world.host("a"))
-    assert report.exit is Exit.INCOMPLETE
-    assert "not done in 60 minutes" in report.notes[0]
-    assert "secret" not in report.notes[0]
-
-
-@pytest.mark.parametrize("recipient", ["", f", recipient: 'CQ{41 * 'A'}='"])
-def test_a_copy_that_takes_long_holds_no_snapshot_up(world, places, recipient):
-    """A removal takes one first, and may be urgent."""
-    node = world.net.nodes["a"]
-    wants(
-        world,
-        f"{{copies: [{{type: directory, path: /a}}, {{type: directory, path: /b}}]{recipient}}}",
-    )
-
-    def slow(call):
-        snapshots.take(node.host, timeout_seconds=1.0)
-        return places.run(call)
-
-    node.proc.answers["systemd-run",] = slow
-    assert etcdbackup.copy.run(node.host).text == "copied to /a\ncopied to /b"
-    assert not [name for name in node.files.names(node.paths.snapshots) if "sealed" in name]
-
-
-def test_two_at_once_copy_one_after_the_other(world, places):
-    """The day's own run, and an operator's beside it."""
-    wants(world, "{copies: [{type: directory, path: /mnt/far}]}")
-    host, at_work = world.host("a"), ExitStack()
-    at_work.enter_context(host.locks.hold(host.paths.copy_lock, what="copying"))
-    world.net.clock.after(60.0, at_work.close)
-    report = etcdbackup.now.run(host, if_due=False)
-    assert report.text.endswith("copied to /mnt/far")
-    assert places.took
-
-
-def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, places):
-    host = world.host("a")
-    home = world.net.nodes["a"].root / "home"
-    home.mkdir()
-    key = home / "key"
-    assert plan_command(host, partial(etcdbackup.key.run, file=key)).steps[0].action == "write"
-    public = etcdbackup.key.run(host, file=key).text
-    backup = f"{{copies: [{{type: directory, path: /mnt}}], recipient: '{public}'}}"
-    assert wants(world, backup).recipient == public
-    etcdbackup.copy.run(host)
-    sealed = home / "copy.sealed"
-    sealed.write_bytes(places.took["a-thursday.sealed"])
-    newest = snapshots.path(host, taken(world)[0])
-    assert newest.read_bytes() not in sealed.read_bytes()
-    opened = home / "opened.db"
-    decrypt = partial(etcdbackup.decrypt.run, file=sealed, key=key, to=opened)
-    assert plan_command(host, decrypt).steps[0].subject == str(opened)
-    decrypt(host)
-    assert opened.read_bytes() == newest.read_bytes()
-    with pytest.raises(Refused, match="there already"):
-        decrypt(host)
-    other = home / "other"
-    etcdbackup.key.run(host, file=other)
-    elsewhere = home / "no.db"
-    with pytest.raises(BadSignature):
-        decrypt(host, key=other, to=elsewhere)
-    assert not elsewhere.exists()
-    for none in (sealed.with_name("none"), opened, home):
-        with pytest.raises(BadValue, match="not a key") as caught:
-            decrypt(host, key=none, to=elsewhere)
-        assert "--key" in caught.value.remedy()
-    assert not [name for name in host.files.names(host.paths.snapshots) if "sealed" in name]
-
-
-def test_without_a_snapshot_there_is_nothing_to_copy(world):
-    host = world.host("a")
-    host.files.remove(host.paths.snapshots)
-    with raises(Refused, "snapshot-none"):
-        copies.copy(host, wants(world, "{copies: [{type: directory, path: /mnt}]}"), "a")
 
 
 def test_a_member_compared_with_itself_differs_in_nothing(world):

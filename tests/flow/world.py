@@ -429,9 +429,9 @@ class World:
     def _backup(self, node: FakeNode) -> None:
         try:
             if daily.is_turn(node.host, store.require(node.host)):
-                daily.take(node.host, self.spec(node.name))
+                daily.take_scheduled(node.host, self.spec(node.name))
             if self.spec(node.name).backup.copies:
-                copies.copy(node.host, self.spec(node.name).backup, node.name)
+                copies.copy(node.host, self.spec(node.name).backup, store.require(node.host))
         except KeelError as error:
             self.refused.append((node.name, error))
         node.units.unit(BACKUP_UNIT).active = False

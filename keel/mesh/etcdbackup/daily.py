@@ -73,6 +73,13 @@ def take(host: Host, spec: Spec) -> datetime:
     return taken
 
 
+def take_scheduled(host: Host, spec: Spec) -> datetime:
+    """Take the snapshot of this member's daily turn."""
+    taken = take(host, spec)
+    copies.mark_daily(host, taken)
+    return taken
+
+
 def before_change(host: Host) -> None:
     """Try a snapshot before a member is removed or upgraded. Never fails: whatever prevents it may
     be the reason for the change."""

@@ -6,13 +6,13 @@
 """
 
 import base64
-import codecs
 import re
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from keel.errors import BadSignature, BadValue, KeelError, ProcFailed, Refused
+from keel import textinput
+from keel.errors import BadSignature, BadValue, ProcFailed, Refused
 from keel.mesh.membership.keypairs import KEY_BYTES, wg_pair
 from keel.mesh.node import store
 from keel.ports import Host
@@ -29,13 +29,6 @@ AGE_SECONDS = 3600.0  # for etcd's largest database on a slow disk
 NOT_FOUND = 127
 _AGE_KEY = re.compile(r"^AGE-SECRET-KEY-", re.MULTILINE)
 _SSH_KEY = re.compile(r"^-----BEGIN .*PRIVATE KEY-----.*", re.MULTILINE | re.DOTALL)
-
-
-class NotDecrypted(BadSignature):
-    """The file is damaged, is encrypted for another key, or is not encrypted."""
-
-    def __init__(self, problem: str, remedy: str) -> None:
-        KeelError.__init__(self, problem, remedy)
 
 
 def encrypt(host: Host, file: Path, recipient: str, to: Path) -> None:
@@ -63,12 +56,13 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
     format; BadSignature if the copy is damaged or is encrypted for another key."""
     kind = _format_of(host, file)
     if kind is None:
-        raise NotDecrypted(
-            f"{file} is not an encrypted copy",
-            f"a copy that is not encrypted needs no key: `keel mesh etcd restore {_quote(file)}"
-            " --dry-run` reads it",
+        raise BadSignature(
+            str(file),
+            "is not an encrypted copy",
+            remedy="a copy that is not encrypted needs no key:"
+            f" `keel mesh etcd restore {_quote(file)} --dry-run` reads it",
         )
-    text = _read_key(host, key)
+    text = _read_key(key)
     partial = to.with_name(f".{to.name}.keel")
     host.console.waiting(f"decrypting {file}")
     host.files.remove(partial)  # left by an interrupted run
@@ -100,15 +94,14 @@ def _format_of(host: Host, file: Path) -> Format | None:
     return next((kind for line, kind in FIRST_LINES.items() if head.startswith(line)), None)
 
 
-def _read_key(host: Host, key: Path) -> str:
+def _read_key(key: Path) -> str:
     """The key file without what editors add: a BOM, CRLF, indentation, comments."""
     try:
-        raw = host.snapshots.head(key, MAX_KEY_BYTES)
-    except KeelError as error:
-        problem = error.summary().removeprefix(f"{key}: ")
-        raise _bad_key(key, f"not a key file: {problem}") from error
-    is_utf16 = raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = raw.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")
+        text = textinput.decode_text(textinput.read_file(key, max_bytes=MAX_KEY_BYTES))
+    except textinput.UnreadableFile as error:
+        raise _bad_key(key, f"not a key file: {error.problem}") from error
+    except ValueError as error:
+        raise _bad_key(key, "not a key file: it is not text") from error
     lines = (line.strip() for line in text.splitlines())
     return "".join(f"{line}\n" for line in lines if not line.startswith("#"))
 
@@ -185,16 +178,17 @@ def _bad_key(key: Path, problem: str) -> BadValue:
     return BadValue(str(key), problem, remedy=remedy)
 
 
-def _other_key(file: Path, key: Path) -> NotDecrypted:
-    return NotDecrypted(
-        f"{file} is not encrypted for the key in {key}",
-        "pass the private key of the backup.recipient that was set when the copy was made",
+def _other_key(file: Path, key: Path) -> BadSignature:
+    return BadSignature(
+        str(file),
+        f"is not encrypted for the key in {key}",
+        remedy="pass the private key of the backup.recipient that was set when the copy was made",
     )
 
 
-def _damaged(file: Path) -> NotDecrypted:
-    return NotDecrypted(
-        f"{file} is truncated or damaged", "fetch the file again, or use another copy"
+def _damaged(file: Path) -> BadSignature:
+    return BadSignature(
+        str(file), "is truncated or damaged", remedy="fetch the file again, or use another copy"
     )
 
 
