@@ -6,10 +6,13 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from keel.mesh.etcdconf import EtcdSettings, RecordState, render_env
 from keel.spec.etcdoverrides import HARM
 from netns import image, sources
-from netns.etcd.cluster import TOKEN, address, binary
+from netns.etcd.cluster import TOKEN, Network, address, binary
+from netns.process import SHORT_PATIENCE_SECONDS
 
 HARMLESS = sources.CHECKOUT / "tests/spec/harmless-etcd-settings.txt"
 
@@ -29,3 +32,26 @@ def test_every_setting_of_etcd_is_classified(tmp_path: Path) -> None:
         settings = settings_of(program)
         assert "ETCD_DATA_DIR" in settings
         assert settings - {*HARM, *known} == set()
+
+
+@pytest.mark.parametrize(
+    ("flag", "reason"),
+    [
+        ("--cipher-suites=TLS_AES_128_GCM_SHA256", "cipher suites cannot be configured"),
+        ("--tls-max-version=TLS1.2", "is greater than max version"),
+        ("--peer-cert-allowed-cn=x", "mutually exclusive"),
+        ("--discovery-srv=invalid", "multiple discovery or bootstrap flags"),
+        ("--snapshot-count=5", "conflicting environment variable"),
+    ],
+)
+def test_etcd_does_not_start_with_a_setting_that_conflicts_with_keel_s(
+    network: Network, tmp_path: Path, flag: str, reason: str
+) -> None:
+    member = network.member("a")
+    member.program = tmp_path / "etcd-with-flag"
+    member.program.write_text(f"#!/bin/sh\nexec {binary()} {flag}\n")
+    member.program.chmod(0o755)
+    member.start("a")
+    assert member.process is not None
+    assert member.process.wait(SHORT_PATIENCE_SECONDS) != 0
+    assert reason in member.log.read_text()
