@@ -84,6 +84,13 @@ def test_a_member_without_etcd_is_watched_too(fresh):
     assert all("clone" in codes(fresh, one) for one in FOUNDERS)
 
 
+def test_the_original_warns_as_soon_as_a_ping_brings_one_record_of_the_copy(world):
+    boot_copy(world, "b")
+    give_tunnel(world, "b", "x")
+    codes(world, "a")  # the status pings b
+    assert "clone" in codes(world, "b")
+
+
 def test_a_copy_that_is_kept_instead_of_the_original_gets_new_data(world):
     boot_copy(world, "b")
     take_turns(world, "b", 2)

@@ -17,7 +17,16 @@ from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import etcdstatus, liveness, livenessfile
 from keel.mesh.monitoring.etcdstatus import EtcdReport
 from keel.mesh.monitoring.warningcatalog import Warning, warn
-from keel.mesh.node import clockskew, lastpass, pendingchange, selfrecord, setaside, store, units
+from keel.mesh.node import (
+    clockskew,
+    clonewatch,
+    lastpass,
+    pendingchange,
+    selfrecord,
+    setaside,
+    store,
+    units,
+)
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.wgconf import find_peer
@@ -130,6 +139,9 @@ def _local_warnings(
 ) -> Iterator[Warning]:
     """The warnings that follow from this node's files alone."""
     yield from exposed_directories(host)
+    # A ping brings only one of the clone's two records, which displaces the roster's proof.
+    if node.me and len(node.me.self_hashes) < 2 and clonewatch.is_cloned(host, node):
+        yield warn("clone", subject=node.name, detail="another machine signs with this node's key")
     for path, became in setaside.list_damaged(host):
         yield warn("state-damaged", subject=path, detail=became)
     if failure := lastpass.failed_sync(host):
