@@ -7,8 +7,9 @@
 """
 
 import io
+import re
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from ipaddress import IPv6Address
 from pathlib import Path
 
@@ -17,13 +18,14 @@ from keel.mesh.etcdbackup import raftlog
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
 from keel.ports.etcd import DataState, StrayMember
-from keel.ports.etcdids import DataIdentity
-from keel.spec.etcdoverrides import find_unit_override
+from keel.ports.etcdids import CLIENT_PORT, PEER_PORT, DataIdentity
+from keel.spec.etcdoverrides import ENV_FILE, find_unit_override
 from keel.types import Secret
 from keel.unitnames import ETCD_UNIT
 
 OWNER = "etcd"
 MASK_SECONDS = 20.0
+LISTEN_SETTINGS = ("ETCD_LISTEN_PEER_URLS=", "ETCD_LISTEN_CLIENT_URLS=")
 MAX_LAID_BYTES = 1 << 20
 LOG_HEAD_BYTES = 16 << 10  # more than the whole log that `etcdutl snapshot restore` writes
 
@@ -110,11 +112,19 @@ class EtcdUnit:
             ["systemctl", "mask", "--quiet", "--", ETCD_UNIT], timeout_seconds=MASK_SECONDS
         )
 
-    def end_connections(self) -> None:
-        """End every connection of etcd's in the kernel, so that each end has to dial again."""
-        ports = "( sport = :2379 or dport = :2379 or sport = :2380 or dport = :2380 )"
-        # `ss` fails on half-closed connections, but still ends the others
-        self._proc.run(["ss", "-K", "-H", "-n", "-t", ports], check=False)
+    def end_connections(self, others: Iterable[IPv6Address] = ()) -> None:
+        """End the connections to this node's etcd, and those from this node to the etcd of the
+        `others`, so that each client has to connect again. An etcd that is not keel's may use the
+        same ports on other addresses, and keeps its connections."""
+        env = self.laid(ENV_FILE)
+        lines = env.reveal().decode("utf-8", "replace").splitlines() if env else []
+        own = " ".join(line for line in lines if line.startswith(LISTEN_SETTINGS))
+        listeners = re.findall(r"\[[0-9a-f:]+\]:\d+", own)
+        listeners += [f"[{at}]:{port}" for at in others for port in (CLIENT_PORT, PEER_PORT)]
+        wanted = " or ".join(f"src {listener} or dst {listener}" for listener in listeners)
+        if wanted:  # without a filter, `ss` would end every connection of the host
+            # `ss` fails on half-closed connections, but still ends the others
+            self._proc.run(["ss", "-K", "-H", "-n", "-t", f"( {wanted} )"], check=False)
 
     def data_state(self) -> DataState:
         if not self._files.exists(self._paths.etcd_data):
