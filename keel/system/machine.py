@@ -125,13 +125,6 @@ class LinuxMachine:
         if setting is not None and self._value(setting) == setting.bound:
             self._write(setting, setting.default)
 
-    def end_connections(self, listeners: Sequence[Endpoint]) -> None:
-        """End every TCP connection that has one of these endpoints at either end."""
-        wanted = " or ".join(f"src {listener} or dst {listener}" for listener in listeners)
-        if wanted:  # without a filter, `ss` would end every connection of the host
-            # `ss` fails on half-closed connections, but still ends the others
-            self._proc.run(["ss", "-K", "-H", "-n", "-t", f"( {wanted} )"], check=False)
-
     def connect_times(
         self, addresses: Sequence[IPv6Address], port: int, *, tries: int, timeout_seconds: float
     ) -> Mapping[IPv6Address, tuple[float | None, ...]]:

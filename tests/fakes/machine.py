@@ -250,7 +250,6 @@ class FakeMachine:
     """The version of etcd-server in apt's indexes."""
     apt_fails: bool = False
     apt_queries: int = 0
-    ended: list[Endpoint] = field(default_factory=list)
 
     def hostname(self) -> str:
         return self.name
@@ -302,10 +301,6 @@ class FakeMachine:
 
     def etcd_version(self) -> str | None:
         return self.etcd
-
-    def end_connections(self, listeners: Sequence[Endpoint]) -> None:
-        self.effects.happen("end connections")
-        self.ended += listeners
 
     def installed_version(self, package: str) -> str:
         return f"{self.etcd}-{self.revision}" if self.etcd else ""

@@ -99,4 +99,11 @@ def test_a_rotation_ends_only_connections_to_the_mesh_s_etcd(world):
         world.timers(*"abc", seconds=5.0)
     members = [world.loaded(name).address for name in "abc"]
     wanted = {f"[{address}]:{port}" for address in members for port in (2379, 2380)}
-    assert set(map(str, world.net.nodes["b"].machine.ended)) == {"[::1]:2379", *wanted}
+    (call,) = (call for call in world.net.nodes["b"].proc.calls if call.argv[:2] == ("ss", "-K"))
+    terms = set(call.argv[-1].strip("( )").split(" or "))
+    assert terms == {f"{end} {at}" for end in ("src", "dst") for at in ("[::1]:2379", *wanted)}
+
+
+def test_a_node_without_etcd_ends_no_connection(world):
+    world.host("d").overlay.end_connections()
+    assert not [call for call in world.net.nodes["d"].proc.calls if call.argv[0] == "ss"]

@@ -7,7 +7,6 @@ import pytest
 from keel.system.clock import SystemClock
 from keel.system.machine import LinuxMachine
 from keel.system.processes import Programs
-from tests.fakes.machine import FakeProc
 
 MACHINE = LinuxMachine(Programs(), SystemClock())
 
@@ -38,9 +37,3 @@ def test_a_package_has_an_installed_version_and_a_candidate():
 def test_an_unknown_package_has_neither():
     assert MACHINE.installed_version("keel-no-such-package") == ""
     assert MACHINE.candidate_version("keel-no-such-package") == ""
-
-
-def test_without_endpoints_no_connection_is_ended():
-    proc = FakeProc()
-    LinuxMachine(proc, SystemClock()).end_connections([])
-    assert proc.calls == []

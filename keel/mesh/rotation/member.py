@@ -26,8 +26,6 @@ from keel.mesh.node.store import Node
 from keel.mesh.rotation.phases import RotationSummary
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
-from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
-from keel.types import LOCALHOST, Endpoint
 
 WHAT = "the rotation of etcd's root"
 OTHER_ROOTS = "its running etcd has loaded other roots"
@@ -121,14 +119,8 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
         return None
     # A client that lacks the signing root should fail now, while there is a way back.
     # So end the connections: they are made again with the certificates on disk.
-    return restart.in_turn(host, node, lambda: host.machine.end_connections(_etcd_endpoints(node)))
-
-
-def _etcd_endpoints(node: Node) -> list[Endpoint]:
-    """Where the mesh's etcd listens. Another etcd may use the same ports on other addresses."""
-    addresses = [node.address, *(member.address for member in capable_others(node))]
-    overlay = itertools.product(addresses, (CLIENT_PORT, PEER_PORT))
-    return [Endpoint(host=at, port=port) for at, port in ((LOCALHOST, CLIENT_PORT), *overlay)]
+    others = [member.address for member in capable_others(node)]
+    return restart.in_turn(host, node, lambda: host.overlay.end_connections(others))
 
 
 def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
