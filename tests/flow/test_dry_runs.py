@@ -470,9 +470,9 @@ def test_up_shows_what_a_boot_has_to_raise(world):
     assert "raise keel0: it is not there" in typed(world, "a", f"{UP} --dry-run")[1].splitlines()
     listens = ("start", CHANNEL_SOCKET)
     found = shown(world, "a", SYNC)
-    assert found[:2] == [("raise", "keel0"), FIREWALL]
-    assert sorted(found[2:6]) == sorted([*used, *peers])
-    assert found[6:] == [listens, EXCHANGE]
+    assert found[:3] == [("sign-self", "this node"), ("raise", "keel0"), FIREWALL]
+    assert sorted(found[3:7]) == sorted([*used, *peers])
+    assert found[7:] == [listens, EXCHANGE]
     assert typed(world, "a", UP)[0] == 0
     assert shown(world, "a", UP) == [FIREWALL]
     assert shown(world, "a", SYNC) == [FIREWALL, listens, EXCHANGE]

@@ -63,9 +63,8 @@ def is_cloned(host: Host, node: Node) -> bool:
     return host.clock.monotonic() - signed.foreign_at < QUIET_SECONDS
 
 
-def needs_record(host: Host, node: Node, last: SelfRecord) -> bool:
+def needs_record(host: Host, node: Node, signed: Signed | None, last: SelfRecord) -> bool:
     """Whether a self record is due although nothing in it would change."""
-    signed = load(host, node)
     if signed is None or signed.counter > last.counter or has_foreign_record(signed, node):
         return True
     return len(signed.records) > 1 and not is_cloned(host, node)

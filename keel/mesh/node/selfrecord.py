@@ -51,7 +51,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     )
     if last is None or replace(body, counter=last.counter, time=last.time) != last:
         return body
-    return body if clonewatch.needs_record(host, node, last) else None
+    return body if clonewatch.needs_record(host, node, signed, last) else None
 
 
 def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
