@@ -62,11 +62,12 @@ STATUS = {"status reads it on both sides of its ping": "window.json cluster.json
 LOCAL_ETCD = {
     "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived",
     "status reports what the step `updates` recorded": "etcd-package.json",
+    "both the disk's age and status depend on a clone": "self-signed.json",
 }
 SYNC = {
     "under the lock, before a copy is written": "spec.yaml .spec.json genesis trust.json",
     "under the lock, before the interface is set": "window.json network.json " * 2,
-    "before and after the members answered": "liveness.json clock.json",
+    "before and after the members answered": "liveness.json clock.json self-signed.json",
 }
 READ_AGAIN = {
     tend_without_status: TEND,
