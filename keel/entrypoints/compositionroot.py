@@ -1,6 +1,7 @@
 """Builds the Host of real adapters."""
 
 import os
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TextIO
 
@@ -8,6 +9,7 @@ from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.mesh.etcdstate.numbered import newest_complete
 from keel.paths import Paths
 from keel.ports import Host
+from keel.ports.etcd import SnapshotContent
 from keel.system.channelclient import HttpChannel
 from keel.system.clock import SystemClock
 from keel.system.console import StderrConsole
@@ -36,8 +38,9 @@ def compose(
     console = StderrConsole(clock, stderr, colour=colour, live=live)
     proc = Programs(lambda line: console.write(f"{line}\n")) if verbose else Programs()
     units = Systemd(proc)
+    machine = LinuxMachine(proc, clock)
 
-    # These two load most of keel, which status and sync do without.
+    # These three load modules that status and sync do without.
     def permit() -> None:
         from keel.entrypoints import etcdstartcheck
 
@@ -47,6 +50,11 @@ def compose(
         from keel.mesh.handlers import worker
 
         return worker.answer(host, request)
+
+    def open_snapshot(file: Path, name: Path) -> AbstractContextManager[SnapshotContent]:
+        from keel.system.snapshotfile import SnapshotReader
+
+        return SnapshotReader(paths, files, machine, clock, console).open_snapshot(file, name)
 
     def client_files() -> ClientFiles:
         """The newest complete pair of leaves."""
@@ -61,7 +69,7 @@ def compose(
         pems = client_files()
         return GatewayClient(LOCALHOST, pems, clock, ports=Ports(client=port)), pems.member
 
-    private_etcd = SnapshotEtcd(paths, files, proc, clock, private_client)
+    private_etcd = SnapshotEtcd(paths, proc, clock, private_client)
     host = Host(
         paths=paths,
         clock=clock,
@@ -72,13 +80,13 @@ def compose(
         wireguard=WireGuardTools(proc, units, clock),
         units=units,
         installation=LocalInstallation(paths, files=files, units=units, proc=proc, console=console),
-        machine=LinuxMachine(proc, clock),
+        machine=machine,
         console=console,
         channel=HttpChannel(clock),
         etcd_at=lambda address: GatewayClient(address, client_files(), clock),
         alerts=Notifiers(proc),
         snapshots=SnapshotDisk(),
-        open_snapshot=private_etcd.open_snapshot,
+        open_snapshot=open_snapshot,
         open_member=private_etcd.open_member,
         overlay=EtcdUnit(paths, files=files, units=units, proc=proc, before_birth=permit),
         worker=run_here,

@@ -24,8 +24,15 @@ import msgspec
 from keel.errors import EtcdError, Internal
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline, etcdhandshake
-from keel.ports.etcd import DataHash, EtcdAt, EtcdMember, EtcdStatus, KeyCount, KeyValue
-from keel.ports.etcdanswers import MAX_ERROR_WORDS, Answer, StatusAnswer, parse_answer, parse_error
+from keel.ports.etcd import DataHash, EtcdAt, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
+from keel.ports.etcdanswers import (
+    MAX_ERROR_WORDS,
+    Answer,
+    StatusAnswer,
+    parse_answer,
+    parse_error,
+    parse_quota,
+)
 from keel.ports.etcderrors import Alarm, Cause, GrpcCode, cause_of
 from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
 from keel.ports.httpanswer import TooLarge, read_answer
@@ -34,6 +41,8 @@ from keel.recordtypes import public_record, replace
 T = TypeVar("T")
 Json = Mapping[str, Any]
 MAX_ANSWER_BYTES = 4 << 20
+ONE_KEY_BYTES, ONE_KEY_SECONDS = 32 << 20, 120.0
+"""The limits for reading a single key: an operator may have raised etcd's request limit."""
 CONNECT_SECONDS = 10.0
 GRPC_SHARE = 0.75
 """Grpc-Timeout's share of keel's deadline: 15 s of 20, etcd's own limit at keel's timers."""
@@ -173,16 +182,33 @@ class GatewayClient:
         limits = {"limit": str(limit), "revision": str(revision)}
         return self._post("kv/range", request | limits).kvs
 
+    def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
+        """Up to `limit` keys from `start` to before `end`, from this member's own data. With a
+        limit of 0 the keys are only counted."""
+        request = {"key": start, "range_end": end, "serializable": True, "count_only": not limit}
+        limits = {"limit": str(limit), "revision": str(revision)}
+        seconds, max_bytes = (
+            (ONE_KEY_SECONDS, ONE_KEY_BYTES) if limit == 1 else (20.0, MAX_ANSWER_BYTES)
+        )
+        answer = self._post("kv/range", request | limits, seconds, max_bytes=max_bytes)
+        return KeyPage(keys=answer.kvs, count=answer.count)
+
     def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
         """In one transaction."""
-        operations: list[Json] = [
-            {"requestPut": {"key": put.key, "value": put.value, "lease": str(put.lease)}}
-            for put in puts
-        ]
-        operations += [{"requestDeleteRange": {"key": key}} for key in deletes]
-        answer = self._post("kv/txn", {"success": operations})
-        if len(answer.responses) != len(operations):
+        answer = self._post("kv/txn", {"success": _operations(puts, deletes)})
+        if len(answer.responses) != len(puts) + len(deletes):
             raise Internal("etcd did not do all of a transaction")
+
+    def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
+        """Fails where write_keys would exceed a limit, but changes no key: a transaction without
+        conditions never takes its `failure` branch."""
+        self._post("kv/txn", {"failure": _operations(puts, deletes)})
+
+    def quota(self) -> int | None:
+        """The quota that the running etcd applies to its database, in bytes; None without one."""
+        deadline = Deadline.after(self._clock, 20.0)
+        with self._connect(self._ports.client, self._files.client, deadline) as sock:
+            return parse_quota(self._request(sock, deadline, "GET /metrics"))
 
     def grant_lease(self, lease: int, seconds: int) -> None:
         self._post("lease/grant", {"ID": str(lease), "TTL": str(seconds)})
@@ -196,7 +222,7 @@ class GatewayClient:
         until the first one."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._connect(self._ports.peer, self._files.member, deadline) as sock:
-            answer = self._exchange(sock, deadline, Answer, "GET /version")
+            answer = parse_answer(self._request(sock, deadline, "GET /version"), Answer)
         # the first leader writes the cluster's version into the log; it stays there
         return answer.etcdcluster not in ("", NOT_DECIDED)
 
@@ -238,16 +264,23 @@ class GatewayClient:
             leaf = secured.getpeercert(binary_form=True) or b""
         return leaf, etcdhandshake.authorities(messages.get(etcdhandshake.CERTIFICATE_REQUEST, b""))
 
-    def _post(self, path: str, request: Json, timeout_seconds: float = 20.0) -> Answer:
+    def _post(
+        self,
+        path: str,
+        request: Json,
+        timeout_seconds: float = 20.0,
+        *,
+        max_bytes: int = MAX_ANSWER_BYTES,
+    ) -> Answer:
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._connect(self._ports.client, self._files.client, deadline) as sock:
-            return self._call(sock, path, request, deadline, Answer)
+            raw = self._request(sock, deadline, f"POST /v3/{path}", request, max_bytes=max_bytes)
+        return parse_answer(raw, Answer)
 
     def _call(
         self, sock: ssl.SSLSocket, path: str, request: Json, deadline: Deadline, kind: type[T]
     ) -> T:
-        body = msgspec.json.encode(request).decode()  # bytes become base64
-        return self._exchange(sock, deadline, kind, f"POST /v3/{path}", body)
+        return parse_answer(self._request(sock, deadline, f"POST /v3/{path}", request), kind)
 
     @contextmanager
     def _connect(self, port: int, credential: Path, deadline: Deadline) -> Iterator[ssl.SSLSocket]:
@@ -260,9 +293,16 @@ class GatewayClient:
             ):
                 yield secured
 
-    def _exchange(
-        self, sock: ssl.SSLSocket, deadline: Deadline, kind: type[T], what: str, body: str = ""
-    ) -> T:
+    def _request(
+        self,
+        sock: ssl.SSLSocket,
+        deadline: Deadline,
+        what: str,
+        request: Json | None = None,
+        *,
+        max_bytes: int = MAX_ANSWER_BYTES,
+    ) -> bytes:
+        body = "" if request is None else msgspec.json.encode(request).decode()  # bytes: base64
         left = deadline.timeout(self._clock)
         head = (
             f"{what} HTTP/1.0",  # with 1.1, long answers would be chunked
@@ -273,10 +313,10 @@ class GatewayClient:
         )
         sock.settimeout(left)
         sock.sendall("\r\n".join((*head, "", body)).encode("ascii"))
-        status, raw = read_answer(sock, self._clock, deadline, max_bytes=MAX_ANSWER_BYTES)
+        status, raw = read_answer(sock, self._clock, deadline, max_bytes=max_bytes)
         if status != 200:
             raise parse_error(status, raw)
-        return parse_answer(raw, kind)
+        return raw
 
     def _context(self, credential: Path) -> ssl.SSLContext:
         """A new one for each call: certificates are renewed while keel runs."""
@@ -294,6 +334,14 @@ class GatewayClient:
         return context
 
 
+def _operations(puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> list[Json]:
+    operations: list[Json] = [
+        {"requestPut": {"key": put.key, "value": put.value, "lease": str(put.lease)}}
+        for put in puts
+    ]
+    return operations + [{"requestDeleteRange": {"key": key}} for key in deletes]
+
+
 @contextmanager
 def _network_errors(summary: str) -> Iterator[None]:
     try:
@@ -301,7 +349,7 @@ def _network_errors(summary: str) -> Iterator[None]:
     except TimeoutError as error:
         raise EtcdError(GrpcCode.DEADLINE, summary) from error
     except TooLarge as error:
-        raise EtcdError(GrpcCode.EXHAUSTED, f"more than {MAX_ANSWER_BYTES} bytes") from error
+        raise EtcdError(GrpcCode.EXHAUSTED, "the answer has too many bytes") from error
     except OSError as error:  # also a refused certificate, which TLS 1.3 shows at the first read
         text = f"{summary}: {type(error).__name__}: {error}"
         raise EtcdError(GrpcCode.UNAVAILABLE, text[:MAX_ERROR_WORDS]) from error

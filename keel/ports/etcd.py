@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from enum import StrEnum
 from ipaddress import IPv6Address
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from msgspec import Struct
 
@@ -65,13 +65,36 @@ class KeyValue(Struct, frozen=True, kw_only=True):
     lease: int = 0
 
 
+class KeyPage(Struct, frozen=True, kw_only=True):
+    """The first keys of a range, and the number of keys in the whole range."""
+
+    keys: tuple[KeyValue, ...]
+    count: int
+
+
+class SnapshotContent(Protocol):
+    """The keys and leases of an open snapshot file."""
+
+    verified: bool
+    """False for a database without a checksum."""
+
+    def __len__(self) -> int:
+        """The number of keys."""
+
+    def __iter__(self) -> Iterator[KeyValue]:
+        """Every key, in order."""
+
+    def lease_seconds(self, lease: int) -> int:
+        """The TTL that the lease was granted with."""
+
+
 DataHash = tuple[int, int, int]  # only compared: revision, compacted revision, hash
 EtcdApi: TypeAlias = "GatewayClient"
 EtcdAt: TypeAlias = "Callable[[IPv6Address], GatewayClient]"
 """The gateway of the member with that overlay address; ::1 is this node's own."""
 
-OpenSnapshot: TypeAlias = "Callable[[Path], AbstractContextManager[GatewayClient]]"
-"""Runs a private, temporary etcd over a snapshot file; Refused if the file is bad."""
+OpenSnapshot: TypeAlias = "Callable[[Path, Path], AbstractContextManager[SnapshotContent]]"
+"""Opens a snapshot file, which messages call by the second path. Refused if the file is bad."""
 
 OpenMember: TypeAlias = "Callable[[Path], AbstractContextManager[GatewayClient]]"
 """Runs a private etcd as the only member over a copy of a voter's data. It answers once the

@@ -2,6 +2,7 @@
 out, and has two shapes for an error."""
 
 import json
+import re
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -77,6 +78,13 @@ def parse_answer(raw: bytes, kind: type[T]) -> T:
         return msgspec.json.decode(raw, type=kind, strict=False)
     except (msgspec.DecodeError, RecursionError) as error:
         raise EtcdError(GrpcCode.INTERNAL, f"an answer that is not etcd's: {error}") from error
+
+
+def parse_quota(metrics: bytes) -> int | None:
+    """The quota among etcd's metrics, such as 2.68435456e+08. A negative one means none."""
+    pattern = rb"^etcd_server_quota_backend_bytes (\d{1,20}(?:\.\d+)?(?:e\+\d\d)?)$"
+    found = re.search(pattern, metrics, re.MULTILINE)
+    return int(float(found[1])) if found else None
 
 
 def parse_error(status: int, raw: bytes) -> EtcdError:

@@ -13,7 +13,9 @@ from keel.errors import EtcdError
 
 class GrpcCode(IntEnum):
     UNKNOWN = 2
+    INVALID = 3
     DEADLINE = 4
+    NOT_FOUND = 5
     EXHAUSTED = 8
     PRECONDITION = 9
     OUT_OF_RANGE = 11
@@ -30,6 +32,9 @@ class Cause(StrEnum):
     NOT_IN_SYNC = "not-in-sync"
     ALREADY_THERE = "already-there"
     COMPACTED = "compacted"
+    NO_LEASE = "no-lease"
+    TOO_LARGE = "too-large"
+    TOO_MANY_OPERATIONS = "too-many-operations"
     BARRED = "barred"
     """Somebody enabled etcd's user authentication, and keel's certificate names no user."""
     OTHER = "other"  # a change may commit all the same: list before trying again
@@ -74,4 +79,8 @@ _TABLE = (
     (GrpcCode.PRECONDITION, "not enough started members", Cause.UNHEALTHY),
     (GrpcCode.UNKNOWN, "CommonName of client sending a request", Cause.BARRED),
     (GrpcCode.OUT_OF_RANGE, "required revision has been compacted", Cause.COMPACTED),
+    (GrpcCode.NOT_FOUND, "requested lease not found", Cause.NO_LEASE),
+    (GrpcCode.INVALID, "request is too large", Cause.TOO_LARGE),
+    (GrpcCode.EXHAUSTED, "message larger than max", Cause.TOO_LARGE),
+    (GrpcCode.INVALID, "too many operations in txn request", Cause.TOO_MANY_OPERATIONS),
 )

@@ -1,4 +1,4 @@
-"""A private etcd over a snapshot or a member's data (keel.ports.etcd.OpenSnapshot, OpenMember).
+"""A private etcd over a copy of a member's data (keel.ports.etcd.OpenMember).
 
 It runs in a transient unit confined to loopback, with the member's certificate and trusted roots.
 """
@@ -9,9 +9,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, EtcdError, ProcFailed, Refused
+from keel.errors import DeadlinePassed, EtcdError
 from keel.paths import Paths
-from keel.ports import Clock, Files, Processes, attempts
+from keel.ports import Clock, Processes, attempts
 from keel.ports.etcd import EtcdApi
 from keel.ports.etcderrors import Cause, cause_of
 from keel.types import LOCALHOST
@@ -22,45 +22,18 @@ UNIT = "keel-snapshot-etcd.service"
 
 class SnapshotEtcd(Struct, frozen=True):
     paths: Paths
-    files: Files
     proc: Processes
     clock: Clock
     client_at: Callable[[int], tuple[EtcdApi, Path]]
     """A client for a loopback port, and the member's credential for the server."""
 
     @contextmanager
-    def open_snapshot(self, file: Path) -> Iterator[EtcdApi]:
-        data = self.paths.opened_snapshot
-        self.files.make_dir(self.paths.snapshots)
-        self._stop()  # an interrupted command may have left it running
-        self.files.remove(data)
-        try:
-            self._restore(file)
-            yield self._start(data)
-        finally:
-            self._stop()
-            self.files.remove(data)
-
-    @contextmanager
     def open_member(self, data: Path) -> Iterator[EtcdApi]:
-        self._stop()
+        self._stop()  # an interrupted command may have left it running
         try:
             yield self._start(data, "--force-new-cluster")
         finally:
             self._stop()
-
-    def _restore(self, file: Path) -> None:
-        data = f"--data-dir={self.paths.opened_snapshot}"
-        try:
-            argv = ["etcdutl", "snapshot", "restore", str(file), data]
-            self.proc.run(argv, timeout_seconds=1800.0)
-        except ProcFailed as error:
-            raise Refused(
-                "snapshot-unreadable",
-                f"etcdutl cannot restore {file}: {error.summary()}",
-                "`keel mesh etcd backup list` names others; an encrypted copy is opened first, with"
-                " `keel mesh etcd backup open`",
-            ) from error
 
     def _start(self, data: Path, *options: str) -> EtcdApi:
         client, credential = self.client_at(PORT)

@@ -18,7 +18,7 @@ import json
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import IPv6Address
@@ -33,10 +33,11 @@ from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.bundle import parse_bundle
 from keel.mesh.etcdpki.certs import der
 from keel.ports import Completed
-from keel.ports.etcd import DataHash, EtcdMember, EtcdStatus, KeyCount, KeyValue
+from keel.ports.etcd import DataHash, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
 from keel.ports.etcderrors import Alarm, GrpcCode
+from keel.system.snapshotfile import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
-from tests.fakes import raftlog
+from tests.fakes import boltdb, raftlog
 from tests.fakes.host import FakeNode
 from tests.fakes.machine import Call
 from tests.fakes.net import FakeNet
@@ -46,6 +47,8 @@ UNIT = "etcd.service"
 RESTART_SECONDS = 5.0
 HEALTHY_SECONDS = 5.0
 CATCH_UP_SECONDS = 6.0
+ANSWER_BYTES = 3 << 20
+REQUEST_BYTES = 3 << 19
 
 DATA_LOSS = 15
 """A code that keel need not know."""
@@ -200,6 +203,9 @@ class FakeEtcd:
         """The former member ID in a quota alarm that came with restored data."""
         self.free: dict[str, int] = {}
         """How many bytes of a node's database are free."""
+        self.quotas: dict[str, int] = {}
+        """The quota of a node's etcd, where it is not the default."""
+        self.max_operations = 128
         self.used = 20480
         """How many bytes of each database are in use."""
         self.shut: set[str] = set()
@@ -257,15 +263,13 @@ class FakeEtcd:
     @staticmethod
     def _inspect(call: Call) -> bytes:
         """`etcdutl snapshot status FILE`, which does not look at the digest."""
-        raw = Path(call.argv[-1]).read_bytes()
-        held = json.loads(raw[: len(raw) // 512 * 512])
+        held = _held(Path(call.argv[-1]))
         return json.dumps({"revision": held["revision"], "totalKey": len(held["data"])}).encode()
 
-    @contextmanager
-    def _open(self, node: FakeNode, file: Path) -> Iterator[FakeKeys]:
-        """The fake of keel.system.snapshotetcd."""
-        node.effects.happen(f"open {file.name}")
-        yield FakeKeys(_restored(file, Cluster(0, 0, {})))
+    @staticmethod
+    def _open(node: FakeNode, file: Path, name: Path) -> AbstractContextManager[SnapshotKeys]:
+        reader = SnapshotReader(node.paths, node.files, node.machine, node.clock, node.console)
+        return reader.open_snapshot(file, name)
 
     def write_logs(self, **behind: int) -> None:
         """Write each member's log and database to disk. A log ends the given number of entries
@@ -526,8 +530,6 @@ class FakeEtcd:
 class FakeKeys:
     """The key-reading part of keel.mesh.etcdclient.GatewayClient, over one cluster's data."""
 
-    answer_bytes = 4 << 20
-
     def __init__(self, cluster: Cluster, *, barred: bool = False) -> None:
         self._cluster = cluster
         self._barred = barred
@@ -540,19 +542,17 @@ class FakeKeys:
             raise EtcdError(GrpcCode.OUT_OF_RANGE, "mvcc: required revision has been compacted")
         return KeyCount(revision=revision or cluster.revision, count=len(cluster.data))
 
-    def read_keys(self, start: bytes, *, limit: int, revision: int) -> tuple[KeyValue, ...]:
+    def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
         cluster = self._cluster
+        self.count_keys(revision=revision)
+        names = sorted(key for key in cluster.data if start <= key and (end == b"\0" or key < end))
         found = tuple(
             KeyValue(key=key, value=cluster.data[key], lease=cluster.leased.get(key, 0))
-            for key in sorted(cluster.data)
-            if key >= start
-        )[:limit]
-        if sum(len(one.value) for one in found) > self.answer_bytes:
-            raise EtcdError(GrpcCode.EXHAUSTED, f"more than {self.answer_bytes} bytes")
-        return found
-
-    def lease_seconds(self, lease: int) -> int:
-        return self._cluster.leases.get(lease, 0)
+            for key in names[:limit]
+        )
+        if limit > 1 and sum(len(one.value) for one in found) > ANSWER_BYTES:
+            raise EtcdError(GrpcCode.EXHAUSTED, "the answer has too many bytes")
+        return KeyPage(keys=found, count=len(names))
 
 
 class FakeGateway:
@@ -717,27 +717,36 @@ class FakeGateway:
         process = self._serving() if local else self._led()
         return FakeKeys(process.cluster).count_keys(revision=revision)
 
-    def read_keys(self, start: bytes, *, limit: int, revision: int) -> tuple[KeyValue, ...]:
+    def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
         process = self._serving()
-        keys = FakeKeys(process.cluster).read_keys(start, limit=limit, revision=revision)
+        page = FakeKeys(process.cluster).read_range(start, end, limit=limit, revision=revision)
         wrong = self._world.wrong.get(process.node.name, {})
-        return tuple(replace(one, value=wrong.get(one.key, one.value)) for one in keys)
+        keys = tuple(replace(one, value=wrong.get(one.key, one.value)) for one in page.keys)
+        return KeyPage(keys=keys, count=page.count)
 
-    def lease_seconds(self, lease: int) -> int:
-        return FakeKeys(self._led().cluster).lease_seconds(lease)
+    def quota(self) -> int:
+        return self._world.quotas.get(self._serving().node.name, 256 << 20)
+
+    def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
+        self._led()
+        if len(puts) + len(deletes) > self._world.max_operations:
+            raise EtcdError(GrpcCode.INVALID, "etcdserver: too many operations in txn request")
+        if sum(len(one.key) + len(one.value) for one in puts) > REQUEST_BYTES:
+            raise EtcdError(GrpcCode.INVALID, "etcdserver: request is too large")
 
     def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
         what = f"{len(puts)} keys, without {len(deletes)}"
         with self._change("txn", what) as process:
             cluster = process.cluster
+            if any(one.lease and one.lease not in cluster.leases for one in puts):
+                raise EtcdError(GrpcCode.NOT_FOUND, "etcdserver: requested lease not found")
             for one in puts:
                 cluster.data[one.key] = one.value
                 cluster.leased.pop(one.key, None)
                 if one.lease:
-                    assert one.lease in cluster.leases
                     cluster.leased[one.key] = one.lease
             for key in deletes:
-                del cluster.data[key]
+                cluster.data.pop(key, None)
                 cluster.leased.pop(key, None)
 
     def grant_lease(self, lease: int, seconds: int) -> None:
@@ -830,17 +839,22 @@ def _member(process: Process, member_id: int) -> Member:
 
 
 def _database(cluster: Cluster) -> bytes:
-    """In blocks of 512 bytes, as the real one."""
+    """A bbolt file. Its last pages repeat the content as JSON, for the fake etcdutl."""
     held = {key.hex(): value.hex() for key, value in cluster.data.items()}
     leased = {key.hex(): lease for key, lease in cluster.leased.items()}
     every = {"revision": cluster.revision, "data": held, "leased": leased}
     raw = json.dumps({**every, "leases": list(cluster.leases.items())}).encode()
-    return raw + b" " * (-len(raw) % 512)
+    return boltdb.database(cluster.data, cluster.leased, cluster.leases, raw)
+
+
+def _held(file: Path) -> dict:
+    raw = file.read_bytes()
+    return json.loads(raw[raw.rindex(b'{"revision"') : len(raw) // 512 * 512])
 
 
 def _restored(snapshot: Path, cluster: Cluster) -> Cluster:
     """The cluster with what the snapshot has."""
-    held = json.loads(snapshot.read_bytes()[:-32])
+    held = _held(snapshot)
     cluster.index, cluster.leases = held["revision"], dict(held["leases"])
     cluster.data = {bytes.fromhex(k): bytes.fromhex(v) for k, v in held["data"].items()}
     cluster.leased = {bytes.fromhex(k): lease for k, lease in held["leased"].items()}

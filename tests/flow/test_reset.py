@@ -193,8 +193,8 @@ def test_without_the_signer_all_is_saved_for_a_new_mesh(world):
     plan = typed(world, "b", "mesh etcd reset --only-snapshot --dry-run")[1]
     assert [line.split()[0] for line in plan.splitlines()] == ["stop-etcd", "take-snapshot"]
     saved = etcdform.reset.run(node.host, only_snapshot=True, dry_run=False)
-    with node.host.open_snapshot(Path(saved.text)) as etcd:
-        assert etcd.count_keys().count == len(held) == 1
+    with node.host.open_snapshot(Path(saved.text), Path(saved.text)) as keys:
+        assert len(keys) == len(held) == 1
     assert node.units.unit(UNIT).active
     newest = snapshots.stored(node.host)[0]
     assert str(snapshots.path(node.host, newest.taken)) == saved.text

@@ -1,18 +1,18 @@
-"""Compares two etcds key by key: a snapshot with the cluster, or two of its members."""
+"""Compares two sets of keys: a snapshot with the cluster, or two of the cluster's members."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
-from keel.errors import EtcdError
+from keel.mesh.etcdbackup.keyreader import read_all
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.ports.etcd import EtcdApi, KeyValue
-from keel.ports.etcderrors import GrpcCode
+from keel.ports.etcd import KeyValue
+from keel.ports.pace import Pace
 from keel.types import LOCALHOST
 
-PAGE = 256
+MAX_NAME_BYTES = 200
 
 
 class Change(Struct, frozen=True):
@@ -27,16 +27,43 @@ class Change(Struct, frozen=True):
         """What a restore does: the key is `back`, `changed` or `deleted`."""
         return "back" if self.now is None else "deleted" if self.then is None else "changed"
 
+    @property
+    def leased(self) -> bool:
+        """Whether the key has a lease on either side."""
+        return any(side.lease for side in (self.then, self.now) if side)
+
+
+class Progress:
+    """Shows on the console which share of both sides' `total` keys has been read."""
+
+    def __init__(self, host: Host, what: str, total: int) -> None:
+        self._console = host.console
+        self._pace = Pace(host.clock)
+        self._what = what
+        self._total = total
+        self._read = 0
+
+    def counted(self, keys: Iterable[KeyValue]) -> Iterator[KeyValue]:
+        for key in keys:
+            self._read += 1
+            if self._pace.due():
+                percent = 100 * self._read // max(self._read, self._total)
+                self._console.waiting(f"{self._what}: {percent} %")
+            yield key
+
 
 def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
     """Compare this member (`then`) with another (`now`) at a revision that both have."""
     here, there = host.etcd_at(LOCALHOST), host.etcd_at(find(node.view, name).address)
-    return differences(here, there, min(here.count_keys().revision, there.count_keys().revision))
+    own, other = here.count_keys(), there.count_keys()
+    revision = min(own.revision, other.revision)
+    progress = Progress(host, f"comparing with {name}", own.count + other.count)
+    return differences(*(progress.counted(read_all(etcd, revision)) for etcd in (here, there)))
 
 
-def differences(then: EtcdApi, now: EtcdApi, revision: int = 0) -> Iterator[Change]:
+def differences(then: Iterable[KeyValue], now: Iterable[KeyValue]) -> Iterator[Change]:
     """Merge both sides in key order, so that neither has to fit into memory."""
-    old_keys, new_keys = _read_all(then, revision), _read_all(now, revision)
+    old_keys, new_keys = iter(then), iter(now)
     old, new = next(old_keys, None), next(new_keys, None)
     while old or new:
         key = min(side.key for side in (old, new) if side)
@@ -49,23 +76,11 @@ def differences(then: EtcdApi, now: EtcdApi, revision: int = 0) -> Iterator[Chan
             yield Change(key, before, after)
 
 
-def _read_all(etcd: EtcdApi, revision: int) -> Iterator[KeyValue]:
-    """Every key at `revision` (0: the newest), in pages that shrink until they fit an answer."""
-    revision = revision or etcd.count_keys().revision
-    start, limit = b"\0", PAGE
-    while True:
-        try:
-            page = etcd.read_keys(start, limit=limit, revision=revision)
-        except EtcdError as error:
-            if error.grpc_code != GrpcCode.EXHAUSTED or limit == 1:
-                raise
-            limit //= 4
-            continue
-        yield from page
-        if len(page) < limit:
-            return
-        start = page[-1].key + b"\0"
+def printable(raw: bytes) -> str:
+    return raw.decode("utf-8", "backslashreplace")
 
 
-def printable(key: bytes) -> str:
-    return key.decode("utf-8", "backslashreplace")
+def key_name(key: bytes) -> str:
+    """A key for one line of a terminal: shortened, and with control characters escaped."""
+    text = printable(key[:MAX_NAME_BYTES]) + ("..." if len(key) > MAX_NAME_BYTES else "")
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

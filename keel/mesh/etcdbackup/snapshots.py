@@ -6,8 +6,9 @@ their own, so that nothing else waits for one.
 
 import contextlib
 import json
+import os
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -71,13 +72,13 @@ def take(
         if not host.dry_run:  # first: leftovers may be what fills the disk
             _sweep(host)
             host.files.remove(host.paths.salvaged_data)
-        status = _etcd_status(host)
+            host.files.remove(host.paths.opened_snapshot)
+        status = etcd_status(host)
         if status.member_id in localstatus.corrupt_ids(host, status):
             remedy = "`keel mesh etcd backup now` on another member takes the others'"
             raise Refused("snapshot-corrupt", "etcd's data on this member is corrupt", remedy)
-        old, size, folder = _deletable(host, status), status.db_size_bytes, host.paths.snapshots
-        free = host.machine.free_bytes(folder if host.files.exists(folder) else folder.parent)
-        first = retention.make_room(old, size, free)
+        old, size = _deletable(host, status), status.db_size_bytes
+        first = retention.make_room(old, size, _free_bytes(host))
         new = Snapshot(taken=host.clock.now(), size_bytes=size)
         kept = (new, *(snapshot for snapshot in old if snapshot not in first))
         later = retention.surplus(kept, wanted) if wanted else ()
@@ -90,6 +91,18 @@ def take(
         taken = _save(host, status, deadline)
         _delete(host, later)
         return taken
+
+
+def require_room(host: Host, *, keep: Path) -> None:
+    """Refused if `take` would find no room without deleting the snapshot `keep`."""
+    status = etcd_status(host)
+    old = [one for one in _deletable(host, status) if path(host, one.taken).name != keep.name]
+    retention.make_room(old, status.db_size_bytes, _free_bytes(host))
+
+
+def _free_bytes(host: Host) -> int:
+    folder = host.paths.snapshots
+    return host.machine.free_bytes(folder if host.files.exists(folder) else folder.parent)
 
 
 def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
@@ -120,7 +133,7 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
     return taken
 
 
-def _etcd_status(host: Host) -> EtcdStatus:
+def etcd_status(host: Host) -> EtcdStatus:
     try:
         return host.etcd_at(LOCALHOST).status()
     except EtcdError as error:
@@ -150,7 +163,8 @@ def adopt(
         keys=keys,
         etcd_version=host.machine.etcd_version() or "",
     )
-    same = [snapshot for snapshot in stored(host) if load_note(host, snapshot.taken) == note]
+    old = [one for one in stored(host) if path(host, one.taken).name not in protected(host)]
+    same = [snapshot for snapshot in old if load_note(host, snapshot.taken) == note]
     _commit(host, taken, note)
     _delete(host, same)
     return path(host, taken), note
@@ -165,8 +179,18 @@ def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
     """None during a corruption alarm, when a new one may be bad; never one that a restore needs."""
     if any(f"alarm:{Alarm.CORRUPT}" in error for error in status.errors):
         return ()
-    restoring = (host.files.read(host.paths.restoring) or b"").decode(errors="replace")
-    return tuple(old for old in stored(host) if path(host, old.taken).name != restoring)
+    kept = protected(host)
+    return tuple(old for old in stored(host) if path(host, old.taken).name not in kept)
+
+
+def protected(host: Host) -> frozenset[str]:
+    """The names of the snapshots that a restore needs, or that undo the last one."""
+    return frozenset(os.fsdecode(host.files.read(host.paths.restoring) or b"").splitlines())
+
+
+def protect(host: Host, names: Collection[str]) -> None:
+    """From now on, exactly these snapshots are protected from deletion."""
+    host.files.write(host.paths.restoring, os.fsencode("\n".join(sorted(names))))
 
 
 def inspect(host: Host, file: Path, *, timeout_seconds: float = SAVE_SECONDS) -> tuple[int, int]:

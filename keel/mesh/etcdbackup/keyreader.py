@@ -1,0 +1,99 @@
+"""Reads every key of a running etcd, in order and a page at a time.
+
+etcd counts all keys of the range that it is asked for, whatever the limit. If every page were a
+range with an open end, the cost would grow with the square of the number of keys. So a range with
+many keys is halved until it is narrow, and pages are read from the narrow ranges.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from functools import cache
+
+from keel.errors import EtcdError
+from keel.ports.etcd import EtcdApi, KeyPage, KeyValue
+from keel.ports.etcderrors import Cause, GrpcCode, cause_of
+
+FIRST = b"\0"
+OPEN = b"\0"
+"""As the end of a range, this means all further keys."""
+FIRST_PAGE, MAX_PAGE = 64, 1024
+PAGE_BYTES = 512 << 10  # 16 s at 43 KB/s, the worst link that keel is made for
+NARROW = 16 * MAX_PAGE
+"""Counting this many keys costs etcd little beside reading one page."""
+
+
+def read_all(etcd: EtcdApi, revision: int, *, or_newer: bool = False) -> Iterator[KeyValue]:
+    """Every key at `revision`. If etcd compacts that revision meanwhile, `or_newer` reads the
+    remaining keys at the newest one instead of failing."""
+    reader = _Reader(etcd, revision, or_newer)
+    start, ends = FIRST, [OPEN]
+    while ends:
+        page = reader.page(start, ends[-1])
+        yield from page.keys
+        remaining = page.count - len(page.keys)
+        if remaining <= 0 or not page.keys:
+            start = ends.pop()
+            continue
+        last = page.keys[-1].key
+        start = last + b"\0"
+        if remaining > NARROW and (middle := reader.halve(last, ends[-1], remaining)):
+            ends.append(middle)
+
+
+class _Reader:
+    def __init__(self, etcd: EtcdApi, revision: int, or_newer: bool) -> None:
+        self._etcd = etcd
+        self._or_newer = or_newer
+        self._revision = revision
+        self._limit = FIRST_PAGE
+
+    def page(self, start: bytes, end: bytes) -> KeyPage:
+        """The number of keys on a page follows the size of the values, down and up."""
+        while True:
+            try:
+                page = self._range(start, end, self._limit)
+            except EtcdError as error:
+                too_large = error.grpc_code in (GrpcCode.EXHAUSTED, GrpcCode.DEADLINE)
+                if not too_large or self._limit == 1:
+                    raise
+                self._limit = max(1, self._limit // 8)
+                continue
+            if size := sum(len(found.key) + len(found.value) for found in page.keys):
+                fitting = max(1, PAGE_BYTES * len(page.keys) // size)
+                self._limit = min(fitting, 2 * self._limit, MAX_PAGE)
+            return page
+
+    def halve(self, last: bytes, end: bytes, count: int) -> bytes | None:
+        """An earlier end for the `count` keys between `last` and `end`, with at most half of them
+        before it. None if more than half of them start with `last`.
+
+        The more leading bits a key has to share with `last`, the fewer keys do. So a binary search
+        over the number of bits finds the place, however long and uneven the keys' prefixes are."""
+
+        @cache
+        def is_narrow(middle: bytes) -> bool:
+            if middle == OPEN or (end != OPEN and middle >= end):
+                return False
+            return self._range(last + b"\0", middle, 0).count <= count // 2
+
+        lengths = range(8 * len(last) + 1)
+        bits = bisect_left(lengths, True, key=lambda bits: is_narrow(_after_prefix(last, bits)))
+        return _after_prefix(last, bits) if bits in lengths else None
+
+    def _range(self, start: bytes, end: bytes, limit: int) -> KeyPage:
+        try:
+            return self._etcd.read_range(start, end, limit=limit, revision=self._revision)
+        except EtcdError as error:
+            if not self._or_newer or cause_of(error) is not Cause.COMPACTED:
+                raise
+        self._revision = self._etcd.count_keys().revision
+        return self._etcd.read_range(start, end, limit=limit, revision=self._revision)
+
+
+def _after_prefix(key: bytes, bits: int) -> bytes:
+    """The first key after all those that share this many leading bits with `key`."""
+    spare = 8 * len(key) - bits
+    number = ((int.from_bytes(key) >> spare) + 1) << spare
+    if number.bit_length() > 8 * len(key):
+        return OPEN
+    return number.to_bytes(len(key)).rstrip(b"\0")

@@ -1,0 +1,157 @@
+"""What a restore assumes about etcd's files, limits and sizes, checked against real etcd."""
+
+from __future__ import annotations
+
+import io
+import random
+import subprocess
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+import pytest
+
+from keel.entrypoints.compositionroot import compose
+from keel.errors import EtcdError, Refused
+from keel.mesh.etcdbackup import restorechecks, restorewrites
+from keel.mesh.etcdbackup.compare import Change
+from keel.mesh.etcdbackup.keyreader import NARROW, read_all
+from keel.mesh.etcdclient import GatewayClient
+from keel.paths import Paths
+from keel.ports.etcd import KeyValue, SnapshotContent
+from keel.ports.etcderrors import Cause, cause_of
+from netns import image
+from netns.etcd.cluster import Member, Network, until
+from netns.process import PATIENCE_SECONDS
+
+
+def program(layer: str, name: str) -> Path:
+    return next(found for root in image.roots(layer) if (found := root / "usr/bin" / name).exists())
+
+
+def start(network: Network, layer: str = "appliance") -> tuple[Member, GatewayClient]:
+    """A cluster of one."""
+    member = network.member("a")
+    member.program = program(layer, "etcd")
+    member.start("a")
+    until(lambda: network.client("a").count_keys())
+    return member, network.client("a")
+
+
+def etcdctl(member: Member, *words: str) -> None:
+    files = member.files
+    options = (f"--cacert={files.trust}", f"--cert={files.client}", f"--key={files.client}")
+    argv = (str(program("appliance", "etcdctl")), f"--endpoints=https://[{member.address}]:2379")
+    subprocess.run((*argv, *options, *words), check=True, timeout=PATIENCE_SECONDS)
+
+
+def opened(file: Path) -> AbstractContextManager[SnapshotContent]:
+    host = compose(verbose=False, stderr=io.StringIO(), paths=Paths(file.parent))
+    return host.open_snapshot(file, file)
+
+
+def write(etcd: GatewayClient, keys: Iterable[KeyValue]) -> restorechecks.Demand:
+    """Write the keys as a restore does."""
+    demand = restorechecks.Demand()
+    for batch in restorewrites.batches(Change(key.key, key, None) for key in keys):
+        demand.add(batch)
+        etcd.write_keys(batch.puts, batch.deletes)
+    return demand
+
+
+def history(etcd: GatewayClient) -> list[KeyValue]:
+    """Changes and deletions on both sides of a compaction. Returns the keys that remain."""
+    dice, held = random.Random(1), dict[bytes, KeyValue]()
+    etcd.grant_lease(7, 3600)
+    etcd.grant_lease(-8, 7200)
+    for turn in range(60):
+        names = sorted({b"\xff\0key %d" % dice.randrange(3000) for _ in range(100)})
+        dice.shuffle(names)
+        puts = [
+            KeyValue(key=name, value=dice.randbytes(size), lease=dice.choice((0, 0, 7, -8)))
+            for name in names[25:]
+            for size in [dice.choice((0, 9, 200, 5000))]
+        ]
+        etcd.write_keys(puts, names[:25])
+        held |= {put.key: put for put in puts}
+        for name in names[:25]:
+            held.pop(name, None)
+        if turn == 30:
+            etcd.compact(etcd.count_keys().revision)
+    large = [KeyValue(key=b"large %d" % n, value=dice.randbytes(1_400_000)) for n in range(4)]
+    write(etcd, large)
+    return sorted((*held.values(), *large), key=lambda found: found.key)
+
+
+@pytest.mark.parametrize("layer", ["appliance", "newer"])
+def test_keel_reads_from_etcds_files_what_etcd_serves(network: Network, layer: str) -> None:
+    member, etcd = start(network, layer)
+    file, database = member.scratch / "snapshot", member.scratch / "data/member/snap/db"
+    etcdctl(member, "snapshot", "save", str(file))
+    with opened(file) as keys:
+        assert list(keys) == []
+    held = history(etcd)
+    assert list(read_all(etcd, etcd.count_keys().revision)) == held
+    etcdctl(member, "snapshot", "save", str(file))
+    with opened(file) as keys:
+        assert (keys.verified, list(keys)) == (True, held)
+        assert (keys.lease_seconds(7), keys.lease_seconds(-8)) == (3600, 7200)
+    with pytest.raises(Refused, match="database of a running etcd"), opened(database):
+        pass
+    member.kill()
+    with opened(database) as keys:
+        assert (keys.verified, list(keys)) == (False, held)
+
+
+def test_a_range_with_many_keys_is_halved_and_read_whole(network: Network) -> None:
+    _, etcd = start(network)
+    names = sorted(b"/tenant/%d/%d" % (n % 3, n) for n in range(2 * NARROW))
+    write(etcd, (KeyValue(key=name) for name in names))
+    assert [found.key for found in read_all(etcd, etcd.count_keys().revision)] == names
+
+
+@pytest.mark.parametrize("layer", ["appliance", "newer"])
+def test_a_rehearsal_meets_the_limits_of_a_write_and_writes_nothing(
+    network: Network, layer: str
+) -> None:
+    _, etcd = start(network, layer)
+    before = etcd.count_keys()
+    etcd.rehearse_write([KeyValue(key=b"k", value=bytes(1_500_000), lease=7)], [b"other"])
+    for puts, cause in (
+        ([KeyValue(key=b"k", value=bytes(1_800_000))], Cause.TOO_LARGE),
+        ([KeyValue(key=b"k", value=bytes(5_000_000))], Cause.TOO_LARGE),
+        ([KeyValue(key=b"%d" % n) for n in range(129)], Cause.TOO_MANY_OPERATIONS),
+    ):
+        for send in (etcd.rehearse_write, etcd.write_keys):
+            with pytest.raises(EtcdError) as error:
+                send(puts, ())
+            assert cause_of(error.value) is cause
+    with pytest.raises(EtcdError) as error:
+        etcd.write_keys([KeyValue(key=b"k", lease=7)], ())
+    assert cause_of(error.value) is Cause.NO_LEASE
+    assert (etcd.count_keys(), etcd.quota()) == (before, 2 << 30)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "count"),
+    [
+        ((20,), 30_000),
+        ((1300,), 8000),
+        ((2000,), 8000),
+        ((4100,), 4000),
+        ((100_000,), 200),
+        ((1_000_000,), 20),
+        ((10, 10, 700, 3000, 9000, 60_000), 2000),
+    ],
+)
+def test_a_database_grows_by_no_more_than_the_estimate(
+    network: Network, sizes: tuple[int, ...], count: int
+) -> None:
+    member, etcd = start(network)
+    before, dice = etcd.status().db_size_bytes, random.Random(1)
+    keys = (KeyValue(key=b"%08d" % n, value=bytes(dice.choice(sizes))) for n in range(count))
+    estimate = write(etcd, keys).growth_bytes
+    etcdctl(member, "snapshot", "save", str(member.scratch / "snapshot"))  # commits the last writes
+    grown = etcd.status().db_size_bytes - before
+    print(f"grown by {grown}, estimated {estimate}")
+    assert estimate / 3 < grown < estimate

@@ -1,0 +1,222 @@
+"""Restores on a real cluster: the files that people bring, an election with real leases, a value
+that etcd rejects, a kill in the middle, and a quota without room. Every hint is typed.
+"""
+
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+from netns import etcdcluster, inside
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Report
+from netns.topology import names
+
+NAME = "etcd_restore"
+LINK = "5ms,0ms,0%"
+JOINED = True
+LONG = True
+
+EVERYONE = names(3)
+A, B, C = EVERYONE
+REFUSED = 3
+RESTORE = ("keel", "mesh", "etcd", "restore")
+SNAPSHOTS = "/var/lib/keel/snapshots"
+FILL = Path(inside.__file__).parent / "fill_keys.py"
+MANY = 10_000
+FOREIGN = """\
+cd /root
+etcd --data-dir=foreign --max-request-bytes=3000000 --listen-peer-urls=http://127.0.0.1:12380 \\
+    --listen-client-urls=http://127.0.0.1:12379 --advertise-client-urls=http://127.0.0.1:12379 \\
+    >foreign.log 2>&1 &
+trap "kill -9 $!" EXIT
+export ETCDCTL_ENDPOINTS=http://127.0.0.1:12379 ETCDCTL_COMMAND_TIMEOUT=60s
+until etcdctl put from foreign; do sleep 1; done
+etcdctl snapshot save plain.db
+gzip --keep plain.db
+head -c 10000 plain.db >truncated.db
+age-keygen -o age.key
+age --recipient "$(age-keygen -y age.key)" -o plain.db.age plain.db
+head -c 1800000 /dev/zero | tr '\\0' x | etcdctl put large
+etcdctl snapshot save large.db
+etcdctl del large
+etcdctl user add root:for-the-lab
+etcdctl user grant-role root root
+etcdctl auth enable
+etcdctl --user root:for-the-lab snapshot save users.db
+"""
+"""Makes files with an etcd that is not keel's, and kills that etcd."""
+KILL_IN_THE_MIDDLE = f"""\
+{etcdcluster.ENV}\
+keel mesh etcd restore "$1" &
+restore=$!
+etcdctl watch --rev="$2" many-0000500 -- kill -9 $restore >/dev/null 2>&1 &
+wait $restore
+kill $!
+"""
+ON_A_TERMINAL = """\
+import os, pty, subprocess, sys
+ours, theirs = pty.openpty()
+os.write(ours, sys.argv[1].encode() + b"\\n")
+sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
+"""
+
+
+def run(lab: Lab, report: Report) -> None:
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.wait_for_write(lab, A, "first", "by a", PATIENCE_SECONDS)
+    lab.exec(A, ["sh", "-euc", FOREIGN])
+    files(lab, report)
+    terminal(lab, report)
+    leases(lab, report)
+    killed(lab, report)
+    large_value(lab, report)
+    small_quota(lab, report)
+
+
+def files(lab: Lab, report: Report) -> None:
+    bare = "/root/foreign/member/snap/db"
+    refused(lab, report, "/root/truncated.db", "is truncated: it has 10000 of")
+    refused(lab, report, bare, "add --without-checksum")
+    refused(lab, report, "/root/plain.db.age", "add --key FILE")
+    for words in (
+        ("/root/plain.db.gz",),
+        (bare, "--without-checksum"),
+        ("/root/users.db",),
+        ("/root/plain.db.age", "--key", "/root/age.key"),
+    ):
+        etcdcluster.query(lab, A, "put", "from", "keel")
+        restore(lab, *words)
+        report.expect(etcdcluster.get(lab, C, "from") == "foreign", f"restored {' '.join(words)}")
+    left = lab.exec(A, ["ls", "-A", SNAPSHOTS]).stdout.split()
+    left = [name for name in left if not re.fullmatch(r"\d{8}T.*|.*\.json|restoring", name)]
+    report.expect(not left, f"nothing decrypted or unpacked is left: {left}")
+
+
+def terminal(lab: Lab, report: Report) -> None:
+    etcdcluster.query(lab, A, "put", "newer", "kept")
+    for answer, status, value in (("n", REFUSED, "kept"), ("y", 0, None)):
+        argv = ["python3", "-c", ON_A_TERMINAL, answer, *RESTORE, "/root/plain.db"]
+        done = lab.exec(A, argv, check=False)
+        asked = "delete newer: written since" in done.stderr and "Continue?" in done.stderr
+        result = (asked, done.returncode, etcdcluster.get(lab, B, "newer"))
+        report.expect(result == (True, status, value), f"asked on a terminal, answered {answer}")
+
+
+def leases(lab: Lab, report: Report) -> None:
+    """The leader of an election changes after the snapshot."""
+    dead = campaign(lab, "dead")
+    file = snapshot(lab)
+    lab.exec(A, ["systemctl", "kill", "--signal=KILL", "candidate-dead"])
+    living = campaign(lab, "living")
+    lab.wait(lambda: candidates(lab) == [living], PATIENCE_SECONDS, "the old lease to expire")
+    plan = lab.exec(A, [*RESTORE, file, "--dry-run"]).stdout.strip()
+    report.expect(plan.startswith("skip 2 leased keys"), f"the plan says: {plan}")
+    restore(lab, file)
+    report.expect(candidates(lab) == [living], "the living leader still leads, alone")
+    etcdcluster.query(lab, A, "lease", "revoke", f"{living:x}")
+    lab.exec(A, ["systemctl", "stop", "candidate-living"], check=False)
+    restore(lab, file, "--leased-keys")
+    granted = etcdcluster.query(lab, B, "lease", "timetolive", f"{dead:x}")["granted-ttl"]
+    report.expect((candidates(lab), granted) == ([dead], 20), "on request its 20 s lease is back")
+    lab.wait(lambda: not candidates(lab), PATIENCE_SECONDS, "the restored lease to expire")
+
+
+def campaign(lab: Lab, name: str) -> int:
+    """Start a program that queues for a lock with a lease of 20 s. Returns the lease."""
+    known = candidates(lab)
+    lab.put(A, "/root/candidate", f"{etcdcluster.ENV}exec etcdctl lock --ttl=20 leader")
+    lab.exec(A, ["systemd-run", f"--unit=candidate-{name}", "--collect", "sh", "/root/candidate"])
+    lab.wait(lambda: bool({*candidates(lab)} - {*known}), PATIENCE_SECONDS, f"the {name} one")
+    return ({*candidates(lab)} - {*known}).pop()
+
+
+def candidates(lab: Lab) -> list[int]:
+    found = etcdcluster.query(lab, B, "get", "leader/", "--prefix").get("kvs", [])
+    return [key["lease"] for key in found]
+
+
+def killed(lab: Lab, report: Report) -> None:
+    fill(lab, "many-", MANY, 10)
+    file = snapshot(lab)
+    etcdcluster.query(lab, A, "del", "many-", "--prefix")
+    revision = etcdcluster.query(lab, A, "put", "zz-newer", "kept")["header"]["revision"]
+    argv = ["sh", "-c", KILL_IN_THE_MIDDLE, "sh", file, str(revision + 1)]
+    said = lab.exec(A, argv).stderr
+    written = count(lab, "many-")
+    report.expect(0 < written < MANY, f"killed after {written} of {MANY} keys")
+    named = re.findall(r"before the restore is in (\S+)", said)
+    undo = restore(lab, file)["before"]
+    report.expect(count(lab, "many-") == MANY, "a second run completes the restore")
+    report.expect(named == [undo], f"both runs name {undo} to undo it")
+    restore(lab, undo)
+    as_before = (count(lab, "many-"), etcdcluster.get(lab, C, "zz-newer")) == (0, "kept")
+    report.expect(as_before, "that snapshot has the data from before the first run")
+
+
+def large_value(lab: Lab, report: Report) -> None:
+    said = refused(lab, report, "/root/large.db", "writing the key large takes")
+    (setting,) = re.findall(r"Environment=\S+", said)
+    for name in EVERYONE:
+        edit = ["systemctl", "edit", "--stdin", "etcd"]
+        lab.exec(name, edit, input=f"[Service]\n{setting}\n")
+        lab.exec(name, ["keel", "mesh", "etcd", "restart"])
+        etcdcluster.wait_for_voters(lab, EVERYONE)
+    restore(lab, "/root/large.db")
+    report.expect(etcdcluster.get(lab, C, "large") == "x" * 1_800_000, f"restored with {setting}")
+
+
+def small_quota(lab: Lab, report: Report) -> None:
+    """Only c has the small quota, and the restore runs on a."""
+    fill(lab, "bulk-", 350, 100_000)
+    file = snapshot(lab)
+    etcdcluster.query(lab, A, "del", "bulk-", "--prefix")
+    spec = lab.exec(C, ["cat", "/etc/keel/spec.yaml"]).stdout
+    set_quota(lab, spec, 64)
+    said = refused(lab, report, file, "on c, and the quota is 64 MB")
+    report.expect(not etcdcluster.etcdctl(lab, A, "alarm", "list").stdout, "no alarm is raised")
+    (advised,) = re.findall(r"etcd.quota_mb to (\d+)", said)
+    set_quota(lab, spec, int(advised))
+    restore(lab, file)
+    report.expect(count(lab, "bulk-") == 350, f"restored with a quota of {advised} MB")
+
+
+def set_quota(lab: Lab, spec: str, megabytes: int) -> None:
+    lab.put(C, "/etc/keel/spec.yaml", f"{spec}etcd:\n  quota_mb: {megabytes}\n", mode=0o640)
+
+    def applied() -> bool:
+        lab.exec(C, ["keel", "spec", "apply"], check=False)
+        script = "grep -z QUOTA /proc/$(systemctl show --value -p MainPID etcd)/environ"
+        return str(megabytes << 20) in lab.exec(C, ["sh", "-c", script], check=False).stdout
+
+    lab.wait(applied, PATIENCE_SECONDS, f"c's etcd to run with a quota of {megabytes} MB")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+
+
+def refused(lab: Lab, report: Report, file: str, cause: str) -> str:
+    """The dry run and the restore are both refused, and nothing is written. Returns the text."""
+    before = etcdcluster.query(lab, A, "get", "any")["header"]["revision"]
+    runs = [lab.exec(A, [*RESTORE, file, *option], check=False) for option in (["--dry-run"], [])]
+    unchanged = etcdcluster.query(lab, A, "get", "any")["header"]["revision"] == before
+    both = all(done.returncode == REFUSED and cause in done.stderr for done in runs)
+    report.expect(both and unchanged, " ".join(runs[-1].stderr.splitlines()[-2:]))
+    return runs[-1].stderr
+
+
+def restore(lab: Lab, *words: str) -> Any:
+    return json.loads(lab.exec(A, [*RESTORE, *words, "--json"]).stdout)
+
+
+def snapshot(lab: Lab) -> str:
+    argv = ["keel", "mesh", "etcd", "backup", "now", "--json"]
+    return str(json.loads(lab.exec(A, argv).stdout)["path"])
+
+
+def fill(lab: Lab, prefix: str, keys: int, size: int) -> None:
+    lab.exec(A, ["python3", "-", prefix, "0", str(keys), str(size)], input=FILL.read_text())
+
+
+def count(lab: Lab, prefix: str) -> int:
+    found = etcdcluster.query(lab, C, "get", prefix, "--prefix", "--keys-only", "--limit=1")
+    return int(found.get("count", 0))

@@ -1,0 +1,53 @@
+"""Writes a small bbolt database as etcd has it, with one leaf page for each bucket."""
+
+from keel.system import boltdb
+
+PAGE = 4096
+
+
+def varint(value: int) -> bytes:
+    value %= 1 << 64
+    return bytes([value]) if value < 0x80 else bytes([value & 0x7F | 0x80]) + varint(value >> 7)
+
+
+def message(fields: dict[int, int | bytes]) -> bytes:
+    return b"".join(
+        varint(number << 3) + varint(value)
+        if isinstance(value, int)
+        else varint(number << 3 | 2) + varint(len(value)) + value
+        for number, value in fields.items()
+    )
+
+
+def padded(raw: bytes) -> bytes:
+    return raw + b" " * (-len(raw) % PAGE)
+
+
+def leaf(entries: list[tuple[bytes, bytes]]) -> bytes:
+    table, content = bytearray(), bytearray()
+    for key, value in entries:
+        position = len(entries) * boltdb.LEAF_ENTRY.size - len(table) + len(content)
+        table += boltdb.LEAF_ENTRY.pack(0, position, len(key), len(value))
+        content += key + value
+    return boltdb.PAGE.pack(0, boltdb.LEAF, len(entries), 0) + table + content
+
+
+def database(
+    data: dict[bytes, bytes], leased: dict[bytes, int], leases: dict[int, int], rest: bytes = b""
+) -> bytes:
+    """The pages are: two headers, the root, the keys, the leases, and `rest`."""
+    records = [
+        (number.to_bytes(8) + b"_" + bytes(8), message({1: key, 5: value, 6: leased.get(key, 0)}))
+        for number, (key, value) in enumerate(data.items(), 1)
+    ]
+    granted = [
+        (id.to_bytes(8, signed=True), message({1: id, 2: ttl})) for id, ttl in leases.items()
+    ]
+    keys = padded(leaf(records))
+    first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
+    root = leaf([(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()])
+    body = padded(root) + keys + padded(leaf(sorted(granted))) + padded(rest)
+    pages = 2 + len(body) // PAGE
+    header = boltdb.HEADER.pack(boltdb.MAGIC, boltdb.VERSION, PAGE, 0, 2, 0, 0, pages, 1)
+    checksum = boltdb.CHECKSUM.pack(boltdb.checksum(header))
+    return 2 * padded(bytes(boltdb.PAGE.size) + header + checksum) + body
