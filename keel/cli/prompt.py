@@ -46,8 +46,8 @@ def read_passphrase(source: str | None, *, twice: bool) -> Secret:
             if encoding_of(entered) != "utf-8":  # in UTF-16, a line does not end at the byte 10
                 entered += file.read(MAX_FILE_BYTES - len(entered))
     if not _decode(entered).strip("\r\n"):
-        where = "no passphrase was typed" if source is None else "the first line has no passphrase"
-        raise UsageError(where if source in (None, "-") else f"{source}: {where}")
+        where = "" if source is None else f" in the first line of {_describe(source)}"
+        raise UsageError(f"there is no passphrase{where}")
     return Secret(entered)
 
 
@@ -63,8 +63,11 @@ def _open(source: str | None, what: str, option: str) -> Iterator[BinaryIO]:
             with Path(source).open("rb") as file:
                 yield file
     except OSError as error:
-        name = "standard input" if source in (None, "-") else source
-        raise UsageError(f"{name}: {error.strerror}") from error
+        raise UsageError(f"{_describe(source)}: {error.strerror}") from error
+
+
+def _describe(source: str | None) -> str:
+    return "standard input" if source is None or source == "-" else source
 
 
 def _decode(raw: bytes) -> str:

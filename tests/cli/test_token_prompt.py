@@ -44,7 +44,7 @@ class Terminal:
 def terminal():
     operator, program = pty.openpty()
     with (
-        open(program, encoding="utf-8", closefd=False) as stdin,
+        open(program, encoding="utf-8", errors="replace", closefd=False) as stdin,
         open(program, "w", encoding="utf-8") as stderr,
         streams(stdin, stderr),
     ):
