@@ -15,6 +15,8 @@ from typing import BinaryIO
 
 from msgspec import Struct
 
+from keel.mesh.etcdbackup import protobuf
+
 CHECKED_BYTES = 4 << 20
 """Far more than etcd writes between two syncs, and a second's work for Python."""
 MAX_RECORD_BYTES = 32 << 20  # etcd takes requests of 1.5 MB, and advises against more than 10 MB
@@ -131,13 +133,15 @@ def _apply(log: RaftLog, record: _Record) -> None:
             # a new leader may overwrite the entries from this index on
             log.changes = {at: change for at, change in log.changes.items() if at < index}
             if ints.get(1, 0) == _CONF_CHANGE:
-                conf = dict(_fields(blobs.get(4, b"")))
+                conf = dict(protobuf.fields(blobs.get(4, b"")))
                 log.changes[index] = (int(conf.get(2, 0)), int(conf.get(3, 0)))
             _end_at(log, Position(ints.get(2, 0), index))
         case _Kind.SNAPSHOT:  # 1 index, 2 term, 3 conf state (1 voters)
             at = Position(ints.get(2, 0), ints.get(1, 0))
             if 3 in blobs:
-                log.voters = frozenset(int(id) for number, id in _fields(blobs[3]) if number == 1)
+                log.voters = frozenset(
+                    int(id) for number, id in protobuf.fields(blobs[3]) if number == 1
+                )
                 log.changes = {i: change for i, change in log.changes.items() if i > at.index}
             if at.index > log.last.index:  # it came from the leader
                 _end_at(log, at)
@@ -183,41 +187,14 @@ def _records(file: BinaryIO) -> Iterator[_Record]:
             raise ValueError(f"a record of {length} bytes")
         file.seek(begin)
         try:
-            outer = dict(_fields(file.read(length)))
+            outer = dict(protobuf.fields(file.read(length)))
             data = outer.get(3, b"")
             if not isinstance(data, bytes):
                 return
-            fields = tuple(_fields(data))
+            fields = tuple(protobuf.fields(data))
         except ValueError:
             return
         yield _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, end)
-
-
-def _fields(raw: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """Decode a protobuf message. etcd writes only varints and bytes here."""
-    at = 0
-    while at < len(raw):
-        tag, at = _read_varint(raw, at)
-        value, at = _read_varint(raw, at)
-        if tag & 7 == 0:
-            yield tag >> 3, value
-        elif tag & 7 == 2 and at + value <= len(raw):
-            yield tag >> 3, raw[at : at + value]
-            at += value
-        else:
-            raise ValueError("no field of etcd's log")
-
-
-def _read_varint(raw: bytes, at: int) -> tuple[int, int]:
-    value = shift = 0
-    while at < len(raw) and shift < 64:
-        byte = raw[at]
-        at += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return value, at
-        shift += 7
-    raise ValueError("a number without an end")
 
 
 def _number(field: int, value: int) -> bytes:
