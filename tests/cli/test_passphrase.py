@@ -205,3 +205,8 @@ def test_an_export_that_was_copied_as_text_is_not_blamed_on_the_passphrase(world
 def test_a_missing_directory_is_refused_before_the_passphrase_is_asked_for(world):
     status, error = run(world, "signer", "export", home(world) / "nowhere" / "export")
     assert (status, "there is no directory" in error) == (3, True)
+
+
+def test_a_missing_export_is_refused_before_the_passphrase_is_asked_for(world):
+    status, error = run(world, "credentials", "tool", "--bundle", home(world) / "nowhere")
+    assert (status, "is not there" in error) == (3, True)

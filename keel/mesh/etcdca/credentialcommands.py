@@ -225,10 +225,11 @@ def issue_offline(
     """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase.
     This works on any machine, without the mesh. Returns leaf, root and the export's time."""
     store.refuse_existing(host, to, NEW_DIRECTORY)
+    encrypted = signerexport.read_export(source)  # a wrong file is refused before the prompt
     host.begin((True, "write", str(to), "certificate for a week, key and roots"))
     if host.machine.is_root():  # only root can read what this machine knows of the time
         clockcheck.refuse_wrong_clock(host)
-    export = signerexport.decrypt(host, source, ask())
+    export = signerexport.decrypt(encrypted, ask())
     root, trusted = _choose_root(host, source, export)
     key, now = files.new_key(host, certs.algorithm_of(root.certificate)), host.clock.now()
     address = address_of(export.mesh, export.signer)

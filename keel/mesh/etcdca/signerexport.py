@@ -46,7 +46,9 @@ class Exported(Struct, frozen=True, kw_only=True):
     root: Fingerprint
 
 
-class _Encrypted(Struct, frozen=True, kw_only=True):
+class Encrypted(Struct, frozen=True, kw_only=True):
+    """An export that was read, and is not decrypted yet."""
+
     file: Path
     mesh: MeshId
     sealed: bytes
@@ -90,11 +92,11 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     """Become the signer, from an export or (without `ask`) from a copy of the old signer's
     /var/lib/keel/etcd. Returns the old signer's name."""
     gone = _require_signer_gone(host, node)
-    encrypted = _read_export(source) if ask else None  # a wrong file is refused before the prompt
+    encrypted = read_export(source) if ask else None  # a wrong file is refused before the prompt
     instead = f"with the same root, instead of {gone}; nothing restarts"
     host.begin((True, "sign", "this node", instead))
     if ask and encrypted:
-        state = _open(encrypted, ask())
+        state = decrypt(encrypted, ask())
         _require_signer_gone(host, store.require(host))  # the prompt may have stood for hours
     else:
         state = signerstate.collect(host, node, source)
@@ -200,12 +202,7 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     )
 
 
-def decrypt(_host: Host, file: Path, entered: Secret) -> signerstate.SignerState:
-    """Open an export with the passphrase as it was entered."""
-    return _open(_read_export(file), entered)
-
-
-def _read_export(file: Path) -> _Encrypted:
+def read_export(file: Path) -> Encrypted:
     try:
         raw = read_file(file, max_bytes=signerstate.MAX_BYTES)
     except UnreadableFile as error:
@@ -223,10 +220,10 @@ def _read_export(file: Path) -> _Encrypted:
                 "copy the original export again, for example with scp",
             ) from error
         raise _no_export(f"{file} is no export of a signer") from error
-    return _Encrypted(file=file, mesh=mesh, sealed=sealed)
+    return Encrypted(file=file, mesh=mesh, sealed=sealed)
 
 
-def _open(export: _Encrypted, entered: Secret) -> signerstate.SignerState:
+def decrypt(export: Encrypted, entered: Secret) -> signerstate.SignerState:
     for words in passphrase.candidates(entered):
         with suppress(BadSignature, BadValue):
             private = _derive_key(export.mesh, words).private
