@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from netns import build, etcdcluster, mesh, sources
-from netns.benches import alone, bare, bootstrap, cuts, reboot, rotation, weight, writes
+from netns.benches import alone, bare, bootstrap, cuts, keys, reboot, rotation, weight, writes
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
 from netns.cli import EXPECTED
@@ -43,6 +43,7 @@ class Part(StrEnum):
     REJOIN = "rejoin"
     ROTATION = "rotation"
     REBOOT = "reboot"
+    KEYS = "keys"
 
 
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
@@ -94,6 +95,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             found += weighed()
         if Part.REBOOT in asked.parts:
             found.append(rebooted(asked))
+        if Part.KEYS in asked.parts:
+            found += many_keys(asked)
         if set(asked.parts) & set(PAIRED):
             found += paired(asked)
     except EXPECTED as error:
@@ -184,6 +187,14 @@ def rebooted(asked: Wanted) -> Row:
             lab.set_link(name, STANDARD)
         describe(lab)
         return reboot.measure(lab, THREE, asked.rounds, out)
+
+
+def many_keys(asked: Wanted) -> list[Row]:
+    """Time `compare` and a restore's dry run on a fast link, which hides none of their cost."""
+    with Lab(f"{_instance()}-keys") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        return keys.measure(lab, THREE, asked.rounds)
 
 
 def make_ready(side: Side) -> None:
