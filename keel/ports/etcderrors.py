@@ -40,6 +40,10 @@ class Cause(StrEnum):
     OTHER = "other"  # a change may commit all the same: list before trying again
 
 
+DISABLE_USERS = '`eval "$(keel mesh etcd env)"; etcdctl --user root auth disable`'
+"""The hint when etcd's users are enabled. Without that environment, etcdctl cannot connect."""
+
+
 class Alarm(StrEnum):
     """Each member's status lists the alarms of all members."""
 

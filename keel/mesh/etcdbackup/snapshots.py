@@ -20,7 +20,7 @@ from keel.mesh.etcdconf import localstatus
 from keel.mesh.node import store
 from keel.ports import Deadline, Host
 from keel.ports.etcd import EtcdStatus
-from keel.ports.etcderrors import Alarm, Cause, cause_of
+from keel.ports.etcderrors import DISABLE_USERS, Alarm, Cause, cause_of
 from keel.recordtypes import StateRecord
 from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId
@@ -142,8 +142,7 @@ def etcd_status(host: Host) -> EtcdStatus:
         raise Refused(
             "snapshot-etcd-auth",
             "etcd's users are enabled, and it refuses keel: no snapshot can be taken",
-            "`etcdctl --user root auth disable`; or take one by hand, with `etcdctl --user root"
-            " snapshot save FILE`",
+            f"{DISABLE_USERS}; or take one by hand, with `etcdctl --user root snapshot save FILE`",
         ) from error
 
 

@@ -33,6 +33,7 @@ from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host, attempts, etcdids
 from keel.ports.etcd import DataState, EtcdMember
+from keel.ports.etcderrors import DISABLE_USERS
 from keel.recordtypes import replace
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unitnames import ETCD_UNIT
@@ -74,7 +75,7 @@ def check_removal(
         raise Refused(
             "removal-etcd-auth",
             f"etcd's users are enabled, and it refuses keel: {subject.display} cannot be taken out",
-            "`etcdctl --user root auth disable`, then the same command again; nothing has changed",
+            f"{DISABLE_USERS}, then the same command again; nothing has changed",
         )
     quorumpolicy.refuse(impact, members, subject.address, override, command=command)
     if means is Means.BLOCK and impact is QuorumImpact.OPEN:

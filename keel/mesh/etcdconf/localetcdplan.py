@@ -13,6 +13,7 @@ from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, is_behind, matches, state_older
 from keel.outcome import Plan, Step, Waiting
 from keel.ports.etcd import DataState, EtcdStatus, StrayMember
+from keel.ports.etcderrors import DISABLE_USERS
 from keel.ports.etcdids import DataIdentity
 from keel.recordtypes import replace
 from keel.unitnames import ETCD_UNIT
@@ -39,7 +40,7 @@ UNCONFIRMED = "it is not confirmed yet"
 BARRED = Waiting(
     what="the etcd cluster",
     waiting_for="the operator",
-    why="etcd's users are enabled, and it refuses keel: `etcdctl --user root auth disable`",
+    why=f"etcd's users are enabled, and it refuses keel: {DISABLE_USERS}",
 )
 
 MASKED = Waiting(

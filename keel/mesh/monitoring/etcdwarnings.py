@@ -34,6 +34,8 @@ LOCAL_CAUSES = frozenset({"etcd-down", "etcd-starting", "etcd-unguarded", "etcd-
 """The warnings that explain why the local etcd does not serve."""
 HIDING_CAUSES = frozenset({"member-blocked", "clock-off", "etcd-unknown-here"})
 """These hide a voter from this node alone: it may well be serving."""
+NEED_A_ROOT = frozenset({"etcd-down", "etcd-no-quorum", "etcd-voter-silent"})
+"""An expired root causes these warnings, and only a new root clears them."""
 PROGRAM_SOON = timedelta(days=30)
 """Time enough to carry a new certificate to the machine where it is used."""
 ROOT_SOON = timedelta(days=730)
@@ -65,6 +67,9 @@ def add_to(
 
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
     causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(etcd)]
+    if (root_expiry := _root_expiry(etcd)) and root_expiry <= now:
+        remedy = _replace_root(etcd, now)
+        causes = [replace(w, remedy=remedy) if w.code in NEED_A_ROOT else w for w in causes]
     yield from causes
     if not causes and not (etcd.in_cluster and etcd.silent_voters):  # else those explain the waits
         failed = {failure.text for failure in etcd.failures}
@@ -252,31 +257,53 @@ def _waiting(wait: Waiting) -> Warning:
 
 def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
     for kind, certificate in etcd.certificates:
+        expiry = certificate.not_valid_after_utc
         if kind == etcdstatus.ROOT:
-            yield from _root(certificate, now)
-        elif certificate.not_valid_after_utc - now < CERTIFICATE_SOON:
-            ends = codec.format_time(certificate.not_valid_after_utc)
-            remedy = UNRENEWED if etcd.lost_signer else ""
+            yield from _root(certificate, etcd, now)
+        elif expiry - now < CERTIFICATE_SOON:
+            ends = codec.format_time(expiry)
+            remedy = UNRENEWED if etcd.lost_signer else _unless_renewable(expiry, etcd, now)
             yield warn("certificate-ends", subject=kind, detail=ends, remedy=remedy)
     for program in etcd.programs:
         if program.not_after - now < PROGRAM_SOON:
             code = "certificate-ends" if program.owner else "credential-ends"
-            yield warn(code, subject=program.name, detail=codec.format_time(program.not_after))
+            ends = codec.format_time(program.not_after)
+            remedy = _unless_renewable(program.not_after, etcd, now)
+            yield warn(code, subject=program.name, detail=ends, remedy=remedy)
 
 
-def _root(root: x509.Certificate, now: datetime) -> Iterator[Warning]:
+def _root_expiry(etcd: EtcdReport) -> datetime | None:
+    """When the last of the trusted roots expires."""
+    roots = (certificate for kind, certificate in etcd.certificates if kind == etcdstatus.ROOT)
+    return max((root.not_valid_after_utc for root in roots), default=None)
+
+
+def _unless_renewable(expiry: datetime, etcd: EtcdReport, now: datetime) -> str:
+    """No certificate outlives its root, so a renewal cannot extend one that expires with it."""
+    root_expiry = _root_expiry(etcd)
+    return _replace_root(etcd, now) if root_expiry and expiry >= root_expiry else ""
+
+
+def _replace_root(etcd: EtcdReport, now: datetime) -> str:
+    """The remedy for a root that expires soon, or has expired."""
+    if (expiry := _root_expiry(etcd)) and expiry > now:
+        return warn("root-ends").remedy
+    return warn("root-not-valid", subject=etcd.signer or "NODE").remedy
+
+
+def _root(root: x509.Certificate, etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
     """Nothing renews a root, so one that was made under a wrong clock stays wrong."""
     start, end = root.not_valid_before_utc, root.not_valid_after_utc
+    replace_now = warn("root-not-valid", subject=etcd.signer or "NODE").remedy
     if start > now:
         remedy = (
-            "first `keel mesh doctor`: if this node's clock is behind, set it right; if it is"
-            " right, the root was made by one that ran ahead, and `keel mesh etcd replace-ca-now`"
-            " on the signer makes another one"
+            "first `keel mesh doctor`: if this node's clock is behind, correct it; otherwise the"
+            f" root was made while a clock was ahead, and {replace_now}"
         )
         detail = f"begins {codec.format_time(start)} only"
         yield warn("root-not-valid", detail=detail, remedy=remedy)
     elif end <= now:
-        yield warn("root-not-valid", detail=f"ended {codec.format_time(end)}")
+        yield warn("root-not-valid", detail=f"ended {codec.format_time(end)}", remedy=replace_now)
     elif end - now < ROOT_SOON:
         yield warn("root-ends", detail=codec.format_time(end))
 

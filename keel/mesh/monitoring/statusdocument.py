@@ -13,6 +13,7 @@ from keel.mesh.monitoring.etcdstatus import ROOT, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warningcatalog import Warning, warn
+from keel.mesh.node import units
 from keel.mesh.node.pendingchange import PendingChange
 from keel.ports import CHANNEL_PORT, etcdids
 from keel.recordtypes import fields_of, replace
@@ -181,7 +182,8 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
     for key, time in mesh.tend_silent_since.items():
         warnings.append(warn("tend-silent", subject=name(key), detail=codec.time_text(time)))
     for unit, why in mesh.units.wrong.items():
-        warnings.append(warn("unit-idle", subject=unit, detail=why))
+        unmask = units.unmask_hint(unit, mesh.units.states[unit]) if why == units.MASKED else ""
+        warnings.append(warn("unit-idle", subject=unit, detail=why, remedy=unmask))
     return [*warnings, *mesh.local_warnings]
 
 

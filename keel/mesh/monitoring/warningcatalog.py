@@ -10,7 +10,7 @@ from msgspec import Struct
 from keel.mesh.etcdstate import Failure
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
-from keel.ports.etcderrors import Alarm
+from keel.ports.etcderrors import DISABLE_USERS, Alarm
 from keel.spec.model import MIN_MTU
 
 
@@ -165,7 +165,7 @@ KINDS: Mapping[str, Kind] = {
     "etcd-auth": _critical(
         "etcd's users are enabled, and it refuses keel: whether it serves cannot be seen,"
         " nobody is brought in or taken out, and no snapshot is taken",
-        "`etcdctl --user root auth disable`; docs/trouble.md says what keeps others out",
+        f"{DISABLE_USERS}; docs/trouble.md says what keeps others out",
     ),
     "etcd-full": _critical(
         "etcd's database on {subject} has reached its quota: the cluster takes no more writes",
@@ -200,7 +200,8 @@ KINDS: Mapping[str, Kind] = {
     ),
     "etcd-stranger": _warning(
         "etcd lists {subject}, and no member of the mesh knows it: member {detail}",
-        "keel added no such member; if nobody needs it, `etcdctl member remove {detail}`",
+        "keel added no such member; if nobody needs it,"
+        ' `eval "$(keel mesh etcd env)"; etcdctl member remove {detail}`',
     ),
     "etcd-unknown-here": _warning(
         "etcd lists {subject}, which this node does not know: member {detail} may be new",
@@ -248,7 +249,8 @@ KINDS: Mapping[str, Kind] = {
     "credential-command": _warning("{detail}", "the timer runs it again every five minutes"),
     "root-not-valid": _critical(
         "etcd's root is not valid: it {detail}",
-        "`keel mesh etcd replace-ca-now` on the signer makes another one",
+        "`keel mesh etcd replace-ca-now --confirm {subject}` on the signer, {subject},"
+        " makes a new root; programs on other machines then need new certificates",
     ),
     "root-ends": _warning(
         "etcd's root ends {detail}, and every certificate under it",
@@ -265,7 +267,8 @@ KINDS: Mapping[str, Kind] = {
     ),
     "tend-silent": _critical(
         "nothing tends etcd on {subject} since {detail}",
-        "on {subject}: `systemctl status keel-mesh-etcd.timer`, then `keel mesh etcd tend`",
+        "on {subject}: `keel spec apply` starts keel's timers, and `keel mesh etcd tend` runs a"
+        " pass now",
     ),
     "crl-old": _warning(
         "the CRL should have been replaced by {detail}",

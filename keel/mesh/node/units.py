@@ -6,9 +6,11 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel import unitnames
-from keel.errors import ProcFailed
+from keel.errors import ProcFailed, Refused
 from keel.mesh.node import lastpass
 from keel.ports import CHANNEL_PORT, Host, UnitState
+
+MASKED = "is masked"
 
 
 def install_channel_address(host: Host, address: IPv6Address) -> None:
@@ -39,6 +41,7 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
 
     listens: bool
     wrong: Mapping[str, str]
+    states: Mapping[str, UnitState]
     etcd: UnitState
 
 
@@ -50,17 +53,34 @@ def inspect_units(host: Host) -> OwnUnits:
     return OwnUnits(
         listens=states[unitnames.CHANNEL_SOCKET].active == "active",
         wrong={unit: why for unit, why in faults.items() if why},
+        states=states,
         etcd=etcd,
     )
 
 
 def _fault(unit: str, state: UnitState) -> str:
     """keel-mesh.service need not be active: every sync does its work."""
+    if state.enabled.startswith("masked"):
+        return MASKED
     if state.active == "failed" and unit != unitnames.CHANNEL_SOCKET:
         return "failed"
     if unit in unitnames.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled: no boot starts it"
     return "does not run" if unit in unitnames.TIMERS and state.active == "inactive" else ""
+
+
+def unmask_hint(unit: str, state: UnitState) -> str:
+    """keel never removes an operator's mask."""
+    option = " --runtime" if state.enabled == "masked-runtime" else ""
+    return f"`systemctl unmask{option} {unit}`, then `keel spec apply`"
+
+
+def refuse_masked(host: Host) -> None:
+    """systemd cannot enable or start a masked unit."""
+    names = unitnames.ENABLED_UNITS
+    for unit, state in zip(names, host.units.states(*names), strict=True):
+        if _fault(unit, state) == MASKED:
+            raise Refused("unit-masked", f"{unit} {MASKED}", unmask_hint(unit, state))
 
 
 def listens(host: Host) -> bool:

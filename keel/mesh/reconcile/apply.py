@@ -94,6 +94,7 @@ def apply(host: Host) -> Done[Applied]:
     if node is None:
         return Done(value=Applied())
     refuse_interface(host, spec)
+    units.refuse_masked(host)
     host.begin(_plan(host, spec, node))
     network = _change_network(host, spec)
     if isinstance(network, Incomplete):
