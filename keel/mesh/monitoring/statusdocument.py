@@ -33,6 +33,10 @@ _UNBLOCK = (
     " {name}` on more than half of the members removes it for all; `keel mesh trust add --root"
     " {name}` lets it in again"
 )
+COPIED_KEY = (
+    "restore this node's own /var/lib/keel/mesh/wireguard.key, then `keel mesh up`. If that key is"
+    " lost: `keel mesh remove {name}` on another member, `keel mesh leave` here, then join again"
+)
 Document = dict[str, object]
 
 
@@ -162,7 +166,13 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
     """Faults of this node's network come first: they make every other member look silent."""
     warnings, name = _interface(spec, mesh), mesh.node.name_of
     remedy = ""
-    if warnings:
+    if owner := mesh.node.wireguard_key_owner:
+        remedy = COPIED_KEY.format(name=mesh.node.name)
+        detail = f"this node has the key of {owner.display}, so it connects to no member"
+        warnings.append(
+            warn("wireguard-key-twice", subject=mesh.node.name, detail=detail, remedy=remedy)
+        )
+    elif warnings:
         remedy = "mend this node's own WireGuard interface first: `keel mesh up`; then look again"
     elif mesh.cut_off:
         remedy = (

@@ -35,6 +35,8 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     is_behind = host.files.exists(host.paths.catching_up)
     if me is None or (is_behind and not clonewatch.has_foreign_record(signed, node)):
         return None
+    if node.wireguard_key_owner is not None:
+        return None  # the other members would drop this node's peer for good
     wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
     body = SelfRecord(
         mesh=node.mesh,

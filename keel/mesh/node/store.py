@@ -73,6 +73,13 @@ class Node(Struct, frozen=True, kw_only=True):
         return self.view.by_key(self.key)
 
     @property
+    def wireguard_key_owner(self) -> Member | None:
+        """The other member that the WireGuard key on this disk belongs to, if it was copied."""
+        key = self.identity.wireguard.public
+        owner = next((member for member in self.view.members if member.wireguard == key), None)
+        return owner if owner is not None and owner.key != self.key else None
+
+    @property
     def published_age(self) -> int:
         """The disk age in this node's newest self record."""
         return self.me.lived if self.me else 0

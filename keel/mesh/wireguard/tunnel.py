@@ -114,6 +114,8 @@ def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None
 
 def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tuple[WgPeer, ...]:
     """Members, joiners and invites. Where a key or an address comes twice, the first has it."""
+    if node.wireguard_key_owner is not None:
+        return ()  # every handshake would take a tunnel away from the key's owner
     keepalive = spec.network.wireguard.keepalive
     candidates = [
         WgPeer(
