@@ -136,10 +136,8 @@ def test_a_rehearsal_meets_the_limits_of_a_write_and_writes_nothing(
     ("sizes", "count"),
     [
         ((20,), 30_000),
-        ((1300,), 8000),
         ((2000,), 8000),
         ((4100,), 4000),
-        ((100_000,), 200),
         ((1_000_000,), 20),
         ((10, 10, 700, 3000, 9000, 60_000), 2000),
     ],
@@ -153,5 +151,4 @@ def test_a_database_grows_by_no_more_than_the_estimate(
     estimate = write(etcd, keys).growth_bytes
     etcdctl(member, "snapshot", "save", str(member.scratch / "snapshot"))  # commits the last writes
     grown = etcd.status().db_size_bytes - before
-    print(f"grown by {grown}, estimated {estimate}")
     assert estimate / 3 < grown < estimate

@@ -103,6 +103,24 @@ def test_keys_are_read_a_page_at_a_time(gateway):
     assert request == asks | {"limit": "2", "revision": "5"}
 
 
+def test_a_single_key_may_be_larger_than_a_page(gateway):
+    answer = b'{"kvs":[{"key":"YQ==", "value":"%s"}], "count":"9"}' % (b"AAAA" * (2 << 20))
+    gateway.says(answer)
+    page = gateway.client.read_range(b"a", b"b", limit=1, revision=5)
+    assert (len(page.keys[0].value), page.count) == (6 << 20, 9)
+    assert asked(gateway)[2]["range_end"] == "Yg=="
+    gateway.says(answer)
+    with pytest.raises(EtcdError, match="too many bytes"):
+        gateway.client.read_range(b"a", b"b", limit=2, revision=5)
+
+
+@pytest.mark.parametrize(("value", "quota"), [(b"2.68435456e+08", 256 << 20), (b"-1", None)])
+def test_the_quota_is_read_from_the_metrics(gateway, value, quota):
+    name = b"etcd_server_quota_backend_bytes"
+    gateway.says(b"# TYPE %s gauge\n%s %s\n" % (name, name, value))
+    assert gateway.client.quota() == quota
+
+
 def test_keys_are_written_at_once_and_all_of_them(gateway):
     gateway.says(b'{"succeeded":true, "responses":[{"response_put":{}}, {}]}')
     gateway.says(b'{"succeeded":true}')  # it ignores what it does not know

@@ -75,11 +75,12 @@ def test_errors_name_the_encrypted_copy_and_leave_nothing_decrypted(world, broug
     assert strangers(world) == []
 
 
-def test_what_a_killed_restore_decrypted_is_removed_by_the_next_snapshot(world):
+@pytest.mark.parametrize("command", ["backup now", "restore {} --dry-run"])
+def test_what_a_killed_restore_decrypted_is_removed_by_the_next_command(world, brought, command):
     folder = world.host("a").paths.opened_snapshot
     folder.mkdir(parents=True)
     (folder / "snapshot.db").write_bytes(b"secret")
-    snapshot(world)
+    assert typed(world, "a", f"mesh etcd {command.format(brought[0])}")[0] == 0
     assert strangers(world) == []
 
 

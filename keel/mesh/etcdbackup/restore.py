@@ -182,6 +182,9 @@ def _decrypted(host: Host, request: Request) -> Iterator[Path]:
     """The file itself, or a temporary decrypted copy. If this process is killed, the next restore
     or snapshot removes that copy."""
     file, directory = request.file, host.paths.opened_snapshot
+    if host.files.exists(directory):  # the lock: a snapshot that is being taken removes it too
+        with snapshots.locked(host, "removing a decrypted snapshot", snapshots.SAVE_SECONDS):
+            host.files.remove(directory)
     if not _is_encrypted(host, file):
         yield file
         return
@@ -192,7 +195,6 @@ def _decrypted(host: Host, request: Request) -> Iterator[Path]:
             "add --key FILE, with the private key that belongs to backup.recipient",
         )
     with snapshots.locked(host, "decrypting a snapshot of etcd", snapshots.SAVE_SECONDS):
-        host.files.remove(directory)
         try:
             host.files.make_dir(directory)
             needed = host.snapshots.size(file.resolve()) + retention.ETCD_BYTES
