@@ -21,7 +21,7 @@ def environment(offset: str) -> dict[str, str]:
     }
 
 
-BUILT = "sed -i 's/^BUILT = .*/BUILT = \"2026-01-01T00:00:00+00:00\"/' $1"
+BUILT = "sed -i 's/^BUILT = .*/BUILT = \"2010-01-01T00:00:00+00:00\"/' $1"
 PACKAGE = "/usr/lib/python3/dist-packages/keel/__init__.py"
 
 

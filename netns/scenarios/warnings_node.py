@@ -1,0 +1,128 @@
+"""The critical warnings about one node's own interface, units and files. Each step causes the
+fault, finds the warning in status, types the commands of the hint, and sees the warning clear."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from netns import hints, mesh
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Report
+from netns.topology import Mode, names
+
+NAME = "warnings_node"
+LINK = "5ms,0ms,0%"
+MODE = Mode.CLOUD
+MEMBERS = 2
+JOINED = True
+LONG = True
+
+A, B = EVERYONE = names(2)
+SPEC = "/etc/keel/spec.yaml"
+OTHER_SERVER = ["python3", "-m", "http.server", "--bind", "::", "--directory", "/mnt", "4780"]
+"""Another program that uses the channel's TCP port."""
+
+
+def run(lab: Lab, report: Report) -> None:
+    hints.run_steps(
+        lab,
+        report,
+        interface_deleted,
+        interface_set_down,
+        channel_port_taken,
+        timer_stopped,
+        unit_disabled,
+        unit_masked,
+        spec_mistyped,
+        directory_opened,
+    )
+    mesh.wait_until_whole(lab, EVERYONE)
+
+
+@contextlib.contextmanager
+def without_sync(lab: Lab) -> Iterator[None]:
+    """Stop b's sync, which would fix the fault before the hint is typed."""
+    lab.exec(B, ["systemctl", "stop", "keel-mesh-sync.timer"])
+    lab.exec(B, ["systemctl", "start", "keel-mesh-sync.service"])  # waits for a running pass
+    yield
+    lab.exec(B, ["systemctl", "start", "keel-mesh-sync.timer"])
+    mesh.wait_until_whole(lab, EVERYONE)
+
+
+def interface_deleted(lab: Lab, report: Report) -> None:
+    with without_sync(lab):
+        lab.exec(B, ["ip", "link", "delete", "keel0"])
+        warning = hints.expect_raised(lab, report, B, "interface-missing")
+        warning.type("keel mesh up")
+        warning.expect_cleared()
+
+
+def interface_set_down(lab: Lab, report: Report) -> None:
+    with without_sync(lab):
+        lab.exec(B, ["ip", "link", "set", "keel0", "down"])
+        warning = hints.expect_raised(lab, report, B, "interface-changed")
+        warning.type("keel mesh up")
+        warning.expect_cleared()
+
+
+def channel_port_taken(lab: Lab, report: Report) -> None:
+    with without_sync(lab):
+        lab.exec(B, ["systemctl", "stop", "keel-channel.socket", "keel-channel.service"])
+        lab.exec(B, ["systemd-run", "--quiet", "--collect", "--unit=other", *OTHER_SERVER])
+        lab.wait(
+            lambda: ":4780 " in lab.exec(B, ["ss", "-Hltn"]).stdout,
+            PATIENCE_SECONDS,
+            "the other program to listen",
+        )
+        lab.exec(B, ["systemctl", "start", "keel-channel.socket"], check=False)
+        warning = hints.expect_raised(lab, report, B, "channel-down")
+        report.expect("python3" in warning.type("ss "), "the hint names the other program")
+        lab.exec(B, ["systemctl", "stop", "other"])
+        warning.type("keel mesh sync")
+        warning.expect_cleared()
+
+
+def timer_stopped(lab: Lab, report: Report) -> None:
+    lab.exec(B, ["systemctl", "stop", "keel-mesh-sync.timer"])
+    warning = hints.expect_raised(lab, report, B, "unit-idle")
+    warning.type("keel spec apply")
+    warning.expect_cleared()
+
+
+def unit_disabled(lab: Lab, report: Report) -> None:
+    lab.exec(B, ["systemctl", "disable", "keel-mesh.service"])
+    warning = hints.expect_raised(lab, report, B, "unit-idle")
+    warning.type("keel spec apply")
+    warning.expect_cleared()
+
+
+def unit_masked(lab: Lab, report: Report) -> None:
+    lab.exec(B, ["systemctl", "mask", "--now", "keel-mesh-sync.timer"])
+    warning = hints.expect_raised(lab, report, B, "unit-idle")
+    refused = lab.exec(B, ["keel", "spec", "apply"], check=False)
+    report.expect("systemctl unmask" in refused.stderr, "spec apply names the same command")
+    warning.type("systemctl unmask")
+    warning.type("keel spec apply")
+    warning.expect_cleared()
+
+
+def spec_mistyped(lab: Lab, report: Report) -> None:
+    spec = lab.exec(B, ["cat", SPEC]).stdout
+    lab.put(B, SPEC, spec.replace("keepalive: 10", "keepalive: ten"))
+    warning = hints.expect_raised(lab, report, B, "spec-invalid")
+    checked = lab.exec(B, ["sh", "-c", warning.command("keel spec check")], check=False)
+    names_it = checked.returncode != 0 and "network.wireguard.keepalive" in checked.stderr
+    report.expect(names_it, "the hint's command names the wrong value")
+    lab.put(B, SPEC, spec)
+    warning.type("keel spec check")
+    warning.expect_cleared()
+
+
+def directory_opened(lab: Lab, report: Report) -> None:
+    for change in (["chmod", "755"], ["chown", "nobody"]):
+        lab.exec(B, [*change, "/var/lib/keel/mesh"])
+        warning = hints.expect_raised(lab, report, B, "file-exposed")
+        warning.type("chown")
+        warning.expect_cleared()
