@@ -1,5 +1,5 @@
 """Warnings that are not critical, on whole nodes: each test causes the fault, finds the warning in
-status, follows the hint, and sees the warning clear. tests/house/test_warnings.py lists them all."""
+status, follows the hint, and sees the warning clear."""
 
 import re
 from datetime import timedelta
