@@ -1,0 +1,82 @@
+"""Every warning is raised somewhere by its cause, and not by evidence that a test wrote by hand: a
+critical warning by a scenario in the lab, any other warning by a test on whole fake nodes."""
+
+import pytest
+
+from keel.mesh.monitoring.warningcatalog import KINDS, Severity
+from tests.house.test_docs import REPOSITORY
+
+SCENARIOS, FLOW_TESTS = REPOSITORY / "netns/scenarios", REPOSITORY / "tests/flow"
+
+CAUSES = {
+    # code: (the module in SCENARIOS or FLOW_TESTS, the cause)
+    "all-silent": ("warnings_network", "a member boots after it was removed"),
+    "certificate-ends": ("warnings_leaves", "no timer runs for 25 days"),
+    "channel-down": ("warnings_node", "another program listens on the port"),
+    "clock-off": ("test_warning_causes", "a clock is two minutes ahead"),
+    "clone": ("etcd_clone", "a copy of a member's disk boots"),
+    "credential-command": ("test_credentials", "the command fails"),
+    "credential-ends": ("test_credentials", "350 days pass after an export"),
+    "crl-old": ("test_warning_causes", "the signer is off for a month"),
+    "endpoint-twice": ("test_warning_causes", "two specs have one endpoint"),
+    "etcd-auth": ("warnings_etcd", "etcdctl auth enable"),
+    "etcd-corrupt": ("etcd_quorum", "a member's database is changed"),
+    "etcd-down": ("disk_full", "etcd's file system is full"),
+    "etcd-failed": ("etcd_alerts", "etcd's data is moved away"),
+    "etcd-full": ("disk_full", "writes reach the quota"),
+    "etcd-no-fault-tolerance": ("test_warning_causes", "the third voter leaves"),
+    "etcd-no-quorum": ("etcd_form", "a voter is cut off"),
+    "etcd-removed": ("warnings_etcd", "etcdctl member remove"),
+    "etcd-setting-ignored": ("test_etcd_by_hand", "the unit sets one of keel's variables"),
+    "etcd-starting": ("test_warning_causes", "the unit is activating"),
+    "etcd-still-listed": ("test_member_removal", "a voter is removed without a quorum"),
+    "etcd-stranger": ("test_etcd_by_hand", "a member is added to etcd's list"),
+    "etcd-unguarded": ("etcd_refusals", "systemctl revert etcd"),
+    "etcd-unit-changed": ("etcd_refusals", "a drop-in starts another program"),
+    "etcd-unknown-here": ("test_etcd_by_hand", "a voter joins while a disk is full"),
+    "etcd-update": ("test_upgrade", "apt has a newer package"),
+    "etcd-voter-silent": ("test_etcd_by_hand", "another voter's etcd is stopped"),
+    "etcd-waits": ("test_etcd_by_hand", "a running etcd is masked"),
+    "file-exposed": ("warnings_node", "chmod and chown of keel's directory"),
+    "interface-changed": ("warnings_node", "ip link set down"),
+    "interface-missing": ("warnings_node", "ip link delete"),
+    "join-unconfirmed": ("test_warning_causes", "the confirmation is lost"),
+    "member-blocked": ("test_remove", "a member removes one that it did not admit"),
+    "member-down": ("mesh_status", "a member is cut off"),
+    "member-suspect": ("test_warning_causes", "a member is cut off"),
+    "mode-kept": ("test_status", "a voter's mode is changed in its spec"),
+    "name-twice": ("test_warning_causes", "two nodes of one name join during a partition"),
+    "node-removed": ("warnings_network", "a removed member tries to join"),
+    "path-mtu": ("warnings_network", "the link drops large packets"),
+    "restored": ("etcd_life", "a member boots from an older disk"),
+    "root-ends": ("test_warning_hints", "almost ten years pass"),
+    "root-not-valid": ("warnings_root", "the root expires while etcd serves"),
+    "rotation-open": ("test_warning_causes", "a rotation is left open for eight days"),
+    "rotation-waits": ("test_warning_causes", "a member is off during a rotation"),
+    "signer-lost": ("warnings_etcd", "the signer is switched off and removed"),
+    "signer-moved": ("test_signer_moved", "a replaced signer boots again"),
+    "signer-unexported": ("test_signer_moved", "eight days pass without an export"),
+    "snapshot-copy-unencrypted": ("test_copies", "a recipient is added after a copy"),
+    "snapshot-failed": ("test_backup", "the disk is almost full"),
+    "snapshot-not-copied": ("test_copies", "age is not installed"),
+    "spec-invalid": ("warnings_node", "a value is mistyped"),
+    "state-damaged": ("test_mended", "a state file is truncated"),
+    "sync-failed": ("disk_full", "keel's file system is full"),
+    "tend-silent": ("warnings_etcd", "a member's timers are stopped"),
+    "unit-idle": ("warnings_node", "a unit is stopped, disabled or masked"),
+    "window-open": ("test_warning_causes", "the MTU is changed over SSH from a member"),
+    "wireguard-key-twice": ("warnings_network", "a member boots with another member's key"),
+}
+
+
+def test_every_warning_has_a_cause_and_no_entry_is_stale():
+    assert sorted(CAUSES) == sorted(KINDS)
+
+
+@pytest.mark.parametrize("code", CAUSES)
+def test_the_module_that_causes_a_warning_checks_for_its_code(code):
+    module, _ = CAUSES[code]
+    directory = SCENARIOS if KINDS[code].severity is Severity.CRITICAL else FLOW_TESTS
+    path = directory / f"{module}.py"
+    assert path.exists(), f"{code} must be caused by a module in {directory}"
+    assert f'"{code}"' in path.read_text()
