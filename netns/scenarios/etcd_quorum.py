@@ -74,13 +74,17 @@ def corrupted(lab: Lab, report: Report) -> None:
     refused = not etcdcluster.put(lab, A, "any", "thing")
     report.expect(refused, f"the cluster takes no writes, and status on b says: {hint}")
 
+    def c_answers() -> bool:
+        read = ("get", "value", "--consistency=s", "--command-timeout=3s")
+        return etcdcluster.etcdctl(lab, C, *read, check=False).returncode == 0
+
     def is_stopped() -> bool:
         lab.exec(C, ["keel", "mesh", "etcd", "tend"], check=False)  # what its timer runs
-        return etcdcluster.get(lab, C, "value") is None
+        return not c_answers()
 
     lab.wait(is_stopped, PATIENCE_SECONDS, "c to stop its etcd")
     lab.exec(C, ["systemctl", "start", "etcd"], check=False)
-    report.expect(etcdcluster.get(lab, C, "value") is None, "c serves no wrong value any more")
+    report.expect(not c_answers(), "c serves no wrong value any more")
     lab.wait(is_told, PATIENCE_SECONDS, "b to name c, whose etcd is stopped")
     codes = {one["code"] for one in mesh.status(lab, C)["warnings"]}
     report.expect("etcd-corrupt" in codes, f"c itself warns of {', '.join(sorted(codes))}")
