@@ -292,7 +292,7 @@ def test_the_hash_of_a_member_s_data_is_a_plain_number(gateway):
     header = b'"header":{"cluster_id":"1","member_id":"2","revision":"7"}'
     gateway.says(b"{" + header + b',"hash":3735928559,"compact_revision":"4"}')
     assert gateway.client.data_hash() == (7, 4, 0xDEADBEEF)
-    assert asked(gateway)[0] == "POST /v3/maintenance/hash HTTP/1.0"
+    assert asked(gateway)[0] == "POST /v3/maintenance/hashkv HTTP/1.0"
 
 
 def test_a_hash_that_is_no_number_is_not_etcd_s(gateway):
