@@ -63,7 +63,7 @@ lint: venv ## ruff, mypy, import contracts, spelling, and that each of them can 
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports --no-cache
-	$(VENV)/bin/codespell keel tests README.md $(wildcard netns docs)
+	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs)
 	$(PY) -m pytest -m tools tests/house
 
 .PHONY: format

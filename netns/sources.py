@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parent.parent
-NO_SOURCES = ("netns/", "tests/", ".ci/")
+NO_SOURCES = ("netns/", "tests/", ".ci/", ".github/")
 """These are no part of a package: a change of a scenario builds nothing again."""
 PREVIOUS_RELEASE = "324e4f8218f9706a3070ad766938d3419abffc2a"
 """The commit that upgrades are tested from. Each release updates it, together with tests/state."""

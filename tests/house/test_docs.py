@@ -143,7 +143,7 @@ def anchors(page):
 
 
 @pytest.mark.parametrize(
-    "page", [REPOSITORY / "README.md", *DOCS.glob("*.md")], ids=lambda page: page.name
+    "page", [*REPOSITORY.glob("*.md"), *DOCS.glob("*.md")], ids=lambda page: page.name
 )
 def test_every_link_leads_to_a_page_and_its_heading(page):
     links = re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", page.read_text())
