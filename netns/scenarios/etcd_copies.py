@@ -31,6 +31,8 @@ AS_USER = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
 
 def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    # No timer may start the unit with a spec that the scenario is about to replace.
+    shell(lab, "systemctl stop keel-mesh-etcd.timer keel-mesh-etcd-fast.timer")
     shell(lab, f"systemctl start {UNIT}; {FSTAB}")
     for part in (not_mounted, full, commands, killed, alerts_and_renewals, with_age, without_root):
         part(lab, report)

@@ -308,6 +308,7 @@ def _unencrypted(last: Copied) -> Refused:
     return Refused(
         "snapshot-copy-unencrypted",
         f"{last.place} still has unencrypted copies from before backup.recipient was set",
-        "check that your key opens the newest copy. If you need none of the unencrypted copies,"
+        "check that your key opens the newest copy. The unencrypted copies may be the only ones of"
+        " an earlier mesh or cluster. If you need none of them,"
         f" run `rm -- {files}`, then `keel mesh etcd backup copy`",
     )
