@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 
 from netns import etcdcluster, hints, mesh
-from netns.lab import Lab
+from netns.lab import ExecFailed, Lab
 from netns.process import PATIENCE_SECONDS, run as run_on_host
 from netns.scenario import Report
 from netns.topology import names
@@ -80,7 +80,8 @@ def timers_stopped(lab: Lab, report: Report) -> None:
     earlier = ["unshare", "--time", f"--boottime=-{behind}", "--fork"]
     last_pass = lab.machine(C).command(["sh", "-euc", LAST_PASS, "sh", *etcdcluster.TEND])
     done = run_on_host([*earlier, *last_pass], timeout=PATIENCE_SECONDS)
-    report.expect(done.returncode == 0, f"c's last tend pass was {behind} s ago {done.stderr}")
+    if done.returncode != 0:
+        raise ExecFailed(C, etcdcluster.TEND, done)
     warning = hints.expect_raised(lab, report, A, "tend-silent")
     warning.type("keel spec apply", on=C)
     warning.type("keel mesh etcd tend", on=C)
@@ -99,8 +100,7 @@ def signer_lost(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_write(lab, B, "without", "a", PATIENCE_SECONDS)
     for name in (B, C):
         hints.expect_raised(lab, report, name, "member-down")
-        vote = lab.exec(name, ["keel", "mesh", "remove", "--lost", A, "--confirm", A], check=False)
-        report.note(f"{name} votes: exit {vote.returncode}: {vote.stdout}{vote.stderr}")
+        lab.exec(name, ["keel", "mesh", "remove", "--lost", A, "--confirm", A])
     warnings = [hints.expect_raised(lab, report, name, "signer-lost") for name in (B, C)]
     replace = warnings[0].command("keel mesh etcd signer replace").replace("PATH", EXPORT)
     hints.on_terminal(lab, B, replace, answer=PASSPHRASE)
