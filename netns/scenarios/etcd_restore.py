@@ -120,7 +120,7 @@ def leases(lab: Lab, report: Report) -> None:
     restore(lab, file, "--leased-keys")
     granted = etcdcluster.query(lab, B, "lease", "timetolive", f"{dead:x}")["granted-ttl"]
     report.expect((candidates(lab), granted) == ([dead], 20), "on request its 20 s lease is back")
-    lab.wait(lambda: not candidates(lab), PATIENCE_SECONDS, "the restored lease to expire")
+    etcdcluster.query(lab, A, "lease", "revoke", f"{dead:x}")
 
 
 def campaign(lab: Lab, name: str) -> int:
