@@ -44,7 +44,15 @@ ODD_WORDS = (
 ODD_PATHS = (
     *FILES,
     *("directory", "directory/", "missing/new", "empty/below", "loop", "dangling", "link", PIPE),
-    *("~/new", "~no-such-user/new", "new name", "new\udcff", "n" * 255, "n" * 256, f"{'n' * 200}/" * 21),
+    *(
+        "~/new",
+        "~no-such-user/new",
+        "new name",
+        "new\udcff",
+        "n" * 255,
+        "n" * 256,
+        f"{'n' * 200}/" * 21,
+    ),
 )
 ORDINARY = {
     "NAME": ("b",),
