@@ -67,7 +67,7 @@ def full(lab: Lab, report: Report) -> None:
 def commands(lab: Lab, report: Report) -> None:
     odd = "/root/${x} $y %h"
     lab.exec(A, ["mkdir", odd, "/root/in"])
-    by_shell = ["/bin/sh", "-c", PROBE.replace("NAME", "copy")]
+    by_shell = ["/bin/sh", "-c", PROBE.replace("NAME", "copy").replace("$$", "$$$$")]
     no_shell = ["/usr/bin/dd", "of=/root/in/${KEEL_SNAPSHOT}"]
     targets = [{"type": "command", "argv": argv} for argv in (by_shell, no_shell)]
     configure(lab, [*targets, {"type": "directory", "path": odd}])

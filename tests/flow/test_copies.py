@@ -166,6 +166,13 @@ def test_a_snapshot_without_its_note_is_copied_and_prunes_no_cluster_s_copies(wo
     assert len(far.files()) == 2
 
 
+def test_a_dollar_sign_that_was_doubled_for_systemd_still_arrives_as_one(world, far):
+    wants(world, '{copies: [{type: command, argv: [/bin/far, "$${d}/$${KEEL_SNAPSHOT}"]}]}')
+    step(world)
+    call = [one for one in world.net.nodes["a"].proc.calls if one.argv[0] == "systemd-run"][-1]
+    assert call.argv[-1] == "$${d}/$${KEEL_SNAPSHOT}"  # which systemd halves
+
+
 def test_keel_substitutes_the_name_and_systemd_nothing(world, far):
     words = '"in/${KEEL_SNAPSHOT}", "$KEEL_SNAPSHOT", "${d}/$KEEL_SNAPSHOT"'
     wants(world, f"{{copies: [{{type: command, argv: [/bin/far, {words}]}}]}}")

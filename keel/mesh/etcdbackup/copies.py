@@ -243,8 +243,11 @@ def _to_command(host: Host, target: CommandTarget, file: Path, name: str) -> str
 
 
 def _with_name(argument: str, name: str) -> str:
-    """Substitute the variable, so that a command needs no shell."""
-    return name if argument == f"${VARIABLE}" else argument.replace(f"${{{VARIABLE}}}", name)
+    """Substitute the variable, so that a command needs no shell. `$$` stands for `$`: in earlier
+    releases systemd expanded these arguments, and specs that allowed for it must keep working."""
+    if argument == f"${VARIABLE}":
+        return name
+    return "$".join(part.replace(f"${{{VARIABLE}}}", name) for part in argument.split("$$"))
 
 
 def _launch(
