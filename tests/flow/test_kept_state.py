@@ -14,6 +14,7 @@ import pytest
 from keel import codec
 from keel.cli import status
 from keel.mesh import etcd
+from keel.mesh.etcdbackup.copynames import DirectoryResult
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
@@ -79,6 +80,8 @@ def world(tmp_path, release):
             node = world.node(name)
             node.move(IPv4Address(f"198.51.100.{number}"))
             node.files = WatchedFiles(node)
+            # One spec has a directory for copies; test_copies.py writes into real ones.
+            node.proc.answers["systemd-run",] = codec.dumps(DirectoryResult())
             unpack(archive, f"state-{release}/{name}/", node)
     give_data(world)
     return world
