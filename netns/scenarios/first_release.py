@@ -8,7 +8,6 @@ from netns.scenario import Report
 
 NAME = "first_release"
 LINK = "5ms,0ms,0%"
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:
