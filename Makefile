@@ -9,7 +9,7 @@ VENV_FACTS := python3 -VV 2>/dev/null; sed -n "/^dev = /,/^]/p" pyproject.toml
 VENV := $(KEEL_CACHE)/venv-$(shell ($(VENV_FACTS)) | sha256sum | cut -c1-12)
 PY := $(VENV)/bin/python
 ALL := not slow and not fuzz and not long and not exhaustive
-FAST := not lives and $(ALL)
+FAST := not lives and not programs and $(ALL)
 
 # Without cached bytecode, every process of the tests and of the lab would compile its modules.
 unexport PYTHONDONTWRITEBYTECODE

@@ -9,6 +9,8 @@ from keel.errors import SpecError
 from keel.spec.parse import parse_spec, render_spec
 from keel.spec.recipient import Format, format_for
 
+pytestmark = pytest.mark.programs
+
 SEALED_KEY = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE="
 SSH_KEYS = {
     "ed25519": ("-t", "ed25519"),
