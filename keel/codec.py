@@ -29,7 +29,7 @@ from typing import Any, TypeVar, Union
 from msgspec import Struct
 
 from keel.errors import BadValue, StateCorrupt
-from keel.recordtypes import fields_of
+from keel.record_types import fields_of
 from keel.types import FORMATS, Endpoint
 
 T = TypeVar("T")

@@ -245,7 +245,8 @@ class PortTaken(KeelError):
 
 
 class StateCorrupt(KeelError):
-    """A state file cannot be read. keel.mesh.reconcile.replacements replaces all but keys."""
+    """A state file cannot be read. keel.mesh.reconcile.repair.replacements replaces all but
+    keys."""
 
     code = "state-corrupt"
     exit = Exit.REFUSED

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 from msgspec import Struct
 
 from keel.mesh.channel.messages import MESSAGE_KIND, Message
-from keel.mesh.invite.invitestate import Claim, InviteState, Phase, new_invite
+from keel.mesh.invite.invite_state import Claim, InviteState, Phase, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
 from keel.mesh.invite.token import EtcdHint, InviteKeys, Token, derive
 from keel.mesh.membership import dsse
 from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.membership.keypairs import SigningPair, WgPair, signing_pair, wg_pair
+from keel.mesh.membership.key_pairs import SigningPair, WgPair, signing_pair, wg_pair
 from keel.mesh.membership.members import View
 from keel.types import Capability, Endpoint, Fingerprint, InviteId, MeshId, NodeName, Nonce, Secret
 from tests import records

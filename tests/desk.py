@@ -14,7 +14,7 @@ from datetime import datetime
 from ipaddress import IPv6Address, IPv6Network
 
 from keel.mesh.channel.limits import Limits, Rate
-from keel.system.channelserver import ChannelServer, Handler, HttpReply
+from keel.system.channel_server import ChannelServer, Handler, HttpReply
 from tests.channelkit import NOW
 
 TEMPORARY = IPv6Network("::ffff:127.0.9.0/120")

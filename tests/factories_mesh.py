@@ -1,6 +1,6 @@
 """Records for tests: members by name, with keys that follow from the name.
 
-Composes records by hand (never through keel.mesh.membership.recordbuilder), so that dishonest ones
+Composes records by hand (never through keel.mesh.membership.record_builder), so that dishonest ones
 can be made too.
 """
 
@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
 
-from keel.mesh.membership import dsse, keypairs, roster
+from keel.mesh.membership import dsse, key_pairs, roster
 from keel.mesh.membership.addressing import address_of, mesh_id_of
 from keel.mesh.membership.dsse import Envelope
-from keel.mesh.membership.keypairs import SigningPair
+from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.records import (
     VERSIONS,
     Admission,
@@ -47,7 +47,7 @@ def hashed(*words: object) -> bytes:
 
 
 def pair(name: str) -> SigningPair:
-    return keypairs.signing_pair(Secret(hashed("sign", name)))
+    return key_pairs.signing_pair(Secret(hashed("sign", name)))
 
 
 def key(name: str) -> SigningKey:
@@ -55,7 +55,7 @@ def key(name: str) -> SigningKey:
 
 
 def wg(name: str) -> WgKey:
-    return keypairs.wg_pair(Secret(hashed("wg", name))).public
+    return key_pairs.wg_pair(Secret(hashed("wg", name))).public
 
 
 def nonce(*words: object) -> Nonce:

@@ -1,6 +1,6 @@
 """A record with some of its fields changed; its checks run, unlike in msgspec's `replace`."""
 
-from keel.recordtypes import fields_of
+from keel.record_types import fields_of
 
 
 def replace(record, /, **changes):

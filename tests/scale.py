@@ -26,9 +26,9 @@ from keel.mesh.channel.exchange import HelloAnswer, RosterAnswer, RosterRequest
 from keel.mesh.channel.messages import Answered, Message, Reply
 from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.roster import Roster
-from keel.system.channelclient import HttpChannel
+from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
-from keel.system.randombytes import SystemRandom
+from keel.system.random_bytes import SystemRandom
 from keel.types import Nonce, SigningKey
 from tests.factories_mesh import Mesh, key, pair
 

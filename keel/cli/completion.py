@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Mapping, Sequence
 
 from keel.cli import parser
-from keel.cli.commandtypes import Group
+from keel.cli.command_types import Group
 
 FILE = "FILE"  # the metavar of every argument that names a file
 

@@ -6,12 +6,12 @@ from datetime import datetime, timedelta
 
 from keel import codec
 from keel.cli import render
-from keel.cli.commandtypes import Report, argument, changes, changes_text, either, flag, report
+from keel.cli.command_types import Report, argument, changes, changes_text, either, flag, report
 from keel.errors import UsageError
-from keel.mesh import etcd
-from keel.mesh.invite import files, invitestate
+from keel.mesh import etcd_hooks
+from keel.mesh.invite import files, invite_state
 from keel.mesh.lifecycle import inviter
-from keel.mesh.node import specfile, store
+from keel.mesh.node import spec_file, store
 from keel.ports import Deadline, Host
 
 DEFAULT_LIFE = "24h"
@@ -46,15 +46,15 @@ def invite(
     if list:
         yield _list(host)
     elif cancel is not None:
-        done = inviter.cancel(host, specfile.load(host), cancel)
+        done = inviter.cancel(host, spec_file.load(host), cancel)
         yield report("keel.cancel/1", changes_text(done.changed), invite=done.value.invite)
     else:
         yield from _create(host, parse_life(life or DEFAULT_LIFE), wait=wait)
 
 
 def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
-    etcd_fields = etcd.words(host, store.require(host))
-    spec = specfile.load(host)
+    etcd_fields = etcd_hooks.words(host, store.require(host))
+    spec = spec_file.load(host)
     created = inviter.make_invite(host, spec, etcd_fields, life=life)
     token, expires = created.token.reveal().decode(), codec.format_time(created.state.expires)
     yield report(
@@ -83,12 +83,12 @@ def _list(host: Host) -> Report:
     return report("keel.invites/1", text, invites=rows, notes=notes)
 
 
-def _row(state: invitestate.InviteState, now: datetime) -> dict[str, str]:
-    late = state.phase in invitestate.OPEN and now >= state.expires
-    phase = invitestate.Phase.EXPIRED if late else state.phase
+def _row(state: invite_state.InviteState, now: datetime) -> dict[str, str]:
+    late = state.phase in invite_state.OPEN and now >= state.expires
+    phase = invite_state.Phase.EXPIRED if late else state.phase
     return {
         "invite": state.invite,
-        "state": "frozen" if state.frozen and phase in invitestate.OPEN else phase.value,
+        "state": "frozen" if state.frozen and phase in invite_state.OPEN else phase.value,
         "node": state.claim.name if state.claim else "",
         "expires": codec.format_time(state.expires),
     }

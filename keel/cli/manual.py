@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import keel
-from keel.cli import commandtree, completion, parser
-from keel.cli.commandtypes import Group
+from keel.cli import command_tree, completion, parser
+from keel.cli.command_types import Group
 
 REFERENCE = Path(keel.__file__).parent.parent / "docs/reference.md"
 PAGES = ("keel", "keel mesh", "keel mesh etcd")
@@ -32,7 +32,7 @@ def everything() -> dict[str, str]:
     """The content of each file, by its name."""
     pages = {
         f"{path.replace(' ', '-')}.8": _group_page(path, node)
-        for path, node in commandtree.TREE.paths().items()
+        for path, node in command_tree.TREE.paths().items()
         if path in PAGES and isinstance(node, Group)
     }
     return {**pages, "keel.spec.5": _spec_page(), **completion.SCRIPTS}
@@ -40,7 +40,7 @@ def everything() -> dict[str, str]:
 
 def _group_page(page: str, group: Group) -> str:
     synopsis, chapters, examples = [], [], []
-    for path, node in commandtree.TREE.paths().items():
+    for path, node in command_tree.TREE.paths().items():
         above = [other for other in PAGES if path.startswith(f"{other} ")]
         if isinstance(node, Group) or above[-1] != page:
             continue
@@ -56,7 +56,7 @@ def _group_page(page: str, group: Group) -> str:
         "SYNOPSIS": synopsis,
         "DESCRIPTION": [_escape(group.description)],
         "COMMANDS": chapters,
-        "OPTIONS": _terms(_options(parser.build(commandtree.TREE.name, commandtree.TREE))),
+        "OPTIONS": _terms(_options(parser.build(command_tree.TREE.name, command_tree.TREE))),
         "EXIT STATUS": _terms(_reference_table("Exit statuses")),
         "FILES": _terms(_reference_table("Files")),
         "ENVIRONMENT": _terms(ENVIRONMENT),

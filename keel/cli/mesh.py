@@ -5,15 +5,15 @@ from typing import Any
 
 from keel import codec
 from keel.cli import prompt, remove, render
-from keel.cli.commandtypes import Report, argument, changes, changes_text, flag, reads, report
-from keel.mesh import etcd
-from keel.mesh.etcdcluster import quorumpolicy
-from keel.mesh.lifecycle import create as create_flow, joiner, leave as leave_flow, networkchange
-from keel.mesh.monitoring import commandlog
-from keel.mesh.node import clockcheck, specfile, store
-from keel.mesh.reconcile import damage
+from keel.cli.command_types import Report, argument, changes, changes_text, flag, reads, report
+from keel.mesh import etcd_hooks
+from keel.mesh.etcd.cluster import quorum_policy
+from keel.mesh.lifecycle import create as create_flow, joiner, leave as leave_flow, network_change
+from keel.mesh.monitoring import command_log
+from keel.mesh.node import clock_check, spec_file, store
+from keel.mesh.reconcile.repair import retry
 from keel.ports import Host
-from keel.recordtypes import fields_of
+from keel.record_types import fields_of
 
 _EXPORT = (
     "this node alone signs etcd's certificates: `keel mesh etcd signer export FILE` saves its keys"
@@ -26,9 +26,9 @@ _STILL_OPEN = "unless this node or another used it, the invite stays open for an
 def create(host: Host) -> Report:
     """Makes this node's keys and a mesh of one, and raises its interface and channel. Run again it
     goes on where it stopped; on a member it changes nothing."""
-    spec = specfile.load(host)
+    spec = spec_file.load(host)
     done = create_flow.create(host, spec)
-    etcd_changes = etcd.after_create(host, spec, done.value)
+    etcd_changes = etcd_hooks.after_create(host, spec, done.value)
     notes = [] if done.changed else [_ALREADY_IN.format(done.value.mesh)]
     notes += [_EXPORT] if etcd_changes else []
     return report(
@@ -52,17 +52,17 @@ def create(host: Host) -> Report:
 def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report:
     """Redeems a token and makes this node a member of its mesh. Whatever goes wrong on the way, the
     same command with the same token goes on, with the same address."""
-    spec = specfile.load(host)
+    spec = spec_file.load(host)
     if discard_pending and token_file is None:
         discarded = joiner.discard_pending(host, spec)
         text = "\n".join(discarded.changed) or "no join is under way here"
         return report("keel.discard/1", text, discarded=discarded.value)
     token = prompt.read_token(token_file)
-    ask_etcd = partial(etcd.enrolment, host, spec, token)
-    prepare = partial(etcd.before_confirmation, host, lambda: spec, None)
+    ask_etcd = partial(etcd_hooks.enrolment, host, spec, token)
+    prepare = partial(etcd_hooks.before_confirmation, host, lambda: spec, None)
     redeem = partial(joiner.join, host, spec, token, ask_etcd=ask_etcd, prepare=prepare)
-    done = damage.run_with_repair(host, partial(redeem, discard=discard_pending))
-    etcd_notes = etcd.after_join(host, lambda: spec, None, done.value)
+    done = retry.run_with_repair(host, partial(redeem, discard=discard_pending))
+    etcd_notes = etcd_hooks.after_join(host, lambda: spec, None, done.value)
     return report(
         "keel.join/1",
         changes_text(done.changed),
@@ -92,8 +92,8 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     joins again does so with new keys and a new address. A voter leaves while the others are a
     quorum without it; they take it out of etcd's list by themselves. Asks for this node's name
     first."""
-    consent = quorumpolicy.Override(**consents) if any(consents.values()) else None
-    spec = specfile.load(host)
+    consent = quorum_policy.Override(**consents) if any(consents.values()) else None
+    spec = spec_file.load(host)
     name = leave_flow.check_may_leave(host).name  # first, so that nobody is asked in vain
     typed = None if host.dry_run else prompt.ask_name(name, confirm, yes=yes)
     done = leave_flow.leave(host, spec, typed=typed, consent=consent)
@@ -116,8 +116,8 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
 def up(host: Host) -> Report:
     """Raises the interface with its live members, open claims and invites. keel-mesh.service does
     it at boot."""
-    damage.run_with_repair(
-        host, lambda: networkchange.mesh_up(host, specfile.read_or_recover(host))
+    retry.run_with_repair(
+        host, lambda: network_change.mesh_up(host, spec_file.read_or_recover(host))
     )
     node = store.require(host)
     return report("keel.up/1", f"mesh/{node.mesh} up", **_node_fields(node))
@@ -137,10 +137,10 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
     node has seen, and NTP. While they contradict it nothing is issued, renewed, formed or revoked
     here."""
     store.require(host)
-    accepted = clockcheck.accept_clock(host) if accept_clock else None
+    accepted = clock_check.accept_clock(host) if accept_clock else None
     changed = [f"clock {codec.time_text(accepted)} accepted"] if accepted else []
-    skew, seen = clockcheck.judge_clock(host), clockcheck.load_highest_time(host)
-    why, remedy = clockcheck.explain_clock(host)
+    skew, seen = clock_check.judge_clock(host), clock_check.load_highest_time(host)
+    why, remedy = clock_check.explain_clock(host)
     now, synchronized = codec.time_text(host.clock.now()), host.machine.clock_synchronized()
     highest = codec.time_text(seen.time) if seen else None
     lines = (
@@ -170,9 +170,11 @@ def log(host: Host) -> Report:
     have it; which root of etcd signs, and where; and the commands that people typed, as each
     member's journal keeps them."""
     node = store.require(host)
-    typed, silent = commandlog.gather(host, node)
+    typed, silent = command_log.gather(host, node)
     events, rows = [], []
-    for event in sorted((*commandlog.events(node.roster, node.view), *typed), key=lambda e: e.time):
+    for event in sorted(
+        (*command_log.events(node.roster, node.view), *typed), key=lambda e: e.time
+    ):
         time = codec.time_text(event.time)
         events.append(fields_of(event) | {"time": time, "user": event.user or None})
         by = f"{event.user}@{event.node}" if event.user else event.node

@@ -23,7 +23,7 @@ from msgspec import Struct
 
 import keel
 from keel.cli import suggest
-from keel.cli.commandtypes import Command, Entry, Group, absolute
+from keel.cli.command_types import Command, Entry, Group, absolute
 from keel.cli.values import READERS, read_word
 from keel.errors import UsageError
 

@@ -16,7 +16,7 @@ from typing import BinaryIO
 from keel.cli import parser, values
 from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
-from keel.textinput import encoding_of
+from keel.text_input import encoding_of
 from keel.types import Secret
 
 MAX_FILE_BYTES = 256 * 1024  # room for the longest passphrase, in any encoding
@@ -36,8 +36,8 @@ def read_token(source: str | None) -> token.Token:
 
 
 def read_passphrase(source: str | None, *, twice: bool) -> Secret:
-    """The bytes that were entered, for keel.mesh.etcdca.passphrase to decode. They come from the
-    first line of a file or of stdin (-), or without a source from the terminal."""
+    """The bytes that were entered, for keel.mesh.etcd.signer.passphrase to decode. They come from
+    the first line of a file or of stdin (-), or without a source from the terminal."""
     with _open(source, "the passphrase", "--passphrase-file") as file:
         if file.isatty():
             entered = _ask_passphrase(file, twice=twice and source is None)

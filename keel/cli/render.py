@@ -4,10 +4,10 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
 
-from keel.cli.commandtypes import Report, report
+from keel.cli.command_types import Report, report
 from keel.errors import KeelError, PeerError, Refused
 from keel.outcome import Plan, Waiting
-from keel.recordtypes import fields_of
+from keel.record_types import fields_of
 
 MAX_TEXT = 1000
 _RED_BOLD = "\x1b[1;31m"

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from keel.cli import remove, render
-from keel.cli.commandtypes import Report, argument, changes, changes_text, reads, report
+from keel.cli.command_types import Report, argument, changes, changes_text, reads, report
 from keel.errors import DiskTrouble, Exit, NotRoot
-from keel.mesh.node import specfile, store
+from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
 from keel.ports import Host
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec import model, parse
 
 FIXED = {
@@ -27,7 +27,7 @@ FIXED = {
 
 def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.Spec:
     try:
-        return specfile.read_strict(host, path, needed=needed)
+        return spec_file.read_strict(host, path, needed=needed)
     except DiskTrouble as error:
         if error.error_number == errno.EACCES and not host.machine.is_root():
             raise NotRoot from error
@@ -61,13 +61,13 @@ def check(host: Host, *, file: Path | None) -> Report:
 def apply(host: Host) -> Report:
     """Makes this node what the spec says and prints what it changed. Run again it changes nothing.
     On a node in no mesh there is nothing to change."""
-    old_port = _old_port(apply_flow.differences(host), specfile.read_strict(host))
+    old_port = _old_port(apply_flow.differences(host), spec_file.read_strict(host))
     done = apply_flow.apply(host)
     if done.value.waiting is not None:
         pending = remove.report_pending(done.value.waiting)
         return replace(pending, notes=(*pending.notes, *old_port))
     notes = [f"waits for {w.waiting_for}: {w.why}" for w in done.value.left.waiting]
-    notes += _fixed(apply_flow.fixed_differences(host, specfile.read_strict(host)))
+    notes += _fixed(apply_flow.fixed_differences(host, spec_file.read_strict(host)))
     if done.value.restart_due:
         notes += [
             "etcd still runs with the settings it was started with",
@@ -88,7 +88,7 @@ def diff(host: Host) -> Report:
     """Compares this node with its spec and changes nothing. Exit status 0: no difference; 1: it
     differs; 2: the spec is not valid."""
     applicable = apply_flow.differences(host)
-    fixed = apply_flow.fixed_differences(host, specfile.read_strict(host))
+    fixed = apply_flow.fixed_differences(host, spec_file.read_strict(host))
     rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in (*applicable, *fixed)]
     return report(
         "keel.diff/1",

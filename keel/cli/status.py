@@ -5,11 +5,11 @@ from itertools import groupby
 from typing import Any
 
 from keel.cli import render
-from keel.cli.commandtypes import Report, flag, reads
+from keel.cli.command_types import Report, flag, reads
 from keel.errors import Exit
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status as status_flow, statusdocument
-from keel.mesh.node import selfrecord, specfile
+from keel.mesh.monitoring import status as status_flow, status_document
+from keel.mesh.node import self_record, spec_file
 from keel.ports import Host
 
 
@@ -35,11 +35,11 @@ def etcd_status(host: Host) -> Report:
     return Report(text="\n\n".join(parts), document=fields)
 
 
-def collect_document(host: Host) -> statusdocument.Document:
-    spec = specfile.load(host)
+def collect_document(host: Host) -> status_document.Document:
+    spec = spec_file.load(host)
     mesh, etcd = status_flow.collect_all(State(host, spec=spec))
-    capability = selfrecord.own_capability(host, spec)
-    return statusdocument.document(spec, mesh, etcd, capability, host.clock.now())
+    capability = self_record.own_capability(host, spec)
+    return status_document.document(spec, mesh, etcd, capability, host.clock.now())
 
 
 _SOURCES = {

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 
-from keel.cli.commandtypes import Group
+from keel.cli.command_types import Group
 from keel.errors import UsageError
 
 SIMILAR, VERY_SIMILAR = 0.6, 0.8

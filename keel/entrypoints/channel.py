@@ -11,18 +11,18 @@ import threading
 from collections.abc import Callable, Iterable
 from ipaddress import IPv6Address
 
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.errors import KeelError
-from keel.mesh import etcd
-from keel.mesh.channel import workerapi
+from keel.mesh import etcd_hooks
+from keel.mesh.channel import worker_api
 from keel.mesh.handlers import dispatch, worker
-from keel.mesh.node import specfile, store
+from keel.mesh.node import spec_file, store
 from keel.mesh.wireguard.firewall import invite_range
 from keel.ports import Host, WorkerCall, etcdids
-from keel.recordtypes import replace
-from keel.system import deadtcp
-from keel.system.channelserver import ChannelServer, inherited_sockets
-from keel.system.workerserver import WorkerClient, WorkerUnits
+from keel.record_types import replace
+from keel.system import dead_tcp
+from keel.system.channel_server import ChannelServer, inherited_sockets
+from keel.system.worker_server import WorkerClient, WorkerUnits
 
 log = logging.getLogger(__name__)
 
@@ -35,10 +35,10 @@ def run() -> int:
     host = compose(verbose=False, stderr=sys.stderr)
     node = store.require(host)
     host = restrict_host(host, WorkerClient(host.paths.passes_socket))
-    handlers = etcd.doors()
+    handlers = etcd_hooks.doors()
 
     def handle(path: str, source: IPv6Address, body: bytes) -> tuple[int, bytes]:
-        return dispatch.receive(host, specfile.load(host), handlers, path, source, body)
+        return dispatch.receive(host, spec_file.load(host), handlers, path, source, body)
 
     server = ChannelServer(
         inherited_sockets(os.environ), handle, clock=host.clock, temporary=invite_range(node.prefix)
@@ -46,18 +46,18 @@ def run() -> int:
     serving = threading.Thread(target=server.run, name="channel")
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
-    host.worker(workerapi.WorkerRequest.READY)
-    watch(serving, lambda: deadtcp.end_dead(host.proc, node.prefix, etcdids.PEER_PORT))
+    host.worker(worker_api.WorkerRequest.READY)
+    watch(serving, lambda: dead_tcp.end_dead(host.proc, node.prefix, etcdids.PEER_PORT))
     return 0
 
 
 def watch(
     serving: threading.Thread,
-    end_dead: Callable[[], Iterable[deadtcp.Connection]],
+    end_dead: Callable[[], Iterable[dead_tcp.Connection]],
     *,
     every: float = WATCH_SECONDS,
 ) -> None:
-    """While the server runs, end etcd's dead connections (keel.system.deadtcp). A series of
+    """While the server runs, end etcd's dead connections (keel.system.dead_tcp). A series of
     failures is logged once."""
     warned = False
     while serving.is_alive():
@@ -79,6 +79,6 @@ def restrict_host(host: Host, send: WorkerCall) -> Host:
 
     def ask(request: str) -> bytes:
         raw = send(request)
-        return workerapi.open_answer(raw) if request in workerapi.ANSWERED else raw
+        return worker_api.open_answer(raw) if request in worker_api.ANSWERED else raw
 
     return replace(host, units=WorkerUnits(ask, worker.KICKS), worker=ask)

@@ -12,12 +12,12 @@ from types import SimpleNamespace
 from typing import TextIO
 
 from keel.cli import completion, parser, render
-from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import RESUME, Group, Report
+from keel.cli.command_tree import TREE
+from keel.cli.command_types import RESUME, Group, Report
 from keel.errors import Exit, KeelError, NotRoot, OutputLost, UsageError
 from keel.outcome import Plan, Planned
 from keel.ports import Host
-from keel.recordtypes import replace
+from keel.record_types import replace
 
 SIGINT_STATUS = 128 + 2
 SIGPIPE_STATUS = 128 + 13
@@ -104,14 +104,14 @@ def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
         return
     if status in UNCHANGED or "INVOCATION_ID" in os.environ or not host.machine.is_root():
         return
-    from keel.mesh.monitoring import commandlog  # no pass needs it, nor --help
+    from keel.mesh.monitoring import command_log  # no pass needs it, nor --help
 
     try:
         user = os.getlogin()  # the login's user, even behind sudo and su
     except OSError:
         user = "root"
     words = filter(None, (call.path, *map(options.get, ("act", "step", "member"))))
-    commandlog.log_command(host, " ".join(words), user, status)
+    command_log.log_command(host, " ".join(words), user, status)
 
 
 def _print_report(report: Report, stdout: TextIO, stderr: TextIO, *, json: bool) -> None:
@@ -157,7 +157,7 @@ def run() -> int:
 
 
 def _compose(call: parser.Invocation, stderr: TextIO) -> Host:
-    from keel.entrypoints.compositionroot import compose  # --help and completion do without
+    from keel.entrypoints.composition_root import compose  # --help and completion do without
 
     colour = render.wants_color(call.color, stderr, os.environ)
     return compose(verbose=call.verbose, stderr=stderr, colour=colour)

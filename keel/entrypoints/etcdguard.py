@@ -14,7 +14,7 @@ import os
 import sys
 
 from keel.paths import Paths
-from keel.spec import etcdoverrides
+from keel.spec import etcd_overrides
 from keel.system.clock import SystemClock
 from keel.system.files import DurableFiles
 
@@ -25,17 +25,17 @@ def run(paths: Paths | None = None) -> int:
     """Raises Refused when etcd may not start."""
     paths = paths or Paths()
     files = DurableFiles()
-    env = files.read(paths.etcd_config / etcdoverrides.ENV_FILE) or b""
-    unchanged = etcdoverrides.find_override(os.environ, env) is None
+    env = files.read(paths.etcd_config / etcd_overrides.ENV_FILE) or b""
+    unchanged = etcd_overrides.find_override(os.environ, env) is None
     boot, now = this_boot(files, paths), SystemClock().monotonic()
     invocation = os.environ.get("INVOCATION_ID", "")
     if unchanged and consume(files, paths, boot=boot, now=now, invocation=invocation):
         sys.stderr.write("etcd may start: a bootstrap, judged a moment ago\n")
         return 0
-    from keel.entrypoints import etcdstartcheck
-    from keel.entrypoints.compositionroot import compose
+    from keel.entrypoints import etcd_start_check
+    from keel.entrypoints.composition_root import compose
 
-    etcdstartcheck.check(compose(verbose=False, stderr=sys.stderr, paths=paths))
+    etcd_start_check.check(compose(verbose=False, stderr=sys.stderr, paths=paths))
     return 0
 
 

@@ -15,17 +15,18 @@ from functools import partial
 from typing import Any
 
 from keel.cli import render
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.errors import KeelError
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import worker
-from keel.mesh.node import selfrecord, specfile, store
-from keel.mesh.reconcile import damage, sync, tend
+from keel.mesh.node import self_record, spec_file, store
+from keel.mesh.reconcile import sync, tend
+from keel.mesh.reconcile.repair import retry
 from keel.ports import Host, Units
-from keel.recordtypes import replace
-from keel.system.channelserver import inherited_sockets
-from keel.system.workerserver import WorkerServer
-from keel.unitnames import SYNC_UNIT, TEND_UNIT
+from keel.record_types import replace
+from keel.system.channel_server import inherited_sockets
+from keel.system.worker_server import WorkerServer
+from keel.unit_names import SYNC_UNIT, TEND_UNIT
 
 
 def run() -> int:
@@ -49,7 +50,7 @@ def is_needed(host: Host, units: InProcessUnits) -> bool:
     if units.busy():
         return True
     try:
-        capable = selfrecord.is_capable(host, specfile.load(host))
+        capable = self_record.is_capable(host, spec_file.load(host))
         return capable and files.load_cluster(host).stage is not Stage.FORMED
     except KeelError:
         return False  # the next pass reports it
@@ -120,9 +121,9 @@ def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
             sys.stderr.write(f"{step.name}: {step.result}: {step.text}\n")
 
     def run_sync() -> None:
-        reached = ", ".join(sync.sync(host, specfile.read_or_recover(host)).value.reached)
+        reached = ", ".join(sync.sync(host, spec_file.read_or_recover(host)).value.reached)
         sys.stderr.write(f"exchanged rosters with {reached or 'nobody'}\n")
 
-    jobs[TEND_UNIT] = Job("tend", partial(damage.run_with_repair, host, run_tend))
-    jobs[SYNC_UNIT] = Job("sync", partial(damage.run_with_repair, host, run_sync))
+    jobs[TEND_UNIT] = Job("tend", partial(retry.run_with_repair, host, run_tend))
+    jobs[SYNC_UNIT] = Job("sync", partial(retry.run_with_repair, host, run_sync))
     return host, units

@@ -36,7 +36,7 @@ from keel.ports.etcdanswers import (
 from keel.ports.etcderrors import Alarm, Cause, GrpcCode, cause_of
 from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
 from keel.ports.httpanswer import TooLarge, read_answer
-from keel.recordtypes import public_record, replace
+from keel.record_types import public_record, replace
 
 T = TypeVar("T")
 Json = Mapping[str, Any]

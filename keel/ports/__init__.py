@@ -22,7 +22,7 @@ from keel.ports.etcd import EtcdAt, OpenMember, OpenSnapshot
 from keel.types import Endpoint, Nonce, Secret, WgKey
 
 if TYPE_CHECKING:
-    from keel.system.channelclient import HttpChannel
+    from keel.system.channel_client import HttpChannel
     from keel.system.clock import SystemClock
     from keel.system.console import StderrConsole
     from keel.system.etcd import EtcdUnit
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from keel.system.machine import LinuxMachine
     from keel.system.notifiers import Notifiers
     from keel.system.processes import Programs
-    from keel.system.randombytes import SystemRandom
+    from keel.system.random_bytes import SystemRandom
     from keel.system.snapshots import SnapshotDisk
     from keel.system.systemd import Systemd
     from keel.system.wireguard import WireGuardTools
@@ -142,7 +142,7 @@ class UnitState(Struct, frozen=True, kw_only=True):
 
 Meanwhile = Callable[[], object]
 WorkerCall = Callable[[str], bytes]
-"""Sends a request to the worker and returns its answer (keel.mesh.channel.workerapi)."""
+"""Sends a request to the worker and returns its answer (keel.mesh.channel.worker_api)."""
 
 
 class Host(Struct, frozen=True, kw_only=True):

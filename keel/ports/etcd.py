@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 from msgspec import Struct
 
 from keel.ports.etcdids import address_of_url
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 
 if TYPE_CHECKING:
     from keel.mesh.etcdclient import GatewayClient

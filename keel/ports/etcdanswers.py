@@ -11,7 +11,7 @@ from msgspec import Meta, Struct, field
 from keel.errors import EtcdError
 from keel.ports.etcd import EtcdMember, EtcdStatus, KeyValue
 from keel.ports.etcderrors import GrpcCode
-from keel.recordtypes import fields_of
+from keel.record_types import fields_of
 
 MAX_ERROR_WORDS = 300
 

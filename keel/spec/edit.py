@@ -9,7 +9,7 @@ from ruamel.yaml.nodes import MappingNode, Node
 from keel.errors import SpecError
 from keel.spec.model import Overlay
 from keel.spec.parse import parse_spec
-from keel.textinput import decode_text, encoding_of
+from keel.text_input import decode_text, encoding_of
 
 
 def set_etcd_overlay(raw: bytes, state: Overlay) -> bytes:

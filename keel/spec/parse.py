@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import SpecError
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec import model
 from keel.spec.recipient import parse_recipient
 from keel.types import Endpoint, Mode, NodeName, parse_name
@@ -36,22 +36,22 @@ Reader = Callable[[object, str], Any]
 @lru_cache(maxsize=8)
 def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
     """Cached: YAML is slow, and every message and every step of a pass asks for the spec."""
-    from keel.spec import yamltext  # a pass uses the stored parse, and loads no YAML
+    from keel.spec import yaml_text  # a pass uses the stored parse, and loads no YAML
 
     try:
-        return spec_of(yamltext.load(raw))
+        return spec_of(yaml_text.load(raw))
     except SpecError as error:
         problem = error.problem
         if error.where:  # the YAML itself is valid
-            problem = yamltext.add_line(yamltext.decode(raw), error.where, problem)
+            problem = yaml_text.add_line(yaml_text.decode(raw), error.where, problem)
         raise SpecError(error.where, problem, file=file) from error.__cause__
 
 
 def render_spec(spec: model.Spec) -> str:
     """The spec with every default filled in, as YAML that parses to the same spec."""
-    from keel.spec import yamltext
+    from keel.spec import yaml_text
 
-    return yamltext.dump(as_document(spec))
+    return yaml_text.dump(as_document(spec))
 
 
 def as_document(spec: model.Spec) -> dict[str, Any]:

@@ -14,14 +14,14 @@ from ipaddress import IPv6Address
 from pathlib import Path
 
 from keel.errors import Refused
-from keel.mesh.etcdbackup import raftlog
+from keel.mesh.etcd.backup import raft_log
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
 from keel.ports.etcd import DataState, StrayMember
 from keel.ports.etcdids import CLIENT_PORT, PEER_PORT, DataIdentity
-from keel.spec.etcdoverrides import ENV_FILE, find_unit_override
+from keel.spec.etcd_overrides import ENV_FILE, find_unit_override
 from keel.types import Secret
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 
 OWNER = "etcd"
 MASK_SECONDS = 20.0
@@ -143,7 +143,7 @@ class EtcdUnit:
         with self._files.reading(path) as file:
             head = file.read(LOG_HEAD_BYTES)
         try:
-            log = raftlog.read((), io.BytesIO(head))
+            log = raft_log.read((), io.BytesIO(head))
         except ValueError:
             return None
         if not log.cluster:

@@ -11,7 +11,7 @@ import nacl.exceptions
 from nacl import bindings
 
 from keel.errors import BadSignature
-from keel.mesh.membership.keypairs import seal, unseal
+from keel.mesh.membership.key_pairs import seal, unseal
 from keel.types import Secret, WgKey
 
 MAGIC = b"keel sealed 1\n"

@@ -76,8 +76,8 @@ class SnapshotDisk:
         return result
 
     def directory_program(self) -> tuple[str, ...]:
-        """The command that runs keel.system.copydirectory with this keel's own interpreter."""
-        code = 'from keel.__main__ import guarded; guarded("keel.system.copydirectory")'
+        """The command that runs keel.system.copy_directory with this keel's own interpreter."""
+        code = 'from keel.__main__ import guarded; guarded("keel.system.copy_directory")'
         return (sys.executable, "-P", "-c", code)
 
     def size(self, path: Path) -> int:

@@ -8,7 +8,7 @@ from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path
 
 from keel.errors import DeadlinePassed, PortTaken, ProcFailed, Refused
-from keel.mesh.membership.keypairs import wg_pair
+from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.wireguard.wgconf import LinkFacts, find_peer, parse_dump, parse_link
 from keel.ports import Clock, Deadline, Processes, Units, WgBackend, WgDevice, WgPeer
 from keel.spec.model import MIN_MTU

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.errors import BadSignature, BadValue, Refused
-from keel.mesh.etcdbackup import encryption
+from keel.mesh.etcd.backup import encryption
 from keel.paths import Paths
 from keel.ports import Host
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from keel.mesh.etcdcluster import memberlist
-from keel.mesh.etcdconf import datahash
+from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.local import data_hash
 from keel.ports.etcderrors import NAMELESS
 from keel.ports.etcdids import member_id
 from netns.etcd.cluster import TOKEN, Network, address, until
@@ -25,14 +25,14 @@ def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_lis
     b.start("abc")
     until(lambda: cluster.client("b").get(b"key") == WRONG)
     cluster.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
-    found = memberlist.read_list(host(cluster))
-    assert isinstance(found, memberlist.MemberList)
+    found = member_list.read_list(host(cluster))
+    assert isinstance(found, member_list.MemberList)
     assert found.corrupt == {NAMELESS}
-    until(lambda: datahash.find_differing(host(cluster)) == {member_id(address("b"), TOKEN)})
-    assert memberlist.disarm_gone(host(cluster), found) == ()
+    until(lambda: data_hash.find_differing(host(cluster)) == {member_id(address("b"), TOKEN)})
+    assert member_list.disarm_gone(host(cluster), found) == ()
     b.kill()
     kept.write_bytes(kept.read_bytes().replace(WRONG, RIGHT))
     b.start("abc")
-    until(lambda: datahash.agree(datahash.fetch_hashes(host(cluster), found.members)))
-    assert memberlist.disarm_gone(host(cluster), found) == (NAMELESS,)
+    until(lambda: data_hash.agree(data_hash.fetch_hashes(host(cluster), found.members)))
+    assert member_list.disarm_gone(host(cluster), found) == (NAMELESS,)
     cluster.client("c").put(b"any", b"thing")

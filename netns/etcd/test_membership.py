@@ -11,11 +11,11 @@ from typing import Any, cast
 import pytest
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.cluster import learner_plan, member_list
+from keel.mesh.etcd.cluster.learner_plan import ScaleView
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdclient import GatewayClient
-from keel.mesh.etcdcluster import learnerplan, memberlist
-from keel.mesh.etcdcluster.learnerplan import ScaleView
-from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
-from keel.mesh.etcdconf import startguard
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
@@ -58,7 +58,7 @@ def host(network: Network, *, lost: str = "") -> Host:
     return cast(Host, SimpleNamespace(etcd_at=at))
 
 
-Change = Callable[..., memberlist.Members | Waiting]
+Change = Callable[..., member_list.Members | Waiting]
 
 
 def why_not(change: Change, of: Host, whom: int | IPv6Address) -> str:
@@ -75,8 +75,8 @@ def add(network: Network, name: str) -> EtcdMemberId:
 
 def seen(network: Network, names: str) -> ScaleView:
     """The signer's view: etcd's member list and the health of every etcd that answers."""
-    found = memberlist.read_list(host(network))
-    assert isinstance(found, memberlist.MemberList)
+    found = member_list.read_list(host(network))
+    assert isinstance(found, member_list.MemberList)
     health = {}
     for name in names:
         try:
@@ -109,18 +109,18 @@ def seen(network: Network, names: str) -> ScaleView:
     )
 
 
-def decided(network: Network) -> learnerplan.Change | None:
-    return learnerplan.plan_change(seen(network, "abcd"), NOW)
+def decided(network: Network) -> learner_plan.Change | None:
+    return learner_plan.plan_change(seen(network, "abcd"), NOW)
 
 
 def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
     learner = add(cluster, "d")
     assert isinstance(decided(cluster), Waiting)
-    assert "not caught up" in why_not(memberlist.promote, host(cluster), learner)
-    assert why_not(memberlist.add, host(cluster), address("e")) == learnerplan.ONE_AT_A_TIME
+    assert "not caught up" in why_not(member_list.promote, host(cluster), learner)
+    assert why_not(member_list.add, host(cluster), address("e")) == learner_plan.ONE_AT_A_TIME
     cluster.members["d"].start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(cluster), learnerplan.Promote))
-    until(lambda: not why_not(memberlist.promote, host(cluster), learner))
+    until(lambda: isinstance(decided(cluster), learner_plan.Promote))
+    until(lambda: not why_not(member_list.promote, host(cluster), learner))
     until(lambda: not cluster.client("d").status().learner)
     cluster.client("d").put(b"by", b"d")
     assert cluster.client("a").get(b"by") == b"d"
@@ -129,7 +129,7 @@ def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
 def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Network) -> None:
     learner = add(cluster, "d")
     cluster.members["d"].start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(cluster), learnerplan.Promote))
+    until(lambda: isinstance(decided(cluster), learner_plan.Promote))
     cluster.members["d"].kill()
     found = decided(cluster)
     assert isinstance(found, Waiting)
@@ -140,48 +140,48 @@ def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Netwo
 
 def test_while_a_voter_is_down_nobody_is_added_and_it_is_named(cluster: Network) -> None:
     cluster.member("d")
-    until(lambda: not why_not(memberlist.add, host(cluster), address("d")))
-    mine = memberlist.by_address(cluster.client("a").members(), address("d"))
+    until(lambda: not why_not(member_list.add, host(cluster), address("d")))
+    mine = member_list.by_address(cluster.client("a").members(), address("d"))
     assert mine is not None
-    until(lambda: not why_not(memberlist.remove, host(cluster), mine.id))
+    until(lambda: not why_not(member_list.remove, host(cluster), mine.id))
     cluster.members["c"].kill()
 
     def refused() -> bool:
-        found = memberlist.add(host(cluster), address("d"), (), "it")
+        found = member_list.add(host(cluster), address("d"), (), "it")
         if isinstance(found, Waiting):
             return "every voter" in found.why
-        added = memberlist.by_address(found, address("d"))  # c was seen a moment ago
+        added = member_list.by_address(found, address("d"))  # c was seen a moment ago
         assert added is not None
-        why_not(memberlist.remove, host(cluster), added.id)
+        why_not(member_list.remove, host(cluster), added.id)
         return False
 
     until(refused)
     cluster.members["c"].start("abc")
-    until(lambda: not why_not(memberlist.add, host(cluster), address("d")))
+    until(lambda: not why_not(member_list.add, host(cluster), address("d")))
 
 
 @pytest.mark.parametrize("lost", ["add_learner", "promote", "remove"])
 def test_a_change_whose_answer_is_lost_was_made(cluster: Network, lost: str) -> None:
     cluster.member("d")
     deaf = host(cluster, lost=lost)
-    until(lambda: not why_not(memberlist.add, deaf, address("d")))
-    mine = memberlist.by_address(cluster.client("a").members(), address("d"))
+    until(lambda: not why_not(member_list.add, deaf, address("d")))
+    mine = member_list.by_address(cluster.client("a").members(), address("d"))
     assert mine is not None
     if lost == "promote":
         cluster.members["d"].start("abcd", RecordState.EXISTING)
-        until(lambda: not why_not(memberlist.promote, deaf, mine.id))
+        until(lambda: not why_not(member_list.promote, deaf, mine.id))
     if lost == "remove":
-        assert not why_not(memberlist.remove, deaf, mine.id)
+        assert not why_not(member_list.remove, deaf, mine.id)
         assert len(cluster.client("a").members()) == 3
 
 
 def test_one_that_never_started_goes_by_id_and_the_next_comes_in(cluster: Network) -> None:
     add(cluster, "d")
     late = NOW + timedelta(hours=1)
-    found = learnerplan.plan_change(seen(cluster, "abc"), late)
-    assert isinstance(found, learnerplan.TakeOut)
+    found = learner_plan.plan_change(seen(cluster, "abc"), late)
+    assert isinstance(found, learner_plan.TakeOut)
     gone = found.member.id
-    until(lambda: not why_not(memberlist.remove, host(cluster), gone))
+    until(lambda: not why_not(member_list.remove, host(cluster), gone))
     add(cluster, "e")
 
 
@@ -191,13 +191,13 @@ def test_lost_data_comes_back_under_a_new_id(cluster: Network) -> None:
     cluster.members["b"].wipe()
     old = member_id(address("b"), TOKEN)
     # it may have been the leader: then the others elect one first
-    until(lambda: not why_not(memberlist.remove, host(cluster), old))
-    until(lambda: not why_not(memberlist.add, host(cluster), address("b")))
+    until(lambda: not why_not(member_list.remove, host(cluster), old))
+    until(lambda: not why_not(member_list.add, host(cluster), address("b")))
     cluster.members["b"].start("abc", RecordState.EXISTING)
-    mine = memberlist.by_address(cluster.client("a").members(), address("b"))
+    mine = member_list.by_address(cluster.client("a").members(), address("b"))
     assert mine is not None
     assert mine.id != old
-    until(lambda: not why_not(memberlist.promote, host(cluster), mine.id))
+    until(lambda: not why_not(member_list.promote, host(cluster), mine.id))
     until(in_sync(cluster))
 
 
@@ -220,7 +220,7 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
         ),
     )
     at = host(cluster).etcd_at
-    assert not startguard.served_before(at, record, address("d"))
+    assert not start_guard.served_before(at, record, address("d"))
 
     def start() -> None:
         mine.start("abcd", RecordState.EXISTING)
@@ -228,12 +228,12 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
     def start_without_data() -> None:
         mine.kill()
         mine.wipe()
-        assert startguard.served_before(at, record, address("d"))
+        assert start_guard.served_before(at, record, address("d"))
         start()
 
     start()
     for _ in ELECTIONS:
-        until(lambda: startguard.served_before(at, record, address("d")))
+        until(lambda: start_guard.served_before(at, record, address("d")))
         until(
             lambda: cluster.client("d").status().raft_index
             >= cluster.client("a").status().raft_index
@@ -243,20 +243,20 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
     else:
         raise AssertionError("never a panic")
     mine.wipe()
-    until(lambda: not why_not(memberlist.remove, host(cluster), learner))
+    until(lambda: not why_not(member_list.remove, host(cluster), learner))
     new_id = add_again(cluster, "d")
     assert new_id != learner
-    assert not startguard.served_before(at, record, address("d"))
+    assert not start_guard.served_before(at, record, address("d"))
     mine.start("abcd", RecordState.EXISTING)
-    until(lambda: isinstance(decided(cluster), learnerplan.Promote))
-    until(lambda: not why_not(memberlist.promote, host(cluster), new_id))
+    until(lambda: isinstance(decided(cluster), learner_plan.Promote))
+    until(lambda: not why_not(member_list.promote, host(cluster), new_id))
     until(lambda: cluster.client("d").get(b"early") == b"kept")
 
 
 def add_again(network: Network, name: str) -> EtcdMemberId:
     """Added by keel once every voter has been connected for five seconds."""
-    until(lambda: not why_not(memberlist.add, host(network), address(name)))
-    found = memberlist.by_address(network.client("a").members(), address(name))
+    until(lambda: not why_not(member_list.add, host(network), address(name)))
+    found = member_list.by_address(network.client("a").members(), address(name))
     assert found is not None
     return EtcdMemberId(found.id)
 
@@ -270,17 +270,17 @@ def test_the_alarm_of_a_corrupt_member_goes_once_its_id_is_out_of_the_list(
     with pytest.raises(EtcdError) as caught:
         cluster.client("c").put(b"any", b"thing")
     assert "corrupt" in caught.value.message
-    found = memberlist.read_list(host(cluster))
-    assert isinstance(found, memberlist.MemberList)
+    found = member_list.read_list(host(cluster))
+    assert isinstance(found, member_list.MemberList)
     assert found.corrupt == {gone}
-    assert memberlist.disarm_gone(host(cluster), found) == ()  # it is a member still
+    assert member_list.disarm_gone(host(cluster), found) == ()  # it is a member still
     cluster.members["b"].kill()
-    until(lambda: not why_not(memberlist.remove, host(cluster), gone))
-    found = memberlist.read_list(host(cluster))
-    assert isinstance(found, memberlist.MemberList)
-    assert memberlist.disarm_gone(host(cluster), found) == (gone,)
+    until(lambda: not why_not(member_list.remove, host(cluster), gone))
+    found = member_list.read_list(host(cluster))
+    assert isinstance(found, member_list.MemberList)
+    assert member_list.disarm_gone(host(cluster), found) == (gone,)
     cluster.client("c").put(b"any", b"thing")
     assert cluster.client("a").get(b"any") == b"thing"
-    found = memberlist.read_list(host(cluster))
-    assert isinstance(found, memberlist.MemberList)
+    found = member_list.read_list(host(cluster))
+    assert isinstance(found, member_list.MemberList)
     assert found.corrupt == frozenset()

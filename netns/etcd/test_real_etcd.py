@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.local.start_guard import is_awaited
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdconf import EtcdSettings, render_env
-from keel.mesh.etcdconf.startguard import is_awaited
 from keel.mesh.etcdmsg import new_record
 from keel.mesh.etcdpki import Credential, encode_credential
 from keel.mesh.etcdpki.certs import fingerprint, serial_of

@@ -14,10 +14,10 @@ from typing import cast
 import pytest
 
 from keel.errors import EtcdError, PkiRejected
+from keel.mesh.etcd.cluster import member_list, quorum_policy
+from keel.mesh.etcd.cluster.member_list import MemberList
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, QuorumImpact
 from keel.mesh.etcdclient import GatewayClient
-from keel.mesh.etcdcluster import memberlist, quorumpolicy
-from keel.mesh.etcdcluster.memberlist import MemberList
-from keel.mesh.etcdcluster.quorumpolicy import ClusterMember, QuorumImpact
 from keel.mesh.etcdpki.bundle import encode_bundle, parse_bundle
 from keel.mesh.etcdpki.certs import serial_of
 from keel.mesh.etcdpki.crls import Reason, Revoked, new_crl, read_crl
@@ -87,7 +87,7 @@ def taken_out(
     network: Network, by: str, name: str, kind: type[GatewayClient] = GatewayClient
 ) -> bool:
     """One try; with the leader gone the list can't be read before the others elected one."""
-    found = memberlist.remove(At(network, by, kind).host, ident(name), (), "it")
+    found = member_list.remove(At(network, by, kind).host, ident(name), (), "it")
     return not isinstance(found, Waiting)
 
 
@@ -112,7 +112,7 @@ def leader(network: Network, *names: str) -> str:
 
 def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
     at = next(name for name in "abc" if name not in silent)
-    found = memberlist.read_list(At(network, at).host)
+    found = member_list.read_list(At(network, at).host)
     assert isinstance(found, MemberList)
     return tuple(
         ClusterMember(
@@ -204,8 +204,8 @@ def test_the_peer_that_would_cost_the_quorum_is_not_taken_out(cluster: Network) 
     cluster.members["b"].kill()
     until(lambda: leader(cluster, "a", "c") in ("a", "c"))  # it may have been b
     found = seats(cluster, "b")
-    assert quorumpolicy.impact_of(found, address("c")) is QuorumImpact.NO_QUORUM
-    assert quorumpolicy.impact_of(found, address("b")) is QuorumImpact.OPEN
+    assert quorum_policy.impact_of(found, address("c")) is QuorumImpact.NO_QUORUM
+    assert quorum_policy.impact_of(found, address("b")) is QuorumImpact.OPEN
     # and etcd itself, once it has noticed
     assert not taken_out(cluster, "a", "c")
     until(lambda: taken_out(cluster, "a", "b"))

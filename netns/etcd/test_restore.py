@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.errors import EtcdError, Refused
-from keel.mesh.etcdbackup import restorechecks, restorewrites
-from keel.mesh.etcdbackup.compare import Change
-from keel.mesh.etcdbackup.keyreader import NARROW, read_all
+from keel.mesh.etcd.backup import restore_checks, restore_writes
+from keel.mesh.etcd.backup.compare import Change
+from keel.mesh.etcd.backup.key_reader import NARROW, read_all
 from keel.mesh.etcdclient import GatewayClient
 from keel.paths import Paths
 from keel.ports.etcd import KeyValue, SnapshotContent
@@ -50,10 +50,10 @@ def opened(file: Path) -> AbstractContextManager[SnapshotContent]:
     return host.open_snapshot(file, file)
 
 
-def write(etcd: GatewayClient, keys: Iterable[KeyValue]) -> restorechecks.Demand:
+def write(etcd: GatewayClient, keys: Iterable[KeyValue]) -> restore_checks.Demand:
     """Write the keys as a restore does."""
-    demand = restorechecks.Demand()
-    for batch in restorewrites.batches(Change(key.key, key, None) for key in keys):
+    demand = restore_checks.Demand()
+    for batch in restore_writes.batches(Change(key.key, key, None) for key in keys):
         demand.add(batch)
         etcd.write_keys(batch.puts, batch.deletes)
     return demand

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from keel.mesh.etcdconf import EtcdSettings, RecordState, render_env
-from keel.spec.etcdoverrides import HARM
+from keel.spec.etcd_overrides import HARM
 from netns import image, sources
 from netns.etcd.cluster import TOKEN, Network, address, binary
 from netns.process import SHORT_PATIENCE_SECONDS

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from keel.errors import EtcdError
-from keel.mesh.etcdcluster import memberlist, upgrade
-from keel.mesh.etcdcluster.defragmentation import Database
-from keel.mesh.etcdconf import datahash
+from keel.mesh.etcd.cluster import member_list, upgrade
+from keel.mesh.etcd.cluster.defragmentation import Database
+from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcderrors import NAMELESS
 from netns import image
@@ -70,7 +70,7 @@ def bring_in(network: Network, names: str) -> None:
     """Add the last of these members as a learner and promote it."""
     learner = add(network, names[-1])
     network.members[names[-1]].start(names, RecordState.EXISTING)
-    until(lambda: not why_not(memberlist.promote, host(network), learner))
+    until(lambda: not why_not(member_list.promote, host(network), learner))
 
 
 def restart(network: Network, name: str) -> None:
@@ -95,7 +95,7 @@ def expect_only_the_corrupt_member_found(network: Network) -> None:
     rewrite(b"the right value", b"a wrong value..")
     network.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
     wrong = {network.client("b").status().member_id}
-    until(lambda: datahash.find_differing(host(network)) == wrong)
+    until(lambda: data_hash.find_differing(host(network)) == wrong)
     rewrite(b"a wrong value..", b"the right value")
     network.client("a").disarm(NAMELESS)
 

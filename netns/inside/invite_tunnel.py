@@ -5,13 +5,13 @@ import base64
 import sys
 from pathlib import Path
 
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.mesh.invite.token import derive, parse_token
 from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.node import specfile
+from keel.mesh.node import spec_file
 
 host = compose(verbose=False, stderr=sys.stderr)
-wanted = specfile.load(host).network.wireguard
+wanted = spec_file.load(host).network.wireguard
 token = parse_token(Path("/root/token").read_text())
 prefix = prefix_of(token.mesh)
 keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)

@@ -14,7 +14,7 @@ from msgspec import structs
 from keel.mesh.invite.messages import JoinRequest, seal_request
 from keel.mesh.invite.token import derive, parse_token
 from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.membership.keypairs import signing_pair, wg_pair
+from keel.mesh.membership.key_pairs import signing_pair, wg_pair
 from keel.types import Capability, Nonce, Secret, parse_name
 
 token = parse_token(Path("/root/token").read_text())

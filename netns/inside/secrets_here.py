@@ -7,7 +7,7 @@ import sys
 
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State

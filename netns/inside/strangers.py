@@ -19,7 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.mesh import etcdpki
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.certs import Authority

@@ -12,8 +12,8 @@ import pytest
 
 from keel.errors import PeerError
 from keel.mesh.channel.limits import Limits
-from keel.system.channelclient import KEEP_SECONDS, HttpChannel
-from keel.system.channelserver import HttpReply
+from keel.system.channel_client import KEEP_SECONDS, HttpChannel
+from keel.system.channel_server import HttpReply
 from tests import records
 from tests.cases import cases
 from tests.desk import NO_RATE, TestClock, echo, serving

@@ -22,7 +22,7 @@ from keel.mesh.etcdmsg import AskPlace, PlaceAnswer
 from keel.mesh.handlers import dispatch
 from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.membership import dsse, roster
-from keel.system.channelserver import HttpReply
+from keel.system.channel_server import HttpReply
 from keel.system.clock import SystemClock
 from keel.system.locks import Flocks
 from keel.types import Nonce

@@ -13,7 +13,7 @@ from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
 from keel.mesh.channel.messages import Message
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import OPEN, InviteState, Phase, open_at
+from keel.mesh.invite.invite_state import OPEN, InviteState, Phase, open_at
 from keel.mesh.invite.messages import REQUEST_KIND, frame_request
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse

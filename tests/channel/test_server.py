@@ -17,7 +17,7 @@ import pytest
 from keel.errors import DiskTrouble, LockHeld, UsageError
 from keel.mesh.channel.limits import Limits, Rate
 from keel.mesh.channel.refusals import parse_plain
-from keel.system.channelserver import ChannelServer, HttpReply, inherited_sockets
+from keel.system.channel_server import ChannelServer, HttpReply, inherited_sockets
 from tests import records
 from tests.cases import cases
 from tests.desk import (
@@ -345,7 +345,7 @@ def test_a_connection_that_another_process_took_from_the_shared_socket_is_not_mi
 
 _ACTIVATED = """
 import os, sys
-from keel.system.channelserver import inherited_sockets
+from keel.system.channel_server import inherited_sockets
 os.dup2(int(sys.argv[1]), 3)
 (sock,) = inherited_sockets({"LISTEN_PID": str(os.getpid()), "LISTEN_FDS": "1"})
 print(sock.getsockname()[1])

@@ -12,22 +12,22 @@ from pathlib import Path
 import pytest
 
 from keel.errors import BadValue, DeadlinePassed, Internal, KeelError, ProcFailed, Refused
-from keel.mesh.channel import workerapi
+from keel.mesh.channel import worker_api
 from keel.mesh.channel.refusals import Refusal
-from keel.mesh.channel.workerapi import WorkerRequest
+from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.handlers import worker
-from keel.system.workerserver import (
+from keel.system.worker_server import (
     IDLE_SECONDS,
     MAX_ANSWERING,
     WorkerClient,
     WorkerServer,
     WorkerUnits,
 )
-from keel.unitnames import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
+from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 from tests.fakes.clock import VirtualClock
 
 PATIENCE = 20.0
-KICKED = [ask for ask in WorkerRequest if ask not in workerapi.ANSWERED]
+KICKED = [ask for ask in WorkerRequest if ask not in worker_api.ANSWERED]
 
 
 @dataclass
@@ -112,10 +112,10 @@ def test_a_kick_waits_for_nobody_and_is_taken_by_whoever_comes(desk):
     assert desk.said == [WorkerRequest.TEND]
 
 
-@pytest.mark.parametrize("ask", sorted(workerapi.ANSWERED))
+@pytest.mark.parametrize("ask", sorted(worker_api.ANSWERED))
 def test_what_is_answered_is_answered(desk, ask):
     with running(desk) as say:
-        assert workerapi.open_answer(say(ask)) == f"of {ask}".encode()
+        assert worker_api.open_answer(say(ask)) == f"of {ask}".encode()
 
 
 def test_a_no_comes_back_with_its_reason(desk):
@@ -125,18 +125,18 @@ def test_a_no_comes_back_with_its_reason(desk):
     desk.act = no
     with running(desk) as say:
         with pytest.raises(Refused) as caught:
-            workerapi.open_answer(say(WorkerRequest.HALT))
+            worker_api.open_answer(say(WorkerRequest.HALT))
         assert (caught.value.rule, caught.value.summary()) == ("formation-alive", "it lives")
         assert say(WorkerRequest.TEND) == b""
         desk.act = lambda _: b"yes"
-        assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"yes"
+        assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"yes"
 
 
 def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
     over = threading.Event()
 
     def wait(ask):
-        assert ask not in workerapi.ANSWERED or over.wait(PATIENCE)
+        assert ask not in worker_api.ANSWERED or over.wait(PATIENCE)
         return b"done"
 
     desk.act = wait
@@ -146,12 +146,12 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
         for _ in asked:
             desk.until_heard()
         with pytest.raises(Refused) as caught:
-            workerapi.open_answer(say(WorkerRequest.DISK_CHECK))
+            worker_api.open_answer(say(WorkerRequest.DISK_CHECK))
         say(WorkerRequest.SYNC)
         desk.until_heard()
         over.set()
-        assert {workerapi.open_answer(one.result()) for one in asked} == {b"done"}
-        assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"done"
+        assert {worker_api.open_answer(one.result()) for one in asked} == {b"done"}
+        assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"done"
     assert caught.value.rule == "channel-busy"
     assert desk.said[-2:] == [WorkerRequest.SYNC, WorkerRequest.DISK_CHECK]
 
@@ -164,7 +164,7 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
 def test_what_is_no_word_is_dropped(desk, raw):
     with running(desk) as say:
         assert send(desk, raw) == b""
-        assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
+        assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
     assert desk.said == [WorkerRequest.DISK_CHECK]
 
 
@@ -172,7 +172,7 @@ def test_one_that_knocks_and_says_nothing_keeps_nobody_waiting(desk):
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as silent:
         silent.connect(str(desk.path))
         with running(desk) as say:
-            assert workerapi.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
+            assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
 
 
 def test_it_ends_when_nobody_asked_for_a_while_and_nothing_needs_it(desk):
@@ -238,6 +238,6 @@ def test_whatever_else_is_asked_of_systemd_is_a_bug(beyond):
 
 
 def test_what_is_neither_an_answer_nor_a_no_is_not_believed():
-    no = workerapi.refused(Refusal(rule="a-rule", text="no", remedy="do"))
+    no = worker_api.refused(Refusal(rule="a-rule", text="no", remedy="do"))
     with pytest.raises(BadValue):
-        workerapi.open_answer(no[1:])
+        worker_api.open_answer(no[1:])

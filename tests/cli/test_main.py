@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Command, Entry, Group, Report, argument
+from keel.cli.command_tree import TREE
+from keel.cli.command_types import Command, Entry, Group, Report, argument
 from keel.cli.completion import complete
 from keel.cli.invite import invite
 from keel.cli.parser import parse

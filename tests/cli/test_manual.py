@@ -6,8 +6,8 @@ import subprocess
 import pytest
 
 from keel.cli import completion, manual, parser
-from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Entry
+from keel.cli.command_tree import TREE
+from keel.cli.command_types import Entry
 
 VERBS = [(path, node.load()) for path, node in TREE.paths().items() if isinstance(node, Entry)]
 MADE = manual.everything()

@@ -14,7 +14,7 @@ from itertools import count
 
 import pytest
 
-from keel.cli.commandtree import TREE
+from keel.cli.command_tree import TREE
 from keel.cli.parser import build
 from keel.entrypoints.command import main
 from keel.errors import Exit

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from keel.cli.commandtree import TREE
+from keel.cli.command_tree import TREE
 from keel.cli.parser import build
 from keel.cli.prompt import ask_name
 from keel.errors import Refused

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import keel
-from keel.cli.commandtree import TREE
-from keel.cli.commandtypes import Group
+from keel.cli.command_tree import TREE
+from keel.cli.command_types import Group
 from keel.cli.parser import build
 
 REPOSITORY = Path(keel.__file__).parent.parent

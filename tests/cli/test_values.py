@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from keel.cli import values
-from keel.cli.commandtree import TREE
+from keel.cli.command_tree import TREE
 from keel.cli.parser import build, parse
 from keel.cli.prompt import ask_name
 from keel.entrypoints.command import main

@@ -5,7 +5,7 @@ import threading
 
 from keel.entrypoints.channel import watch
 from keel.errors import DeadlinePassed
-from keel.system.deadtcp import Connection
+from keel.system.dead_tcp import Connection
 
 ONE = Connection(local="[fd00::1]:35568", remote="[fd00::2]:2380")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import keel
-from keel.entrypoints.compositionroot import compose
+from keel.entrypoints.composition_root import compose
 from keel.mesh.etcdclient import GatewayClient
 from keel.paths import Paths
 from keel.types import LOCALHOST
@@ -16,7 +16,15 @@ from keel.types import LOCALHOST
 REPOSITORY = Path(keel.__file__).parent.parent
 
 
-IDLE = ("ruamel", "requests", "http", "logging", "concurrent", "keel.cli.mesh", "keel.cli.etcd")
+IDLE = (
+    "ruamel",
+    "requests",
+    "http",
+    "logging",
+    "concurrent",
+    "keel.cli.mesh",
+    "keel.cli.etcd.upkeep",
+)
 PASSES = {"mesh sync": ("cryptography", *IDLE), "mesh etcd tend": IDLE, "mesh status": IDLE}
 
 
@@ -24,7 +32,7 @@ PASSES = {"mesh sync": ("cryptography", *IDLE), "mesh etcd tend": IDLE, "mesh st
 def test_what_runs_often_loads_nothing_that_it_seldom_needs(name):
     """Imports are most of what a short command takes."""
     code = (
-        "import sys; import keel.entrypoints.compositionroot;"
+        "import sys; import keel.entrypoints.composition_root;"
         f"from keel.entrypoints.command import TREE, parser; parser.parse(TREE, {name.split()});"
         f"print(sorted(n for n in sys.modules if n.startswith({PASSES[name]!r})))"
     )

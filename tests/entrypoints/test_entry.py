@@ -112,8 +112,8 @@ def test_who_reads_our_output_may_leave(tmp_path):
     writer = (
         "import sys\n"
         "from keel.entrypoints.command import main\n"
-        "from keel.entrypoints.compositionroot import compose\n"
-        "from keel.cli.commandtypes import Command, Entry, Group, Report\n"
+        "from keel.entrypoints.composition_root import compose\n"
+        "from keel.cli.command_types import Command, Entry, Group, Report\n"
         "talk = lambda host: iter(Report(text='x' * 9999) for _ in range(99))\n"
         "verb = Entry('talk', '', lambda: Command(run=talk, example='', needs_root=False))\n"
         "tree = Group(name='keel', summary='', description='', children=(verb,))\n"

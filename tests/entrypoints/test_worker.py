@@ -8,7 +8,7 @@ import pytest
 from keel.entrypoints.worker import InProcessUnits, Job, is_needed
 from keel.errors import DiskTrouble, Internal, Refused
 from keel.mesh.etcdstate import Stage, files
-from keel.unitnames import TEND_UNIT
+from keel.unit_names import TEND_UNIT
 from tests.cases import cases
 from tests.fakes import fence
 from tests.fakes.etcd import UNIT

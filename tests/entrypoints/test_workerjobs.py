@@ -6,7 +6,7 @@ import pytest
 
 from keel.entrypoints.worker import InProcessUnits, Job, with_jobs
 from keel.errors import Refused
-from keel.unitnames import CHANNEL_SOCKET, SYNC_UNIT, TEND_UNIT
+from keel.unit_names import CHANNEL_SOCKET, SYNC_UNIT, TEND_UNIT
 from tests.fakes.effects import Effects
 from tests.fakes.machine import FakeUnits
 from tests.flow.world import World

@@ -6,7 +6,7 @@ from bisect import bisect_left
 import pytest
 
 from keel.errors import EtcdError
-from keel.mesh.etcdbackup.keyreader import MAX_PAGE, read_all
+from keel.mesh.etcd.backup.key_reader import MAX_PAGE, read_all
 from keel.ports.etcd import KeyCount, KeyPage, KeyValue
 from keel.ports.etcderrors import GrpcCode
 

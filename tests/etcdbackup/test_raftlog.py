@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from keel.mesh.etcdbackup import raftlog
-from keel.mesh.etcdbackup.raftlog import Position, RaftLog
+from keel.mesh.etcd.backup import raft_log
+from keel.mesh.etcd.backup.raft_log import Position, RaftLog
 from keel.system.files import DurableFiles
 from tests.fakes.raftlog import ENTRY, METADATA, SNAPSHOT, STATE, file_of, message, written
 
@@ -18,7 +18,7 @@ Records = list[tuple[int, bytes]]
 
 
 def read(earlier, last):
-    return raftlog.read(map(io.BytesIO, earlier), io.BytesIO(last))
+    return raft_log.read(map(io.BytesIO, earlier), io.BytesIO(last))
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def commit_tail(tmp_path):
     def committed(log, last):
         file = tmp_path / "last.wal"
         file.write_bytes(last)
-        DurableFiles().replace_end(file, log.end, raftlog.commit_record(log))
+        DurableFiles().replace_end(file, log.end, raft_log.commit_record(log))
         return file.read_bytes()
 
     return committed
@@ -176,11 +176,11 @@ def test_a_large_log_is_read_with_little_memory(tmp_path):
     file = tmp_path / "large.wal"
     small = (entry(1, index)[1] for index in range(1, 5001))
     large = (message([(2, 1), (3, index), (4, bytes(1 << 16))]) for index in range(5001, 5201))
-    file.write_bytes(b"".join(raftlog.frame(ENTRY, 0, data) for data in (*small, *large)))
+    file.write_bytes(b"".join(raft_log.frame(ENTRY, 0, data) for data in (*small, *large)))
     tracemalloc.start()
     try:
         with DurableFiles().reading(file) as earlier:
-            log = raftlog.read([earlier], io.BytesIO())
+            log = raft_log.read([earlier], io.BytesIO())
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
@@ -189,7 +189,7 @@ def test_a_large_log_is_read_with_little_memory(tmp_path):
 
 
 def test_a_record_that_would_not_fit_into_memory_is_refused():
-    length = raftlog.MAX_RECORD_BYTES + 8
+    length = raft_log.MAX_RECORD_BYTES + 8
     with pytest.raises(ValueError, match="a record of"):
         read((), length.to_bytes(8, "little") + bytes(length))
 

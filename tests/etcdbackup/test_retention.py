@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
 
 from keel.errors import Refused
-from keel.mesh.etcdbackup.retention import ETCD_BYTES, Snapshot, last_turn, make_room, surplus
+from keel.mesh.etcd.backup.retention import ETCD_BYTES, Snapshot, last_turn, make_room, surplus
 from keel.spec.model import Backup
 from tests.raises import raises
 

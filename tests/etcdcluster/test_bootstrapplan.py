@@ -7,7 +7,7 @@ from ipaddress import IPv6Address
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from keel.mesh.etcdcluster.bootstrapplan import (
+from keel.mesh.etcd.cluster.bootstrap_plan import (
     AbandonBootstrap,
     BootstrapView,
     Candidate,

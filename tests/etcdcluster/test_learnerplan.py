@@ -5,15 +5,15 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcdcluster import learnerplan
-from keel.mesh.etcdcluster.bootstrapplan import Candidate
-from keel.mesh.etcdcluster.learnerplan import (
+from keel.mesh.etcd.cluster import learner_plan
+from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
+from keel.mesh.etcd.cluster.learner_plan import (
     AddLearner,
     Promote,
     ScaleView,
     TakeOut,
 )
-from keel.mesh.etcdcluster.quorumpolicy import ClusterMember
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate.bootstraps import BootstrapMember
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
 from keel.outcome import Waiting
@@ -118,7 +118,7 @@ TABLE = {
     ),
     "a voter is silent": (
         view(line=(queued("d"),), health=VOTERS[:2]),
-        f"wait for c: {learnerplan.VOTER_DOWN}",
+        f"wait for c: {learner_plan.VOTER_DOWN}",
     ),
     "a learner that has not started": (
         view(UNSTARTED, line=(queued("e"),), opens=pending("d", ago=0.9 * HOUR)),
@@ -158,14 +158,17 @@ TABLE = {
 @pytest.mark.parametrize("case", TABLE)
 def test_the_planner_takes_one_step(case):
     observed, wanted = TABLE[case]
-    assert brief(learnerplan.plan_change(observed, NOW)) == wanted
+    assert brief(learner_plan.plan_change(observed, NOW)) == wanted
 
 
 def test_whoever_was_taken_out_is_last_in_the_line_until_it_is_a_voter():
-    log = learnerplan.retire(LearnerLog(), key("d"), EtcdMemberId(7))
-    assert [one.name for one in learnerplan.in_order((queued("d"), queued("e")), log)] == ["e", "d"]
-    assert learnerplan.former_id(learnerplan.update_log(log, (LEARNS,), NOW), key("d")) == 7
-    assert learnerplan.update_log(log, (listed("d"),), NOW) == LearnerLog()
+    log = learner_plan.retire(LearnerLog(), key("d"), EtcdMemberId(7))
+    assert [one.name for one in learner_plan.in_order((queued("d"), queued("e")), log)] == [
+        "e",
+        "d",
+    ]
+    assert learner_plan.former_id(learner_plan.update_log(log, (LEARNS,), NOW), key("d")) == 7
+    assert learner_plan.update_log(log, (listed("d"),), NOW) == LearnerLog()
 
 
 @cases(
@@ -184,11 +187,11 @@ def test_a_silent_learner_is_reported(hours, line, answers, reported):
         line=tuple(queued(name) for name in line),
         opens=pending("d", ago=hours * HOUR),
     )
-    assert (learnerplan.silent_learner(observed, NOW) is not None) is reported
+    assert (learner_plan.silent_learner(observed, NOW) is not None) is reported
 
 
 def test_a_clock_that_ran_ahead_gives_a_learner_no_more_than_its_hour():
     log = LearnerLog(open=pending("d", ago=-timedelta(days=365)))
-    result = learnerplan.update_log(log, (LEARNS,), NOW)
+    result = learner_plan.update_log(log, (LEARNS,), NOW)
     assert result.open == pending("d")
-    assert learnerplan.update_log(result, (LEARNS,), NOW + HOUR) == result
+    assert learner_plan.update_log(result, (LEARNS,), NOW + HOUR) == result

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 import pytest
 
 from keel.errors import Exit, Refused
-from keel.mesh.etcdcluster.quorumpolicy import (
+from keel.mesh.etcd.cluster.quorum_policy import (
     ClusterMember,
     Override,
     QuorumImpact,

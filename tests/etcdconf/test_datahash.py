@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.mesh.etcdconf.datahash import agree, differing
+from keel.mesh.etcd.local.data_hash import agree, differing
 
 X, Y, Z = ((9, 4, one) for one in (1, 2, 3))
 

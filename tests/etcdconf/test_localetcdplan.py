@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdconf.localetcdplan import Action, MemberView, Unit, decide
+from keel.mesh.etcd.local.plan import Action, MemberView, Unit, decide
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, mark_formed
 from keel.ports.etcd import DataState, EtcdStatus, StrayMember
 from tests.etcdpki.make import NOW

@@ -10,14 +10,20 @@ import pytest
 
 from keel import codec
 from keel.errors import EtcdError, Refused, StateCorrupt
+from keel.mesh.etcd.local.start_guard import (
+    guard,
+    is_awaited,
+    restart_due,
+    served_before,
+    was_guarded,
+)
 from keel.mesh.etcdconf import state_of_env
-from keel.mesh.etcdconf.startguard import guard, is_awaited, restart_due, served_before, was_guarded
 from keel.mesh.etcdstate import Lived, Marker, RecordState, Stage
 from keel.ports import UnitRuns
 from keel.ports.etcd import EtcdApi, EtcdMember
 from keel.ports.etcdids import client_url, peer_url
 from keel.types import Secret
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 from tests.etcdconf.test_localetcdplan import LED
 from tests.etcdpki import make as pki
 from tests.etcdstate import make

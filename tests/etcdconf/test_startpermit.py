@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from keel.entrypoints import etcdguard, etcdstartcheck
+from keel.entrypoints import etcd_start_check, etcdguard
 from keel.errors import Exit
 from tests.etcdconf.test_startguard import Answers, at_its_address, install, marker_of, with_data
 from tests.etcdstate import make
@@ -23,7 +23,7 @@ def node(tmp_path):
 
 @pytest.fixture
 def permitted(node):
-    etcdstartcheck.permit(node.host, Answers())
+    etcd_start_check.permit(node.host, Answers())
     return node
 
 
@@ -40,7 +40,7 @@ def test_a_bootstrap_that_was_judged_may_start_once(permitted):
 
 
 def test_there_is_no_permit_for_what_is_refused(node):
-    etcdstartcheck.permit(node.host, Answers(led=(make.address("a"),)))
+    etcd_start_check.permit(node.host, Answers(led=(make.address("a"),)))
     assert not consume(node)
     assert marker_of(node) is None
 
@@ -48,7 +48,7 @@ def test_there_is_no_permit_for_what_is_refused(node):
 def test_an_address_that_is_not_there_is_not_waited_for(tmp_path):
     node = install(FakeNet(tmp_path).node("c"))
     before = node.clock.monotonic()
-    etcdstartcheck.permit(node.host, Answers())
+    etcd_start_check.permit(node.host, Answers())
     assert not consume(node)
     assert node.clock.monotonic() == before
 
@@ -103,13 +103,13 @@ def test_a_second_start_judged_while_etcd_begins_takes_nothing_from_its_life(per
     """Its start waits in systemd's queue, so that whoever looks sees none and starts it again."""
     assert consume(permitted)
     told = permitted.paths.etcd_loaded.read_bytes()
-    etcdstartcheck.permit(permitted.host, Answers())
+    etcd_start_check.permit(permitted.host, Answers())
     assert permitted.paths.etcd_permit.exists()
     assert permitted.paths.etcd_loaded.read_bytes() == told
 
 
 def test_the_guard_lets_a_permitted_bootstrap_start(node, capsys):
-    etcdstartcheck.permit(node.host, Answers())
+    etcd_start_check.permit(node.host, Answers())
     permit = json.loads(node.paths.etcd_permit.read_bytes())
     permit["time"] = etcdguard.SystemClock().monotonic()
     node.paths.etcd_permit.write_text(json.dumps(permit))

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdconf.startpolicy import StartView, judge_start
+from keel.mesh.etcd.local.start_policy import StartView, judge_start
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdstate import Marker, RecordState, Stage
 from keel.ports.etcd import DataState

@@ -4,7 +4,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcdform.preflight import Examined, Verdict, checks
+from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
 from keel.mesh.etcdmsg.formmessages import Link, Measure, Measured
 from keel.ports.etcd import ForeignEtcd
 from keel.types import Capability, Mode

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdca.signing import MAX_UNEXPIRED, check_enrolment
+from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED, check_enrolment
 from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, KIND_GIVEN_UP, Enrolment, seal_by_root
 from keel.mesh.etcdmsg.verifygrants import check_grant, check_record, check_signer
 from keel.mesh.etcdpki import new_request

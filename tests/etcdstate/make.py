@@ -15,8 +15,8 @@ from keel.mesh.etcdpki.crls import Revoked, new_crl
 from keel.mesh.etcdpki.ledger import Event, GrantLine, Ledger, line_of
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
-from keel.mesh.membership import dsse, keypairs
-from keel.mesh.membership.keypairs import SigningPair, signing_pair
+from keel.mesh.membership import dsse, key_pairs
+from keel.mesh.membership.key_pairs import SigningPair, signing_pair
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
 from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import FormationId, MeshId, Nonce, RecordHash, Secret, SigningKey
@@ -136,7 +136,7 @@ def resigned(raw: bytes, by: SigningPair) -> bytes:
     """The same payload and type, signed by another member instead."""
     old = dsse.decode(raw, max_bytes=1 << 16)
     bare = replace(old, signatures=())
-    return dsse.encode(dsse.with_signature(bare, by.public, keypairs.sign(by, dsse.message(bare))))
+    return dsse.encode(dsse.with_signature(bare, by.public, key_pairs.sign(by, dsse.message(bare))))
 
 
 def cluster(stage: Stage = Stage.STARTING, *, attempt: int = 1) -> Cluster:

@@ -28,14 +28,14 @@ from pathlib import Path
 from cryptography import x509
 
 from keel.errors import EtcdError
-from keel.mesh.etcdbackup.raftlog import read
+from keel.mesh.etcd.backup.raft_log import read
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.bundle import parse_bundle
 from keel.mesh.etcdpki.certs import der
 from keel.ports import Completed
 from keel.ports.etcd import DataHash, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
 from keel.ports.etcderrors import Alarm, GrpcCode
-from keel.system.snapshotfile import SnapshotKeys, SnapshotReader
+from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
 from tests.fakes import boltdb, raftlog
 from tests.fakes.host import FakeNode

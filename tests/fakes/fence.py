@@ -10,7 +10,7 @@ from pathlib import Path
 
 from keel.entrypoints import channel
 from keel.errors import DiskTrouble, KeelError
-from keel.mesh.channel import workerapi
+from keel.mesh.channel import worker_api
 from keel.mesh.channel.refusals import refusal_of
 from keel.mesh.handlers import worker
 from keel.ports import Host
@@ -100,9 +100,9 @@ def narrowed(node: FakeNode) -> Host:
 
 
 def _say(node: FakeNode, word: str) -> bytes:
-    """Answer a worker request as keel.system.workerserver does."""
+    """Answer a worker request as keel.system.worker_server does."""
     node.overheard.append(word)
     try:
-        return workerapi.done(worker.answer(node.host, word))
+        return worker_api.done(worker.answer(node.host, word))
     except KeelError as error:
-        return workerapi.refused(refusal_of(error))
+        return worker_api.refused(refusal_of(error))

@@ -12,7 +12,7 @@ from keel.mesh.handlers import worker
 from keel.paths import Paths
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, EtcdAt, OpenMember, OpenSnapshot
-from keel.system.channelclient import HttpChannel
+from keel.system.channel_client import HttpChannel
 from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles
 from keel.system.snapshots import SnapshotDisk

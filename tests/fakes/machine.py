@@ -13,7 +13,7 @@ from keel.errors import AlertFailed, ProcFailed
 from keel.ports import Clock, Completed, Console, UnitRuns, UnitState
 from keel.system.locks import Flocks
 from keel.types import Endpoint
-from keel.unitnames import FAST_TIMER
+from keel.unit_names import FAST_TIMER
 from tests.fakes.effects import Effects
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from keel.mesh.etcdbackup.raftlog import checksum, frame
+from keel.mesh.etcd.backup.raft_log import checksum, frame
 
 Fields = Sequence[tuple[int, int | bytes]]
 

@@ -1,16 +1,16 @@
 """What the tests of removals share: the record alone, and the etcd cluster's part after it."""
 
-from keel.mesh.etcdcluster import memberremoval
-from keel.mesh.etcdcluster.memberremoval import Enforced
-from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.membership import recordbuilder
+from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster.member_removal import Enforced
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.membership import record_builder
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
 from tests.flow.world import World
 
 
 def before(world: World, by: str, name: str, consent: Override | None = None) -> tuple[str, ...]:
-    return memberremoval.check_removal(
+    return member_removal.check_removal(
         world.host(by),
         world.loaded(by),
         world.member(by, name),
@@ -23,7 +23,7 @@ def sign(world: World, by: str, name: str) -> None:
     """The record, and this node's own peer; the window is not these tests' matter."""
     host, node, subject = world.host(by), world.loaded(by), world.loaded(name)
     with store.locked(host):
-        after, _ = store.sign(host, node, recordbuilder.new_removal, subject.key)
+        after, _ = store.sign(host, node, record_builder.new_removal, subject.key)
         tunnel.update_peers(host, world.spec(by), after)
 
 
@@ -40,4 +40,4 @@ def remove(world: World, by: str, name: str) -> Enforced:
 def finish(world: World, by: str, name: str) -> Enforced:
     """The cluster's part alone."""
     key = world.loaded(name).key
-    return memberremoval.finish_removal(world.host(by), world.loaded(by), key, name)
+    return member_removal.finish_removal(world.host(by), world.loaded(by), key, name)

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from keel.mesh.etcdca import credentialcommands
+from keel.mesh.etcd.credentials import commands as credential_commands
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import files
@@ -27,12 +27,12 @@ def one_is_due(scratch: Path) -> World:
 
 def provide(world: World) -> None:
     host, node = world.host("b"), world.loaded("b")
-    tolerate(lambda: credentialcommands.provide(host, node, "patroni", "postgres", RELOAD))
+    tolerate(lambda: credential_commands.provide(host, node, "patroni", "postgres", RELOAD))
 
 
 def revoke(world: World) -> None:
     host, node = world.host("b"), world.loaded("b")
-    tolerate(lambda: credentialcommands.revoke(host, node, "patroni"))
+    tolerate(lambda: credential_commands.revoke(host, node, "patroni"))
 
 
 def passes(world: World) -> None:

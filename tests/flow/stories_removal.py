@@ -3,7 +3,7 @@
 import shutil
 from pathlib import Path
 
-from keel.mesh.etcdca import revocation
+from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from keel.cli import etcdform
+from keel.cli.etcd import reset as cli_reset
 from keel.mesh.etcdstate import Reset, Stage, files
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Process
@@ -45,7 +45,7 @@ def die(world: World, *names: str) -> None:
 
 
 def reset(at: str, *dead: str, world: World) -> None:
-    etcdform.reset.run(world.host(at), dead=dead, dry_run=False)
+    cli_reset.reset.run(world.host(at), dead=dead, dry_run=False)
 
 
 def reset_again(at: str, *dead: str, world: World) -> None:

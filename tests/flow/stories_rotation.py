@@ -4,11 +4,11 @@ the way back, and of its replacement at once."""
 from collections.abc import Callable
 from functools import partial
 
+from keel.mesh.etcd.rotation import signer
+from keel.mesh.etcd.rotation.phases import Phase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.node.store import Node
-from keel.mesh.rotation import signer
-from keel.mesh.rotation.phases import Phase
 from keel.ports import Host
 from tests.flow.held import failed
 from tests.flow.kill import Story, tolerate

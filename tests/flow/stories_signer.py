@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
-from keel.mesh.etcdca import signerexport, signermove
+from keel.mesh.etcd.signer import export as signer_export, move as signer_move
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.types import Secret
 from tests.flow.arranged import arranged
 from tests.flow.growing import three_voters
@@ -31,7 +31,7 @@ def move(world: World) -> None:
     host, node = world.host("a"), world.loaded("a")
     to = node.view.by_key(world.loaded("b").key)
     assert to is not None
-    tolerate(lambda: signermove.move(host, node, to))
+    tolerate(lambda: signer_move.move(host, node, to))
 
 
 def move_again(world: World) -> None:
@@ -43,7 +43,7 @@ def move_again(world: World) -> None:
 def replace(world: World) -> None:
     """From the old signer's disk: an export needs seconds for its passphrase."""
     host, node = world.host("b"), world.loaded("b")
-    tolerate(lambda: signerexport.replace(host, node, world.host("a").paths.etcd, None))
+    tolerate(lambda: signer_export.replace(host, node, world.host("a").paths.etcd, None))
 
 
 def replace_again(world: World) -> None:
@@ -90,7 +90,7 @@ def nobody_has_the_keys(scratch: Path) -> World:
 
 
 def make_new_root(world: World) -> None:
-    tolerate(lambda: signerexport.begin_new_root(world.host("b"), world.loaded("b")))
+    tolerate(lambda: signer_export.begin_new_root(world.host("b"), world.loaded("b")))
 
 
 def make_new_root_again(world: World) -> None:

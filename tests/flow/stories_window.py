@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
-from keel.mesh.wireguard import commitconfirm
+from keel.mesh.wireguard import commit_confirm
 from tests.flow.arranged import arranged
 from tests.flow.kill import Story, tolerate
 from tests.flow.world import World
@@ -126,7 +126,7 @@ def gone(whom: str, *names: str) -> Callable[[World], None]:
             assert sorted(one.display for one in node.view.members) == sorted(names)
             assert address not in world.peers(name)
             assert not store.change_is_pending(world.host(name))
-            assert not world.host(name).units.scheduled(commitconfirm.UNDO_UNIT)
+            assert not world.host(name).units.scheduled(commit_confirm.UNDO_UNIT)
         assert world.agree(names)
         kinds = [one.kind for one in world.loaded(names[0]).roster.entries.values()]
         assert kinds.count("removal") <= 1
@@ -157,7 +157,7 @@ def changed(world: World) -> None:
 
 def ended(world: World) -> None:
     assert store.load_pending_change(world.host("a")) is None
-    assert not world.host("a").units.scheduled(commitconfirm.UNDO_UNIT)
+    assert not world.host("a").units.scheduled(commit_confirm.UNDO_UNIT)
     assert world.agree("abc")
 
 

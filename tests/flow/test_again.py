@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdcluster.quorumpolicy import Override
+from keel.mesh.etcd.cluster.quorum_policy import Override
 from tests.flow.growing import four_voters, grow, learners, off, the_cluster, three_voters
 from tests.flow.stories_removal import remove
 from tests.flow.world import SPEC

@@ -7,11 +7,11 @@ import pytest
 from keel import codec
 from keel.errors import ProcFailed
 from keel.mesh.etcdstate import Marker, files
-from keel.mesh.monitoring import alertwatch, notify, status, statusdocument
-from keel.mesh.node import lastpass
+from keel.mesh.monitoring import alert_watch, notify, status, status_document
+from keel.mesh.node import last_pass
 from keel.outcome import Done, Result
 from keel.types import FormationId
-from keel.unitnames import ALERT_UNIT
+from keel.unit_names import ALERT_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import the_cluster
 from tests.flow.held import failed
@@ -201,7 +201,7 @@ def test_the_textfile_has_the_phase_the_ends_and_the_warnings(world):
     tend(world)
     now, found = world.host("a").clock.now().timestamp(), gauges(path)
     assert found["keel_etcd_phase", "ready"] == 1.0
-    assert found[(alertwatch.TENDED,)] == pytest.approx(now, abs=2)
+    assert found[(alert_watch.TENDED,)] == pytest.approx(now, abs=2)
     assert found["keel_etcd_certificate_not_after_timestamp_seconds", "member"] > now
 
 
@@ -296,7 +296,7 @@ def test_a_node_tells_its_channels_that_it_was_removed(fresh):
 def silent(world, name):
     host, spec = world.host(name), world.spec(name)
     seen = status.collect(host, spec)
-    found = statusdocument.mesh_warnings(spec, seen, host.clock.now())
+    found = status_document.mesh_warnings(spec, seen, host.clock.now())
     return [w.subject for w in found if w.code == "tend-silent"]
 
 
@@ -322,17 +322,17 @@ def test_without_a_stamp_of_this_boot_it_is_the_boot_that_counts(world, stamp):
     host.paths.tended.unlink()
     if stamp is not None:
         host.paths.tended.write_bytes(stamp)
-    world.net.clock.sleep(lastpass.SILENT_SECONDS)
-    assert lastpass.silent_seconds(host) == int(host.clock.monotonic())
+    world.net.clock.sleep(last_pass.SILENT_SECONDS)
+    assert last_pass.silent_seconds(host) == int(host.clock.monotonic())
 
 
 def test_a_boot_is_not_taken_for_a_tend_that_is_silent_since_the_machine_s(world):
     """In a container the clock of the machine goes on, and /run is empty."""
-    world.net.clock.sleep(lastpass.SILENT_SECONDS)
+    world.net.clock.sleep(last_pass.SILENT_SECONDS)
     world.net.nodes["a"].power_off()
     world.boot("a")
-    assert lastpass.silent_seconds(world.host("a")) is None
-    world.net.clock.sleep(lastpass.SILENT_SECONDS)
+    assert last_pass.silent_seconds(world.host("a")) is None
+    world.net.clock.sleep(last_pass.SILENT_SECONDS)
     assert sorted(silent(world, "a")) == ["a", "b"]
 
 

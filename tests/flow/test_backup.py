@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from keel.cli import etcdbackup
+from keel.cli.etcd import backup as cli_backup
 from keel.entrypoints.command import plan_command
 from keel.errors import (
     DiskTrouble,
     EtcdError,
     Refused,
 )
-from keel.mesh.etcdbackup import compare, daily, snapshots
+from keel.mesh.etcd.backup import compare, daily, snapshots
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status, statusdocument
+from keel.mesh.monitoring import status, status_document
 from keel.mesh.node import store
 from keel.outcome import Result
 from keel.types import LOCALHOST
@@ -109,7 +109,7 @@ def test_a_failure_is_a_warning_until_one_succeeds(world):
         step(world)
     world.tend("a")
     seen, etcd = status.collect_all(State(world.host("a"), spec=world.spec("a")))
-    found = statusdocument.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
+    found = status_document.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
     assert ("snapshot-failed", "warning") in [(one.code, one.severity) for one in found]
     world.net.nodes["a"].machine.free = 10 << 30
     pass_day(world, hours=1)
@@ -234,14 +234,14 @@ def test_a_member_that_does_not_serve_takes_none(world):
 def test_etcd_s_users_keep_it_from_taking_one_and_there_is_a_way_by_hand(world):
     world.etcd.users = True
     with raises(Refused, "snapshot-etcd-auth") as caught:
-        etcdbackup.now.run(world.host("a"), if_due=False)
+        cli_backup.now.run(world.host("a"), if_due=False)
     assert "`etcdctl --user root snapshot save FILE`" in caught.value.remedy()
 
 
 def test_without_a_leader_what_this_member_holds_is_better_than_nothing(world):
     for name in "bc":
         world.net.nodes[name].power_off()
-    report = etcdbackup.now.run(world.host("a"), if_due=False)
+    report = cli_backup.now.run(world.host("a"), if_due=False)
     assert "the newest writes may be missing" in "".join(report.notes)
     world.net.nodes["a"].units.stop("etcd.service")
     with pytest.raises(EtcdError):
@@ -250,18 +250,18 @@ def test_without_a_leader_what_this_member_holds_is_better_than_nothing(world):
 
 def test_the_commands(world):
     host = world.host("a")
-    (step_,) = plan_command(host, partial(etcdbackup.now.run, if_due=False)).steps
+    (step_,) = plan_command(host, partial(cli_backup.now.run, if_due=False)).steps
     assert step_.action == "take-snapshot"
-    made = etcdbackup.now.run(host, if_due=False).text
+    made = cli_backup.now.run(host, if_due=False).text
     assert Path(made).exists()
-    found = etcdbackup.list_snapshots.run(host)
+    found = cli_backup.list_snapshots.run(host)
     newest = found.document["snapshots"][0]  # type: ignore[index]
     assert (newest["path"], newest["keys"]) == (made, 0)
     assert made in found.text
     note = snapshots.path(host, taken(world)[0], snapshots.NOTE)
     for damage in (lambda: note.write_bytes(b"{"), note.unlink):
         damage()
-        assert "<none>" in etcdbackup.list_snapshots.run(host).text
+        assert "<none>" in cli_backup.list_snapshots.run(host).text
     json.dumps(found.document)
 
 

@@ -7,13 +7,13 @@ import pytest
 
 from keel.errors import KeelError, PeerError
 from keel.mesh.channel import rpc
-from keel.mesh.etcdcluster import bootstrap
+from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcdmsg import TakeRecord, TakeRecordAnswer
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.lifecycle import joiner
 from keel.mesh.membership.members import find
-from keel.mesh.monitoring.etcdstatus import Role, own_role
-from keel.unitnames import FAST_TIMER
+from keel.mesh.monitoring.etcd_status import Role, own_role
+from keel.unit_names import FAST_TIMER
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given

@@ -5,14 +5,14 @@ import pytest
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.etcdcluster import bootstrap
-from keel.mesh.etcdconf import localetcd, localstatus
+from keel.mesh.etcd.cluster import bootstrap
+from keel.mesh.etcd.local import service as local_etcd, status as local_status
 from keel.mesh.etcdmsg import GiveUp, GiveUpAnswer, savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.invite.token import EtcdHint
-from keel.mesh.membership import dsse, recordbuilder
+from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
 from keel.mesh.node.store import others
 from keel.outcome import Result
@@ -128,7 +128,7 @@ def test_no_leaf_is_signed_before_the_signer_granted(fresh):
         fresh.node(name, mode="cloud")
     fresh.create("a")
     with raises(Refused, "no-intermediate"):
-        localetcd.issue_leaves(fresh.host("a"), fresh.loaded("a"))
+        local_etcd.issue_leaves(fresh.host("a"), fresh.loaded("a"))
 
 
 def test_the_others_give_a_formation_up_by_their_signed_words(world):
@@ -167,7 +167,7 @@ def test_a_leader_that_was_seen_without_a_record_to_go_by_makes_no_note_and_no_b
 def remove(world, name):
     """Its own removal, as `leave` signs it, on the signer's disk."""
     there = world.loaded(name)
-    removal = recordbuilder.new_removal(
+    removal = record_builder.new_removal(
         there.roster,
         there.identity.signing,
         there.key,
@@ -208,7 +208,7 @@ def test_a_formation_with_a_leader_is_not_given_up(tmp_path, stage, etcd):
     cluster = replace(files.load_cluster(host), stage=stage)
     host.save(host.paths.etcd_cluster, cluster)
     etcd(world)
-    assert localstatus.sees_leader(host) is (etcd is runs_since_a_moment)
+    assert local_status.sees_leader(host) is (etcd is runs_since_a_moment)
     assert cluster.formation is not None
     with raises(Refused, "formation-alive"):
         savereceived.give_up(host, world.loaded("b"), cluster.formation)

@@ -8,11 +8,11 @@ import pytest
 
 from keel.errors import ProcFailed
 from keel.mesh.monitoring.status import collect
-from keel.mesh.monitoring.statusdocument import mesh_warnings
+from keel.mesh.monitoring.status_document import mesh_warnings
 from keel.mesh.reconcile import apply
 from keel.outcome import Done
 from keel.types import Endpoint, Secret
-from keel.unitnames import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
+from keel.unit_names import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
 from tests.cases import cases
 from tests.flow.world import World
 

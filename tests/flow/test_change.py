@@ -5,8 +5,8 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcdcluster import learnerplan, memberlist
-from keel.mesh.etcdcluster.memberlist import Members, NoQuorum
+from keel.mesh.etcd.cluster import learner_plan, member_list
+from keel.mesh.etcd.cluster.member_list import Members, NoQuorum
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
 from tests.fakes.etcd import UNIT
@@ -35,13 +35,13 @@ def address(world, name):
 
 
 def listed(world):
-    found = memberlist.read_list(host(world))
-    assert isinstance(found, memberlist.MemberList)
+    found = member_list.read_list(host(world))
+    assert isinstance(found, member_list.MemberList)
     return found.members
 
 
 def id_of(world, name):
-    found = memberlist.by_address(listed(world), address(world, name))
+    found = member_list.by_address(listed(world), address(world, name))
     return found.id
 
 
@@ -59,9 +59,9 @@ DONE = ("", "")
 
 def test_a_learner_is_added_once_and_the_next_waits_for_it(world):
     for _ in range(2):
-        assert waits(world, memberlist.add, OTHER) == DONE
+        assert waits(world, member_list.add, OTHER) == DONE
         assert [one.address for one in listed(world) if one.learner] == [OTHER]
-    assert waits(world, memberlist.add, NEW) == ("the next pass", learnerplan.ONE_AT_A_TIME)
+    assert waits(world, member_list.add, NEW) == ("the next pass", learner_plan.ONE_AT_A_TIME)
 
 
 @pytest.mark.parametrize("late", [False, True], ids=["made", "not made"])
@@ -69,25 +69,25 @@ def test_a_learner_is_added_once_and_the_next_waits_for_it(world):
 def test_a_lost_answer_is_read_from_the_list(world, kind, late):
     (world.etcd.lost_requests if late else world.etcd.lost_answers)[kind] = 1
     if kind == "remove":
-        found = waits(world, memberlist.remove, id_of(world, "c"))
+        found = waits(world, member_list.remove, id_of(world, "c"))
     else:
-        found = waits(world, memberlist.add, NEW)
+        found = waits(world, member_list.add, NEW)
     assert found[0] == ("the next pass" if late else "")
 
 
 def test_what_the_voters_can_not_spare_is_neither_added_nor_removed(world):
     off(world, "c")
     unsteady = ("the next pass", "etcd waits until every voter has been connected for five seconds")
-    assert waits(world, memberlist.add, NEW) == unsteady
-    assert waits(world, memberlist.remove, id_of(world, "b")) == unsteady
-    assert waits(world, memberlist.remove, id_of(world, "c")) == DONE
+    assert waits(world, member_list.add, NEW) == unsteady
+    assert waits(world, member_list.remove, id_of(world, "b")) == unsteady
+    assert waits(world, member_list.remove, id_of(world, "c")) == DONE
     assert len(listed(world)) == 2
 
 
 def test_without_a_leader_nothing_is_asked_for(world):
     for name in "bc":
         off(world, name)
-    for change in (memberlist.add, memberlist.promote, memberlist.remove):
+    for change in (member_list.add, member_list.promote, member_list.remove):
         assert waits(world, change, 7) == ("the next pass", "it has no leader")
 
 
@@ -115,12 +115,12 @@ def test_the_quorum_goes_between_the_change_and_the_look(world):
         off(world, "b")
 
     instead(world, dies)
-    assert waits(world, memberlist.remove, gone)[0] == "the next pass"
+    assert waits(world, member_list.remove, gone)[0] == "the next pass"
 
 
 def test_an_answer_that_the_list_does_not_bear_out_is_not_believed(world):
     instead(world, lambda _: None)
-    found = waits(world, memberlist.remove, id_of(world, "c"))
+    found = waits(world, member_list.remove, id_of(world, "c"))
     assert found == ("the next pass", NOT_SHOWN)
 
 
@@ -128,19 +128,19 @@ def test_a_learner_is_not_asked_for_the_list(world):
     world.etcd.catch_up_seconds = 600.0  # no pass promotes it meanwhile
     world.admit("d")
     world.net.clock.sleep(2)
-    found = memberlist.read_list(world.host("d"))
+    found = member_list.read_list(world.host("d"))
     assert found == NoQuorum(why="it is a learner")
 
 
 def test_another_etcd_is_asked_when_the_own_one_does_not_serve(world):
     world.net.nodes["a"].units.stop(UNIT)
     world.net.clock.sleep(20)
-    assert isinstance(memberlist.read_list(host(world)), NoQuorum)
-    found = memberlist.read_list(host(world), (address(world, "b"),))
-    assert isinstance(found, memberlist.MemberList)
+    assert isinstance(member_list.read_list(host(world)), NoQuorum)
+    found = member_list.read_list(host(world), (address(world, "b"),))
+    assert isinstance(found, member_list.MemberList)
     assert found.at == address(world, "b")
-    mine = memberlist.by_address(found.members, address(world, "a"))
-    left = memberlist.remove(host(world), mine.id, (found.at,), "it")
+    mine = member_list.by_address(found.members, address(world, "a"))
+    left = member_list.remove(host(world), mine.id, (found.at,), "it")
     assert not isinstance(left, Waiting)
 
 
@@ -151,14 +151,14 @@ def test_the_leader_is_asked_to_promote(world):
         if process.member == process.cluster.leader
     )
     for name in "abc":
-        seen = memberlist.read_list(world.host(name))
-        assert isinstance(seen, memberlist.MemberList)
+        seen = member_list.read_list(world.host(name))
+        assert isinstance(seen, member_list.MemberList)
         assert seen.leader_at == address(world, leader)
 
 
 def test_only_a_learner_that_has_caught_up_is_promoted(world):
-    waits(world, memberlist.add, NEW)
+    waits(world, member_list.add, NEW)
     (learner,) = (one for one in listed(world) if one.learner)
-    assert "has not caught up" in waits(world, memberlist.promote, learner.id)[1]
-    assert waits(world, memberlist.promote, id_of(world, "b")) == DONE
-    assert waits(world, memberlist.promote, 7)[0] == "the next pass"
+    assert "has not caught up" in waits(world, member_list.promote, learner.id)[1]
+    assert waits(world, member_list.promote, id_of(world, "b")) == DONE
+    assert waits(world, member_list.promote, 7)[0] == "the next pass"

@@ -7,8 +7,9 @@ import pytest
 from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
-from keel.mesh.etcdca import credentialsigning, renew, revocation
-from keel.mesh.etcdconf import startguard
+from keel.mesh.etcd.ca import renew, revocation
+from keel.mesh.etcd.credentials import signing as credential_signing
+from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm
@@ -61,7 +62,7 @@ def test_its_serial_is_revoked_with_its_member(world):
     assert serial in {one.serial for one in crl(world).revoked}
     request = etcdpki.new_request(pki.key("x"), pki.ADDRESS)
     with raises(Refused, "credential-not-granted"):
-        credentialsigning.sign(world.host("a"), world.member("c", "c"), None, request)
+        credential_signing.sign(world.host("a"), world.member("c", "c"), None, request)
 
 
 @pytest.mark.parametrize("name", ["a", "b"])
@@ -88,7 +89,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_agai
         now=host.clock.now(),
     )
     host.files.write(host.paths.server(number) / "cert.pem", certs.pem(foreign))
-    installed = startguard.files_to_install(State(host), node.address)
+    installed = start_guard.files_to_install(State(host), node.address)
     assert installed["server.pem"] == installed["member.pem"]
     world.timers("b")
     assert signed(world, "b").leaf not in (foreign, held.leaf)

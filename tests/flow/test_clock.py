@@ -6,11 +6,11 @@ import pytest
 
 from keel.cli import mesh
 from keel.errors import Refused
-from keel.mesh.etcdca import enrol, signing
-from keel.mesh.etcdconf import localetcd
+from keel.mesh.etcd.ca import enrol, signing
+from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdstate import files
-from keel.mesh.node import clockcheck
-from keel.mesh.node.clockcheck import (
+from keel.mesh.node import clock_check
+from keel.mesh.node.clock_check import (
     clock_is_off,
     clock_is_unconfirmed,
     judge_clock,
@@ -86,7 +86,7 @@ def test_a_signer_of_a_wrong_clock_grants_nothing(world):
 def test_the_inviter_that_confirmed_a_join_vouches_for_the_joiners_clock(world):
     """Before its first sync: without NTP it would wait a minute for its first certificate."""
     assert not clock_is_unconfirmed(world.host("c"), world.loaded("c"))
-    assert clockcheck.explain_clock(world.host("c"))[0] == ""
+    assert clock_check.explain_clock(world.host("c"))[0] == ""
 
 
 def test_a_join_given_again_keeps_what_a_sync_heard_of_many(world):
@@ -150,11 +150,11 @@ def test_the_operator_may_accept_the_clock_of_a_lone_node(alone):
     node = alone.net.nodes["a"]
     node.machine.ntp = False
     node.clock.wrong_by = -YEAR
-    why, remedy = clockcheck.explain_clock(alone.host("a"))
+    why, remedy = clock_check.explain_clock(alone.host("a"))
     assert "which it has seen" in why
     assert "--accept-clock" in remedy
-    clockcheck.accept_clock(alone.host("a"))
-    assert clockcheck.explain_clock(alone.host("a")) == ("", "")
+    clock_check.accept_clock(alone.host("a"))
+    assert clock_check.explain_clock(alone.host("a")) == ("", "")
     assert highest(alone, "a") == YEAR
     assert not clock_is_off(alone.host("a"))
 
@@ -177,9 +177,9 @@ def test_a_damaged_file_of_the_time_is_begun_again_once_somebody_vouches_for_it(
 def test_a_clock_that_the_members_contradict_is_not_accepted(world):
     set_clock(world, "b", WRONG)
     before = load_highest_time(world.host("b"))
-    assert "1 of 1 members' clocks differ" in clockcheck.explain_clock(world.host("b"))[0]
+    assert "1 of 1 members' clocks differ" in clock_check.explain_clock(world.host("b"))[0]
     with raises(Refused, "clock-contradicted"):
-        clockcheck.accept_clock(world.host("b"))
+        clock_check.accept_clock(world.host("b"))
     assert load_highest_time(world.host("b")) == before
 
 
@@ -203,7 +203,7 @@ def test_no_leaf_and_no_root_is_made_under_a_wrong_clock(world, tmp_path):
     world.settle()
     set_clock(world, "b", WRONG)
     with pytest.raises(Refused) as leaf:
-        localetcd.issue_leaves(world.host("b"), world.loaded("b"))
+        local_etcd.issue_leaves(world.host("b"), world.loaded("b"))
     (tmp_path / "other").mkdir()
     other = World(tmp_path / "other")
     node = other.node("z", mode="cloud")

@@ -10,7 +10,7 @@ from keel.errors import KeelError, Refused
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import files
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from keel.mesh.monitoring import status
 from keel.mesh.monitoring.liveness import Liveness, PeerSample
 from keel.mesh.reconcile import sync

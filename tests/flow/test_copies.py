@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 from keel import codec
-from keel.cli import etcdbackup
+from keel.cli.etcd import backup as cli_backup
 from keel.entrypoints.command import plan_command
 from keel.errors import BadSignature, BadValue, DeadlinePassed, Exit, Refused
-from keel.mesh.etcdbackup import copies, daily, snapshots
-from keel.mesh.etcdbackup.copynames import DirectoryRequest
+from keel.mesh.etcd.backup import copies, daily, snapshots
+from keel.mesh.etcd.backup.copy_names import DirectoryRequest
 from keel.outcome import Result
 from keel.ports import Completed
-from keel.system import copydirectory
+from keel.system import copy_directory
 from tests.fakes.machine import FakeProc
 from tests.flow import stories_reset
 from tests.flow.arranged import given
@@ -51,7 +51,7 @@ class Far:
             return Completed(returncode=self.status, stdout=b"", stderr=b"no such host")
         if call.stdin:
             request = codec.loads(DirectoryRequest, call.stdin, max_bytes=1 << 16)
-            return codec.dumps(copydirectory.store(request, FakeProc()))
+            return codec.dumps(copy_directory.store(request, FakeProc()))
         name, file = (
             next(word.removeprefix(start) for word in call.argv if word.startswith(start))
             for start in ("--setenv=KEEL_SNAPSHOT=", "--property=StandardInput=file:")
@@ -80,11 +80,11 @@ def key(world):
     """A private key's file, and its recipient."""
     file = world.net.nodes["a"].root / "home" / "key"
     file.parent.mkdir()
-    return file, etcdbackup.key.run(world.host("a"), file=file).text
+    return file, cli_backup.key.run(world.host("a"), file=file).text
 
 
 def now(world):
-    return etcdbackup.now.run(world.host("a"), if_due=False)
+    return cli_backup.now.run(world.host("a"), if_due=False)
 
 
 def newest(world):
@@ -106,14 +106,14 @@ def test_each_new_one_is_copied_and_none_twice(world, far):
     assert step(world).result is Result.DONE
     assert far.files() == {f"{series(world)}-{newest(world).name}": newest(world).read_bytes()}
     assert step(world).result is Result.NOTHING
-    assert not plan_command(world.host("a"), etcdbackup.copy.run)
-    assert etcdbackup.copy.run(world.host("a")).text == ""
+    assert not plan_command(world.host("a"), cli_backup.copy.run)
+    assert cli_backup.copy.run(world.host("a")).text == ""
     report = now(world)
     assert report.text.endswith(f"copied to {far.directory}")
     assert "on the same file system" in report.notes[0]
     assert len(far.files()) == 2
-    assert not plan_command(world.host("a"), partial(etcdbackup.now.run, if_due=True))
-    assert etcdbackup.now.run(world.host("a"), if_due=True).text == ""
+    assert not plan_command(world.host("a"), partial(cli_backup.now.run, if_due=True))
+    assert cli_backup.now.run(world.host("a"), if_due=True).text == ""
 
 
 def test_backup_now_leaves_the_copies_of_the_day_and_of_earlier_days(world, far):
@@ -131,7 +131,7 @@ def test_behind_a_command_only_the_daily_snapshot_reuses_a_name(world, far):
     wants(world, f"{{copies: [{COMMAND}]}}")
     for _ in range(9):
         world.net.clock.sleep(24 * 3600)
-        etcdbackup.now.run(world.host("a"), if_due=True)
+        cli_backup.now.run(world.host("a"), if_due=True)
     week = dict(far.took)
     assert len(week) == 7
     assert f"{series(world)}-saturday.db" in week
@@ -213,14 +213,14 @@ def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, far
 
 def test_the_command_says_where_the_words_of_a_place_are_and_when_there_is_none(world, far):
     host = world.host("a")
-    assert "backup.copies" in etcdbackup.copy.run(host).notes[0]
+    assert "backup.copies" in cli_backup.copy.run(host).notes[0]
     wants(world, f"{{copies: [{COMMAND}]}}")
     far.status = 203
-    cause, hint = etcdbackup.copy.run(host).notes
+    cause, hint = cli_backup.copy.run(host).notes
     assert "is missing or cannot be run" in cause
     assert "`journalctl -t keel-copy`" in hint
     far.status = 0
-    assert etcdbackup.copy.run(host).notes == ()
+    assert cli_backup.copy.run(host).notes == ()
 
 
 def test_a_copy_that_hangs_is_given_up(world, far):
@@ -229,7 +229,7 @@ def test_a_copy_that_hangs_is_given_up(world, far):
 
     world.net.nodes["a"].proc.answers["systemd-run",] = hangs
     wants(world, f"{{copies: [{{type: command, argv: [/bin/far, secret]}}, {far.spec}]}}")
-    report = etcdbackup.copy.run(world.host("a"))
+    report = cli_backup.copy.run(world.host("a"))
     assert report.exit is Exit.INCOMPLETE
     assert ["not done in 60 minutes" in note for note in report.notes] == [True, True, False]
     assert "secret" not in report.notes[0]
@@ -246,7 +246,7 @@ def test_a_copy_that_takes_long_holds_no_snapshot_up(world, far, recipient):
         return far.run(call)
 
     node.proc.answers["systemd-run",] = slow
-    assert etcdbackup.copy.run(node.host).text.count("copied to ") == 2
+    assert cli_backup.copy.run(node.host).text.count("copied to ") == 2
     assert not list(node.paths.snapshots.glob("*.sealed"))
 
 
@@ -270,20 +270,20 @@ def test_without_a_snapshot_there_is_nothing_to_copy(world):
 def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, far, key):
     host, (file, public) = world.host("a"), key
     home = file.parent
-    plan = plan_command(host, partial(etcdbackup.key.run, file=home / "other"))
+    plan = plan_command(host, partial(cli_backup.key.run, file=home / "other"))
     assert plan.steps[0].action == "write"
     wants(world, f"{{copies: [{far.spec}], recipient: '{public}'}}")
-    etcdbackup.copy.run(host)
+    cli_backup.copy.run(host)
     (sealed,) = far.directory.glob("*.sealed")
     assert newest(world).read_bytes() not in sealed.read_bytes()
     opened = home / "opened.db"
-    decrypt = partial(etcdbackup.decrypt.run, file=sealed, key=file, to=opened)
+    decrypt = partial(cli_backup.decrypt.run, file=sealed, key=file, to=opened)
     assert plan_command(host, decrypt).steps[0].subject == str(opened)
     decrypt(host)
     assert opened.read_bytes() == newest(world).read_bytes()
     with pytest.raises(Refused, match="there already"):
         decrypt(host)
-    etcdbackup.key.run(host, file=home / "other")
+    cli_backup.key.run(host, file=home / "other")
     before = set(home.iterdir())
     with pytest.raises(BadSignature, match="not encrypted for the key in"):
         decrypt(host, key=home / "other", to=home / "no.db")
@@ -313,7 +313,7 @@ def test_a_key_may_be_saved_by_any_editor_and_named_by_a_link(world, far, key, e
     link, opened = file.with_name("link"), file.with_name("opened")
     link.symlink_to(file)
     (sealed,) = far.directory.iterdir()
-    etcdbackup.decrypt.run(world.host("a"), file=sealed, key=link, to=opened)
+    cli_backup.decrypt.run(world.host("a"), file=sealed, key=link, to=opened)
     assert opened.read_bytes() == newest(world).read_bytes()
 
 
@@ -326,7 +326,7 @@ def test_unencrypted_copies_are_a_warning_until_its_hint_is_followed(world, far,
     assert "snapshot-copy-unencrypted" not in warnings(world)
     wants(world, f"{{copies: [{far.spec}], recipient: '{key[1]}'}}")
     assert step(world).result is Result.DONE  # at once, not with tomorrow's snapshot
-    assert "still has unencrypted copies" in "".join(etcdbackup.copy.run(world.host("a")).notes)
+    assert "still has unencrypted copies" in "".join(cli_backup.copy.run(world.host("a")).notes)
     remove, copy = warnings(world)["snapshot-copy-unencrypted"]["remedy"].split("`")[1::2]
     subprocess.run(["/bin/sh", "-c", remove], check=True)
     assert typed(world, "a", copy.removeprefix("keel "))[0] == 0

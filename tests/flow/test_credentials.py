@@ -10,8 +10,11 @@ from cryptography import x509
 from keel.errors import DeadlinePassed, PeerError, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
-from keel.mesh.etcdca import credentialcommands, credentialsigning
-from keel.mesh.etcdca.credentialcommands import ListedProgram
+from keel.mesh.etcd.credentials import (
+    commands as credential_commands,
+    signing as credential_signing,
+)
+from keel.mesh.etcd.credentials.commands import ListedProgram
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
 from keel.mesh.etcdpki.ledger import valid_credentials
@@ -22,7 +25,7 @@ from keel.mesh.node import store
 from keel.outcome import Result, Waiting
 from keel.ports import Completed
 from keel.types import Secret
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, days, status_of, three_voters
@@ -40,7 +43,7 @@ world = given(three_voters)
 
 def provide(world, at, name="patroni", run=RELOAD):
     host, node = world.host(at), world.loaded(at)
-    return credentialcommands.provide(host, node, name, "postgres", run)
+    return credential_commands.provide(host, node, name, "postgres", run)
 
 
 def installed(world, at, name="patroni"):
@@ -69,7 +72,7 @@ def commands(world, at):
 def export(world, directory, name="laptop"):
     """b makes files for use elsewhere."""
     host, node = world.host("b"), world.loaded("b")
-    credentialcommands.export(host, node, name, home(world) / directory)
+    credential_commands.export(host, node, name, home(world) / directory)
 
 
 def rule_of(act):
@@ -237,7 +240,7 @@ def test_without_a_signer_it_is_reported_why(tmp_path):
     found = provide(world, "b")
     assert isinstance(found, Waiting)
     assert "the signer, a, was removed" in found.why
-    found = credentialcommands.revoke(world.host("b"), world.loaded("b"), "patroni")
+    found = credential_commands.revoke(world.host("b"), world.loaded("b"), "patroni")
     assert isinstance(found, Waiting)
     assert found.waiting_for == "a signer"
 
@@ -546,13 +549,13 @@ def test_revoked_ones_count_until_they_end(world):
     me = node.view.by_key(node.key)
     assert me is not None
     with store.locked(host):
-        for number in range(credentialsigning.MAX_UNEXPIRED - 1):  # and its client port's
+        for number in range(credential_signing.MAX_UNEXPIRED - 1):  # and its client port's
             request = etcdpki.new_request(pki.key(f"{number}"), node.address)
-            credentialsigning.sign(host, me, "p", request)
-        credentialsigning.revoke(host, node, me, "p")
+            credential_signing.sign(host, me, "p", request)
+        credential_signing.revoke(host, node, me, "p")
         assert valid_credentials(files.load_ledger(host), host.clock.now()) == ()
         request = etcdpki.new_request(pki.key("q"), node.address)
-        found = rule_of(lambda: credentialsigning.sign(host, me, "q", request))
+        found = rule_of(lambda: credential_signing.sign(host, me, "q", request))
     assert found == "credential-too-many"
     assert refused_by_signer(world, "p", "0") == "credential-key"
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from keel import codec
-from keel.mesh.etcdca import enrol, revocation, signing
+from keel.mesh.etcd.ca import enrol, revocation, signing
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import Algorithm, Serial

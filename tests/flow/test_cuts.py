@@ -16,7 +16,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from keel.mesh.node import store
 from keel.paths import Paths
 from keel.system.files import DurableFiles

@@ -12,7 +12,7 @@ from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.monitoring import status
-from keel.mesh.node import selfrecord, store
+from keel.mesh.node import self_record, store
 from keel.ports import Files, Host
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
@@ -67,7 +67,7 @@ def test_a_record_that_is_replaced_while_it_is_read_is_no_damage(world):
     host = world.host("a")
 
     def says_more():
-        selfrecord.refresh(host, world.spec("a"), world.loaded("a"), lived=1)
+        self_record.refresh(host, world.spec("a"), world.loaded("a"), lived=1)
 
     found = store.load(seen_while(world, host.paths.roster, says_more))
     assert found.roster == world.loaded("a").roster

@@ -10,7 +10,7 @@ from keel.cli import status
 from keel.errors import SpecError
 from keel.mesh.channel import broadcast
 from keel.mesh.lifecycle import create
-from keel.mesh.node import specfile, store
+from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply
 from keel.outcome import Incomplete
 from keel.spec.model import Overlay
@@ -39,15 +39,15 @@ def test_what_the_yaml_says_is_kept_until_it_changes(world):
     spec, known = world.net.nodes["a"].paths.spec, world.net.nodes["a"].paths.spec_cache
     world.sync("a")
     first = known.read_bytes()
-    assert specfile.read_strict(world.host("a")).network.wireguard.port == 51999
+    assert spec_file.read_strict(world.host("a")).network.wireguard.port == 51999
     spec.write_text(spec.read_text().replace("51999", "52000"))
-    assert specfile.read_strict(world.host("a")).network.wireguard.port == 52000
+    assert spec_file.read_strict(world.host("a")).network.wireguard.port == 52000
     world.sync("a")
     assert known.read_bytes() != first
     known.write_bytes(first.replace(b"51999", b"[]"))  # says what no spec can say
-    assert specfile.read_strict(world.host("a")).network.wireguard.port == 52000
+    assert spec_file.read_strict(world.host("a")).network.wireguard.port == 52000
     spec.write_text(spec.read_text().replace("52000", "51999"))
-    assert specfile.read_strict(world.host("a")).network.wireguard.port == 51999
+    assert spec_file.read_strict(world.host("a")).network.wireguard.port == 51999
 
 
 def test_a_spec_of_comments_alone_is_kept_once_as_any_other(world):
@@ -188,7 +188,7 @@ def test_what_goes_by_the_spec_alone_waits_until_it_is_mended(world, damage):
         apply.apply(world.host("a"))
     assert seen(world, "a") == before
     with pytest.raises(SpecError):
-        specfile.set_etcd(world.host("a"), Overlay.ENABLED)
+        spec_file.set_etcd(world.host("a"), Overlay.ENABLED)
 
 
 @pytest.mark.parametrize("damage", [pytest.param(d, id=d.__name__) for d in DAMAGES])
@@ -196,14 +196,14 @@ def test_nothing_begins_with_a_spec_that_cannot_be_read(world, damage):
     spoiled = world.node("d").paths.spec
     damage(spoiled)
     with pytest.raises(SpecError):
-        create.create(world.host("d"), specfile.load(world.host("d")))
+        create.create(world.host("d"), spec_file.load(world.host("d")))
 
 
 @pytest.mark.parametrize("loss", [pytest.param(d, id=d.__name__) for d in LOSSES])
 @pytest.mark.parametrize("name", ["c", "d"], ids=["a member that is not capable", "a new node"])
 def test_where_no_mode_was_ever_needed_its_absence_means_the_default(world, loss, name):
     loss(world.node(name, mode="cloud").paths.spec)
-    assert specfile.read_strict(world.host(name)).installation.mode is Mode.CLOUD
+    assert spec_file.read_strict(world.host(name)).installation.mode is Mode.CLOUD
 
 
 def test_a_mode_that_is_set_at_last_is_the_operators_word(world):
@@ -213,7 +213,7 @@ def test_a_mode_that_is_set_at_last_is_the_operators_word(world):
     told = world.member("c", "a")
     assert told.capability is not Capability.ETCD
     spoil(world, emptied)
-    assert specfile.load(world.host("a")).unread == ""
+    assert spec_file.load(world.host("a")).unread == ""
 
 
 ONE_LINE = """\
@@ -226,4 +226,4 @@ ESCAPED = 'installation: {"m\\u006fde": cloud_advanced}\n'
 @pytest.mark.parametrize("spelt", [ONE_LINE, ESCAPED], ids=["one line", "escaped"])
 def test_a_mode_that_is_spelt_in_an_unusual_way_is_there(world, spelt):
     world.net.nodes["a"].paths.spec.write_text(spelt)
-    assert specfile.read_strict(world.host("a")).installation.mode is Mode.CLOUD_ADVANCED
+    assert spec_file.read_strict(world.host("a")).installation.mode is Mode.CLOUD_ADVANCED

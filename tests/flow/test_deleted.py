@@ -6,9 +6,9 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh import etcd
-from keel.mesh.etcdcluster import memberplace
+from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcdstate import Stage, files
-from keel.mesh.node import setaside
+from keel.mesh.node import set_aside
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import three_voters
@@ -38,7 +38,7 @@ def test_what_is_deleted_while_etcd_runs_is_had_again(world, name, file):
     path.unlink()
     world.tend(name)
     assert path.read_bytes() == held
-    assert [lost for lost, _ in setaside.list_damaged(node.host)] == [str(path)]
+    assert [lost for lost, _ in set_aside.list_damaged(node.host)] == [str(path)]
     assert files.load_cluster(node.host).stage is Stage.FORMED
     assert files.load_queue(node.host).entries == ()
 
@@ -61,7 +61,7 @@ def test_data_without_a_marker_is_replaced_by_the_others(world):
     world.tend("c")
     (failed,) = files.load_failures(node.host).entries
     assert "`keel mesh etcd recover --replace`" in failed.remedy
-    memberplace.recover(node.host, world.spec("c"), world.loaded("c"))
+    member_place.recover(node.host, world.spec("c"), world.loaded("c"))
     world.rest(*"abc")
     assert world.formed("abc")
 
@@ -89,7 +89,7 @@ def test_a_new_place_on_a_disk_from_before_the_cluster_finds_no_damage(world):
     shutil.rmtree(paths.etcd_marker.parent)
     world.boot("c")
     world.settle()
-    memberplace.recover(world.host("c"), world.spec("c"), world.loaded("c"))
+    member_place.recover(world.host("c"), world.spec("c"), world.loaded("c"))
     world.rest(*"abc")
     assert world.formed("abc")
-    assert list(setaside.list_damaged(host)) == []
+    assert list(set_aside.list_damaged(host)) == []

@@ -12,13 +12,13 @@ import pytest
 from keel import codec
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.token import encode_token
-from keel.mesh.membership.truststore import with_block
-from keel.mesh.monitoring import alertstate, notify
-from keel.mesh.monitoring.warningcatalog import Severity
+from keel.mesh.membership.trust_store import with_block
+from keel.mesh.monitoring import alert_state, notify
+from keel.mesh.monitoring.warning_catalog import Severity
 from keel.mesh.node import store
 from keel.ports import WgPeer
 from keel.types import SigningKey, WgKey
-from keel.unitnames import CHANNEL_SOCKET
+from keel.unit_names import CHANNEL_SOCKET
 from tests.cases import cases
 from tests.cli.test_manual import VERBS
 from tests.flow.arranged import given
@@ -420,7 +420,7 @@ def test_alerts_show_who_would_be_told_what(tmp_path):
     assert shown(world, "a", line) == []
     assert shown(world, "a", f"{line} --test") == [("tell", name) for name in names]
     assert trial in typed(world, "a", f"{line} --test --dry-run")[1]
-    broken = alertstate.Alert(
+    broken = alert_state.Alert(
         code="etcd-failed",
         subject="etcd",
         severity=Severity.CRITICAL,
@@ -429,7 +429,7 @@ def test_alerts_show_who_would_be_told_what(tmp_path):
         since=world.host("a").clock.now() - timedelta(hours=1),
     )
     world.host("a").files.write(
-        world.host("a").paths.alerts, codec.dumps(alertstate.Alerts(open=(broken,)))
+        world.host("a").paths.alerts, codec.dumps(alert_state.Alerts(open=(broken,)))
     )
     assert shown(world, "a", line) == [("tell", name) for name in names]
     assert typed(world, "a", line)[1].splitlines() == [f"told {name}" for name in names]

@@ -9,7 +9,7 @@ import pytest
 
 from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files
-from keel.mesh.node import setaside, store
+from keel.mesh.node import set_aside, store
 from tests.fakes.etcd import UNIT
 from tests.flow.world import World
 
@@ -72,7 +72,7 @@ def test_an_emptied_file_is_had_again_and_never_makes_a_fresh_node(world, name):
         now = world.loaded(name)
         assert (now.mesh, now.key, now.trust) == (before.mesh, before.key, before.trust)
         seen.add(what)
-        told |= {kind(node.root, Path(lost)) for lost, _ in setaside.list_damaged(node.host)}
+        told |= {kind(node.root, Path(lost)) for lost, _ in set_aside.list_damaged(node.host)}
         assert told <= seen
         shutil.rmtree(node.paths.damaged, ignore_errors=True)
     assert len(seen) >= 20

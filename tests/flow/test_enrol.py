@@ -10,8 +10,8 @@ from keel.errors import PeerError
 from keel.mesh import etcd
 from keel.mesh.channel import rpc
 from keel.mesh.channel.limits import JOINS
-from keel.mesh.etcdca import enrol, signing
-from keel.mesh.etcdca.healthprobe import probe_capable
+from keel.mesh.etcd.ca import enrol, signing
+from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcdmsg import TakeGrant, TakeGrantAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Queued, Reservation, Wanted, enqueue, files
@@ -20,7 +20,7 @@ from keel.mesh.handlers import dispatch
 from keel.mesh.membership.members import find
 from keel.outcome import Result
 from keel.types import Capability, SigningKey
-from keel.unitnames import FAST_TIMER
+from keel.unit_names import FAST_TIMER
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import status_of
 from tests.flow.held import failed

@@ -6,9 +6,9 @@ import pytest
 
 from keel.cli import status
 from keel.errors import DiskTrouble, Refused
-from keel.mesh.etcdcluster import memberremoval
-from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdconf import localetcd, localetcdplan
+from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.outcome import Done
@@ -128,8 +128,8 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
         assert warning["code"] == "etcd-auth"
         assert "auth disable" in warning["remedy"]
         assert "election" not in status.status_text(found)
-    (waiting,) = localetcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
-    assert waiting == localetcdplan.BARRED
+    (waiting,) = local_etcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
+    assert waiting == local_plan.BARRED
     world.etcd.users = False
     world.timers(*FOUNDERS)
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
@@ -143,8 +143,8 @@ def test_a_removal_blames_nobody_for_etcd_s_users(world):
     assert isinstance(
         world.remove("a", "c", typed="c", consent=Override(without_quorum=True)), Done
     )
-    (waiting,) = memberremoval.take_out_removed(State(world.host("a"), world.loaded("a"))).waiting
-    assert waiting.why == localetcdplan.BARRED.why
+    (waiting,) = member_removal.take_out_removed(State(world.host("a"), world.loaded("a"))).waiting
+    assert waiting.why == local_plan.BARRED.why
     world.etcd.users = False
     world.timers("a", "b")
     assert len(the_cluster(world).members) == 2

@@ -8,7 +8,7 @@ import pytest
 from keel.errors import Exit, LockHeld, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import ETCD_PATH
-from keel.mesh.etcdform.formplan import Action
+from keel.mesh.etcd.form.form_plan import Action
 from keel.mesh.etcdmsg import Ask, Grant, TakeGrant
 from keel.mesh.etcdmsg.formmessages import (
     ENROLLED,

@@ -5,10 +5,10 @@ import os
 from datetime import timedelta
 from pathlib import Path
 
-from keel.cli import etcdform
+from keel.cli.etcd import form as cli_form
 from keel.errors import Exit
 from keel.mesh.channel import rpc
-from keel.mesh.etcdform import measure
+from keel.mesh.etcd.form import measure
 from keel.mesh.etcdmsg.formmessages import Measure, Measured
 from keel.ports.etcd import ForeignEtcd
 from tests.cases import cases
@@ -18,7 +18,7 @@ GOLDEN = Path(__file__).parent / "golden"
 
 
 def dry_run(world, name, *without):
-    found = etcdform.form.run(world.host(name), without=without, dry_run=True)
+    found = cli_form.form.run(world.host(name), without=without, dry_run=True)
     assert isinstance(found.document, dict)
     return (
         found.exit,

@@ -11,7 +11,7 @@ from keel.errors import DiskTrouble, LockHeld
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.status import collect
 from keel.outcome import Done, Result
-from keel.unitnames import ALERT_UNIT
+from keel.unit_names import ALERT_UNIT
 from tests.fakes.host import VOLATILE
 from tests.flow.full import GROWS, Refusing, Trouble, refuse_everywhere
 from tests.flow.held import warned

@@ -18,7 +18,7 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.token import derive
 from keel.mesh.lifecycle.joiner import KEY_REMOVED
 from keel.mesh.membership import dsse, members, roster
-from keel.mesh.membership.truststore import with_block
+from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.types import Endpoint
 from tests.flow.arranged import given

@@ -8,11 +8,11 @@ import pytest
 from keel.cli import status
 from keel.errors import PeerError, Refused
 from keel.mesh import etcd
-from keel.mesh.etcdca import enrol, signing, stalesigner
-from keel.mesh.etcdca.healthprobe import probe_capable
-from keel.mesh.etcdca.signing import MAX_UNEXPIRED
-from keel.mesh.etcdcluster import diskage
-from keel.mesh.etcdconf import localstatus
+from keel.mesh.etcd.ca import enrol, signing, stale_signer
+from keel.mesh.etcd.ca.health_probe import probe_capable
+from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED
+from keel.mesh.etcd.cluster import disk_age
+from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to
@@ -120,7 +120,7 @@ def test_who_claims_more_and_then_says_nothing_stops_the_signer_once_an_hour_at_
         numbers.append(_crl_number(world))
     assert len(set(numbers)) <= 2
     assert files.load_restored(host) is None
-    world.net.clock.sleep(stalesigner.IGNORED_SECONDS)
+    world.net.clock.sleep(stale_signer.IGNORED_SECONDS)
     world.timers("a", "c", "d", rounds=2)
     assert _crl_number(world) <= max(numbers) + 1
 
@@ -131,11 +131,11 @@ def _crl_number(world):
 
 def test_only_what_a_node_signed_itself_says_how_long_its_disk_lived(world):
     record = says(world, "b", lived=10**9)
-    before = diskage.ask_remembered_age(world.host("a"))
+    before = disk_age.ask_remembered_age(world.host("a"))
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=record))
-    assert diskage.ask_remembered_age(world.host("a")) == before
+    assert disk_age.ask_remembered_age(world.host("a")) == before
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=b"{}"))
-    assert diskage.ask_remembered_age(world.host("a")) == before
+    assert disk_age.ask_remembered_age(world.host("a")) == before
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.timers(rounds=2)
@@ -153,7 +153,7 @@ def test_nobody_speaks_for_the_etcd_of_another(tmp_path):
     (learner,) = [m for m in growing.the_cluster(world).members.values() if m.learner]
     learner.caught_up = True  # 3.5.16 would promote it, dead or not
     growing.off(world, "d")
-    voter = localstatus.health(world.host("a"))
+    voter = local_status.health(world.host("a"))
     assert voter is not None
     word = replace(voter, member_id=EtcdMemberId(learner.id), learner=True)
     lies(world, "e", probe=lambda reply: replace(reply, etcd=word))

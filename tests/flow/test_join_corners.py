@@ -7,11 +7,11 @@ import pytest
 from keel.errors import KeelError, LockHeld, PeerError, Refused
 from keel.mesh.invite import messages
 from keel.mesh.invite.files import load_pending_join
-from keel.mesh.invite.invitestate import Phase, derive
+from keel.mesh.invite.invite_state import Phase, derive
 from keel.mesh.invite.token import parse_token
 from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.node import lastpass, store
+from keel.mesh.node import last_pass, store
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
 from keel.ports import Deadline
@@ -170,7 +170,7 @@ def test_a_fresh_member_of_a_machine_that_is_up_for_long_was_not_untended(world,
     assert victim.dies(run[command])
     victim.new_life()
     assert store.load(world.host("e")) is not None
-    assert lastpass.silent_seconds(world.host("e")) is None
+    assert last_pass.silent_seconds(world.host("e")) is None
 
 
 def test_a_join_that_its_node_s_own_sync_confirms_first_is_a_join(world):

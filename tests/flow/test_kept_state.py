@@ -14,15 +14,15 @@ import pytest
 from keel import codec
 from keel.cli import status
 from keel.mesh import etcd
-from keel.mesh.etcdbackup.copynames import DirectoryResult
+from keel.mesh.etcd.backup.copy_names import DirectoryResult
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from keel.mesh.invite.token import Token
-from keel.mesh.monitoring import alertstate
-from keel.mesh.node import lastpass, netsettings, store
+from keel.mesh.monitoring import alert_state
+from keel.mesh.node import last_pass, net_settings, store
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
 from keel.types import Secret
@@ -161,7 +161,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     status.collect_document(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER)
     write_again(node.host)
-    store.load_anyway(node.host, alertstate.Alerts, node.paths.alerts)
+    store.load_anyway(node.host, alert_state.Alerts, node.paths.alerts)
     for program in files.load_credentials(node.host):
         files.make_key(node.host, node.paths.credential_key(program))
     after = state(node)
@@ -183,7 +183,7 @@ def write_again(host):
     store.save_trust(host, node.trust)
     store.save_roster(host, node.roster)
     store.save_genesis(host, node.roster.founding.raw)
-    settings = netsettings.load(host)
+    settings = net_settings.load(host)
     host.files.write(host.paths.settings, codec.dumps(settings))
     for invite in load_invites(host):
         save_invite(host, invite)
@@ -254,4 +254,4 @@ def test_the_first_release_s_note_of_its_last_tend_counts(fresh):
     host.clock.sleep(86400)
     host.files.make_dir(host.paths.run)
     host.paths.tended.write_text(f'{{"monotonic":{host.clock.monotonic()},"time":"2026"}}')
-    assert lastpass.silent_seconds(host) is None
+    assert last_pass.silent_seconds(host) is None

@@ -6,21 +6,21 @@ from datetime import timedelta
 
 import pytest
 
-from keel.mesh.etcdcluster import memberplace
+from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import der, serial_of
 from keel.mesh.etcdpki.ledger import Event, granted_to
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from keel.mesh.membership import roster
 from keel.mesh.membership.addressing import address_of
-from keel.mesh.membership.keypairs import signing_pair
+from keel.mesh.membership.key_pairs import signing_pair
 from keel.mesh.membership.records import Admission
 from keel.mesh.node import store
 from keel.types import LOCALHOST, Secret
-from keel.unitnames import MESH_UNIT
+from keel.unit_names import MESH_UNIT
 from tests.conftest import KILLED
 from tests.fakes.etcd import UNIT
 from tests.flow import (
@@ -248,7 +248,7 @@ def grow_again(world):
 
 def replace(world):
     host, spec = world.host("b"), world.spec("b")
-    tolerate(lambda: memberplace.recover(host, spec, world.loaded("b")))
+    tolerate(lambda: member_place.recover(host, spec, world.loaded("b")))
     world.timers(*"abc", seconds=5.0, rounds=3)
 
 
@@ -256,10 +256,10 @@ def replace_again(world):
     """The same command, once who was away has caught up; it says so when it was done."""
     world.timers(*"abc")
     host, spec = world.host("b"), world.spec("b")
-    refused = tolerate(lambda: memberplace.recover(host, spec, world.loaded("b")))
+    refused = tolerate(lambda: member_place.recover(host, spec, world.loaded("b")))
     assert refused is None or getattr(refused, "rule", "") in ("replace-serves", "locked"), refused
     voters_become(world, *"abc")
-    world.timers("b", seconds=memberplace.REPLACE_SECONDS)  # a request is kept for so long
+    world.timers("b", seconds=member_place.REPLACE_SECONDS)  # a request is kept for so long
 
 
 def voters_become(world, *names):

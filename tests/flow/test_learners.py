@@ -5,16 +5,16 @@ from datetime import timedelta
 
 import pytest
 
-from keel.cli import etcdform
+from keel.cli.etcd import form as cli_form
 from keel.errors import Refused
-from keel.mesh.etcdcluster import addlearners, learnerplan, memberplace
+from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.invite.token import EtcdHint
-from keel.mesh.monitoring.etcdstatus import Phase
+from keel.mesh.monitoring.etcd_status import Phase
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.types import LOCALHOST, FormationId
-from keel.unitnames import FAST_TIMER
+from keel.unit_names import FAST_TIMER
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import (
@@ -98,7 +98,7 @@ def test_while_a_voter_is_down_the_fourth_waits_with_its_name(world):
     step = world.tend_step("a", "membership")
     assert (step.result, step.waiting[0].waiting_for) == (Result.WAITING, "c")
     world.timers("d")
-    assert waits(world, "d").endswith("d as a learner waits for c: " + learnerplan.VOTER_DOWN)
+    assert waits(world, "d").endswith("d as a learner waits for c: " + learner_plan.VOTER_DOWN)
     assert learners(world) == []
     world.boot("c")
     grow(world, *"abcd")
@@ -201,7 +201,7 @@ def a_dead_learner(world):
 
 def refused(world, name):
     with pytest.raises(Refused) as caught:
-        addlearners.replace_learner(world.host("a"), world.loaded("a"), name)
+        add_learners.replace_learner(world.host("a"), world.loaded("a"), name)
     return caught.value.rule
 
 
@@ -216,15 +216,15 @@ def test_only_a_silent_learner_that_keeps_another_waiting_is_taken_out_by_hand(w
     assert shown.splitlines()[1] == "add-learner e: it is next in line; by the tend"
     assert learners(world) == ["d"]
     world.etcd.lost_requests["remove"] = 1
-    did = etcdform.form.run(world.host("a"), replace_learner="d", dry_run=False)
+    did = cli_form.form.run(world.host("a"), replace_learner="d", dry_run=False)
     assert did.text.startswith("the removal of d waits for the next pass")
-    did = etcdform.form.run(world.host("a"), replace_learner="d", dry_run=False)
+    did = cli_form.form.run(world.host("a"), replace_learner="d", dry_run=False)
     assert did.text == "d was taken out; the next in line is added by the tend"
     grow(world, *"abce")
     world.boot("d")
     world.timers("d", "a")
     assert learners(world) == []  # its data served: its operator gives that up, nobody else
-    memberplace.recover(world.host("d"), world.spec("d"), world.loaded("d"))
+    member_place.recover(world.host("d"), world.spec("d"), world.loaded("d"))
     grow(world, *"abcde")
 
 
@@ -251,7 +251,7 @@ def test_a_learner_that_somebody_else_added_and_that_never_starts_goes(world):
 
 def stands(world, name):
     """Its place in the signer's line."""
-    return addlearners.queue_position(world.host("a"), world.loaded(name).key).place
+    return add_learners.queue_position(world.host("a"), world.loaded(name).key).place
 
 
 def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):

@@ -5,7 +5,7 @@ import pytest
 
 from keel.errors import KeelError, LockHeld
 from keel.mesh.node import store
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import arranged
 from tests.flow.growing import voters
 from tests.flow.world import World

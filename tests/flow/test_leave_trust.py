@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 
 from keel.errors import LockHeld, Refused
-from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdconf import localstatus
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.etcd.local import status as local_status
 from keel.mesh.lifecycle import leave
 from keel.mesh.node import store
 from keel.mesh.wireguard.firewall import DELETE_TABLE
-from keel.unitnames import CHANNEL_SOCKET, FAST_TIMER, MESH_UNIT, PASSES, PULLED_IN, TIMERS
+from keel.unit_names import CHANNEL_SOCKET, FAST_TIMER, MESH_UNIT, PASSES, PULLED_IN, TIMERS
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.test_pending_change import mesh_of
 from tests.raises import raises
@@ -138,9 +138,9 @@ def test_etcdctl_gets_this_nodes_own_endpoint_and_newest_certificate(world):
     world.create("a")
     host = world.host("a")
     with raises(Refused, "no-certificate"):
-        localstatus.etcdctl_environment(host)
+        local_status.etcdctl_environment(host)
     world.tend("a")
-    found = localstatus.etcdctl_environment(host)
+    found = local_status.etcdctl_environment(host)
     assert found["ETCDCTL_ENDPOINTS"] == "https://[::1]:2379"
     assert found["ETCDCTL_CERT"] == found["ETCDCTL_KEY"] == str(host.paths.client_credential(1))
     assert Path(found["ETCDCTL_CACERT"]).exists()

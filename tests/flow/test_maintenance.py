@@ -2,8 +2,8 @@
 
 import pytest
 
-from keel.mesh.etcdcluster import versionpolicy
-from keel.unitnames import ENABLED_UNITS
+from keel.mesh.etcd.cluster import version_policy
+from keel.unit_names import ENABLED_UNITS
 from tests.fakes.etcd import UNIT
 from tests.flow.growing import grow, learners, the_cluster, three_voters, voters
 from tests.flow.test_remove_cli import document, typed
@@ -44,7 +44,7 @@ def join_with(world, name, version):
     ],
 )
 def test_which_version_can_join(installed, running, joins):
-    assert versionpolicy.can_join(installed, running) is joins
+    assert version_policy.can_join(installed, running) is joins
 
 
 @pytest.mark.lives

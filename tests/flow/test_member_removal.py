@@ -6,19 +6,19 @@ import pytest
 
 from keel.cli.remove import removal_notes
 from keel.errors import Exit, Refused
-from keel.mesh.etcdcluster import memberremoval
-from keel.mesh.etcdcluster.quorumpolicy import Override
+from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import remove as remove_flow
-from keel.mesh.lifecycle.removalpolicy import Mode
-from keel.mesh.membership import dsse, recordbuilder
+from keel.mesh.lifecycle.removal_policy import Mode
+from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
-from keel.mesh.node.pendingchange import Means
+from keel.mesh.node.pending_change import Means
 from keel.mesh.reconcile import apply
 from keel.outcome import Done, Incomplete, Result
 from keel.types import LOCALHOST, Nonce
-from keel.unitnames import TEND_UNIT
+from keel.unit_names import TEND_UNIT
 from tests.cases import cases
 from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import arranged, given
@@ -72,7 +72,7 @@ def still_counted(world, name):
 
 
 def take_out(world, by):
-    return memberremoval.take_out_removed(State(world.host(by), world.loaded(by)))
+    return member_removal.take_out_removed(State(world.host(by), world.loaded(by)))
 
 
 def serves(world, name):
@@ -199,7 +199,7 @@ def test_what_a_node_without_etcd_removes_the_members_take_out(world):
 
 def test_a_member_without_etcd_leaves_etcd_alone(world):
     found = remove(world, "a", "d")
-    assert found == memberremoval.Enforced()
+    assert found == member_removal.Enforced()
     assert listed(world) == {"a", "b", "c"}
 
 
@@ -248,7 +248,7 @@ def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_
     crash(world, "b")
     sign(world, "a", "c")
     liar, end = world.loaded("d"), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-    vote = recordbuilder.new_vote(
+    vote = record_builder.new_vote(
         liar.roster, liar.identity.signing, world.loaded("b").key, now=end, nonce=Nonce("ab" * 16)
     )
     with store.locked(world.host("a")):
@@ -412,7 +412,7 @@ def test_a_block_by_a_voter_costs_no_fault_tolerance_and_says_nothing_of_it(worl
     subject = world.member("b", "c")
     host, node = replace(world.host("b"), dry_run=True), world.loaded("b")
     told = {
-        means: memberremoval.check_removal(
+        means: member_removal.check_removal(
             host, node, subject, command="keel mesh remove c", means=means
         )
         for means in (Means.BLOCK, Means.REMOVAL)
@@ -446,7 +446,7 @@ def test_a_block_on_one_node_leaves_etcd_alone_and_says_so(world):
         done = world.confirm("b")
     found = done.value
     assert "stays a member of etcd" in found.etcd
-    assert found.enforced == memberremoval.Enforced()
+    assert found.enforced == member_removal.Enforced()
     assert listed(world) == {"a", "b", "c"}
 
 

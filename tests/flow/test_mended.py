@@ -1,5 +1,5 @@
 """What becomes of a damaged file that others rely on: who was shut out stays so, and what was
-signed is not signed again (keel.mesh.reconcile.replacements)."""
+signed is not signed again (keel.mesh.reconcile.repair.replacements)."""
 
 from dataclasses import replace
 
@@ -7,13 +7,13 @@ import pytest
 
 from keel.cli import status
 from keel.errors import PeerError, Refused, StateCorrupt
-from keel.mesh.etcdca import signing
+from keel.mesh.etcd.ca import signing
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import truststore
+from keel.mesh.membership import trust_store
 from keel.mesh.membership.records import Removal
 from keel.mesh.node import store
-from keel.mesh.reconcile import damage
+from keel.mesh.reconcile.repair import retry
 from tests.flow.arranged import arranged, given
 from tests.flow.held import failed, warned
 from tests.flow.removing import sign
@@ -35,7 +35,7 @@ def world(scratch):
 @pytest.mark.parametrize("torn", [b'{"roots":[', None], ids=["torn", "gone"])
 def test_who_was_blocked_here_stays_so(world, torn):
     host, key = world.host("b"), world.loaded("c").key
-    trust = truststore.with_block(world.loaded("b").trust, key, why="x", now=host.clock.now())
+    trust = trust_store.with_block(world.loaded("b").trust, key, why="x", now=host.clock.now())
     store.save_trust(host, trust)
     world.sync("b")
     if torn is None:
@@ -123,7 +123,7 @@ def test_etcd_begins_nothing_where_neither_record_nor_marker_tells_of_it(world):
             host.paths.etcd_marker.unlink()
         else:
             host.paths.etcd_marker.write_bytes(left)
-        found = damage.run_with_repair(host, lambda: files.load_cluster(host))
+        found = retry.run_with_repair(host, lambda: files.load_cluster(host))
         assert found.stage is Stage.IDLE
 
 
@@ -132,7 +132,7 @@ def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(worl
     cluster = files.load_cluster(host)
     host.save(host.paths.etcd_cluster, replace(cluster, stage=Stage.STARTING))
     host.paths.etcd_marker.write_bytes(b"{")
-    assert damage.run_with_repair(host, lambda: files.load_marker(host)) is None
+    assert retry.run_with_repair(host, lambda: files.load_marker(host)) is None
 
 
 def test_a_member_that_lost_root_and_statement_is_granted_again(world):
@@ -158,7 +158,7 @@ def test_a_join_that_was_begun_goes_on_without_its_notes(world):
     world.net.heal()
     host = world.host("e")
     (host.paths.pending_join(token.mesh) / "join.json").write_bytes(b"")
-    damage.run_with_repair(host, lambda: world.join("e", token))
+    retry.run_with_repair(host, lambda: world.join("e", token))
     assert world.loaded("e").mesh == token.mesh
 
 
@@ -168,7 +168,7 @@ def test_a_root_of_which_no_copy_is_left_stops_the_signer(world):
     for path in (host.paths.etcd_trust, host.paths.signer_statement, root):
         path.write_bytes(b"")
     with pytest.raises(StateCorrupt):
-        damage.run_with_repair(host, lambda: State(host).authority)
+        retry.run_with_repair(host, lambda: State(host).authority)
     assert not root.read_bytes()
 
 
@@ -200,7 +200,7 @@ def test_a_file_that_another_process_has_just_repaired_stays(world):
             raise late.pop()
         return files.load_roots(host)
 
-    assert damage.run_with_repair(host, load)
+    assert retry.run_with_repair(host, load)
 
 
 def test_etcd_gets_its_crl_back_before_a_start_even_without_the_cluster_record(world):

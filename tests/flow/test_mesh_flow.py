@@ -3,7 +3,7 @@
 import pytest
 
 from keel.cli import mesh as cli_mesh
-from keel.cli.commandtypes import Report
+from keel.cli.command_types import Report
 from keel.errors import PeerError
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer
@@ -11,7 +11,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.lifecycle import create
 from keel.mesh.node.store import others
 from keel.types import Endpoint
-from keel.unitnames import CHANNEL_SOCKET, FAST_TIMER, TEND_UNIT
+from keel.unit_names import CHANNEL_SOCKET, FAST_TIMER, TEND_UNIT
 
 
 @pytest.mark.parametrize(

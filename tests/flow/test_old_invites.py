@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 

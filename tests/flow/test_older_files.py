@@ -3,9 +3,10 @@ goes on, or stops with the path and a cure; never a second cluster."""
 
 import pytest
 
-from keel.mesh.etcdca import revocation
-from keel.mesh.etcdcluster import memberplace
-from keel.mesh.etcdconf import MEMBER_FILE, localstatus
+from keel.mesh.etcd.ca import revocation
+from keel.mesh.etcd.cluster import member_place
+from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcdconf import MEMBER_FILE
 from keel.mesh.etcdpki import encode_credential
 from keel.mesh.etcdpki.certs import Algorithm, serial_of
 from keel.mesh.etcdpki.crls import Reason
@@ -96,7 +97,7 @@ def test_a_cluster_json_that_is_gone_is_had_again(world, name):
     world.timers(*FOUNDERS, seconds=20.0)
     after = files.load_cluster(host)
     assert (after.stage, after.formation) == (Stage.FORMED, before.formation)
-    assert localstatus.serves(host)
+    assert local_status.serves(host)
     assert "etcd-state-older" not in codes(world, name)
 
 
@@ -118,7 +119,7 @@ def test_a_cluster_json_of_the_place_before_is_named_and_a_new_place_is_the_cure
 
 def _replaced(world, name):
     for _ in range(3):
-        found = memberplace.recover(world.host(name), world.spec(name), world.loaded(name))
+        found = member_place.recover(world.host(name), world.spec(name), world.loaded(name))
         world.settle()
         if isinstance(found, Done):
             break

@@ -9,10 +9,10 @@ from collections.abc import Callable
 import pytest
 
 from keel.errors import KeelError, Refused
-from keel.mesh.etcdcluster import memberplace
-from keel.mesh.etcdconf import localstatus
+from keel.mesh.etcd.cluster import member_place
+from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import files
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.monitoring import notify
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
@@ -49,7 +49,9 @@ def signer_without_data(scratch):
 
 
 def recover(name):
-    return lambda world: memberplace.recover(world.host(name), world.spec(name), world.loaded(name))
+    return lambda world: member_place.recover(
+        world.host(name), world.spec(name), world.loaded(name)
+    )
 
 
 COMMANDS: dict[str, Command] = {
@@ -74,7 +76,7 @@ COMMANDS: dict[str, Command] = {
     "d: sync": lambda world: world.sync("d"),
     "a: up": lambda world: world.up("a"),
     "a: alert": lambda world: notify.deliver(world.host("a"), world.spec("a")),
-    "c: env": lambda world: localstatus.etcdctl_environment(world.host("c")),
+    "c: env": lambda world: local_status.etcdctl_environment(world.host("c")),
 }
 FIRST = ("a: form", "a: remove c", "c: leave", "d: join", "a: tend", "a: sync")
 FIRST_AFTER_LOSS = ("c: recover", "a: tend", "c: tend")

@@ -10,11 +10,11 @@ import pytest
 from keel.errors import KeelError, ProcFailed, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import inviter, leave, remove, trust
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.node import store
-from keel.mesh.node.pendingchange import settings_of
+from keel.mesh.node.pending_change import settings_of
 from keel.mesh.reconcile import apply
-from keel.mesh.wireguard import commitconfirm
+from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Incomplete
 from tests.fakes.clock import START
 from tests.flow.arranged import arranged, given
@@ -123,7 +123,7 @@ def test_unconfirmed_it_is_undone_alike(world, change, undo):
     UNDONE_BY[undo](world)
     assert seen(world, "a") == before
     assert not store.change_is_pending(world.host("a"))
-    assert not world.host("a").units.scheduled(commitconfirm.UNDO_UNIT)
+    assert not world.host("a").units.scheduled(commit_confirm.UNDO_UNIT)
     world.settle()
     world.timers()
     assert roster_members(world, "a") == told
@@ -443,7 +443,7 @@ def test_what_the_machine_does_not_take_is_undone_at_once(world):
     with pytest.raises(ProcFailed):
         apply.apply(node.host)
     assert not store.change_is_pending(node.host)
-    assert not node.host.units.scheduled(commitconfirm.UNDO_UNIT)
+    assert not node.host.units.scheduled(commit_confirm.UNDO_UNIT)
     assert seen(world, "a") == before
 
 

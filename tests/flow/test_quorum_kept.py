@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdcluster.quorumpolicy import Override
+from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.lifecycle import leave, remove
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.outcome import Incomplete
 from keel.types import LOCALHOST
 from tests.fakes.etcd import UNIT

@@ -9,7 +9,7 @@ from keel.errors import LockHeld
 from keel.mesh.etcdstate import Queued, Wanted, enqueue, files
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
-from keel.unitnames import FAST_TIMER
+from keel.unit_names import FAST_TIMER
 from tests.fakes.machine import FakeUnits
 from tests.flow.growing import three_voters
 from tests.flow.test_alerting import break_start

@@ -6,14 +6,14 @@ import pytest
 
 from keel.errors import Exit, KeelError, PeerError, Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from keel.mesh.invite.messages import EtcdPart, JoinRequest, seal_request
 from keel.mesh.invite.token import derive
 from keel.mesh.lifecycle import create, inviter, joiner
-from keel.mesh.membership.keypairs import signing_pair
+from keel.mesh.membership.key_pairs import signing_pair
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.types import Capability, NodeName, Nonce, Secret
 from tests import records
 from tests.cases import cases

@@ -3,16 +3,16 @@
 import pytest
 
 from keel.errors import KeelError, PeerError, Refused
-from keel.mesh.channel import broadcast, catchup, rpc
+from keel.mesh.channel import broadcast, catch_up, rpc
 from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer
 from keel.mesh.lifecycle import leave, remove, trust
-from keel.mesh.lifecycle.removalpolicy import Mode
-from keel.mesh.membership import recordbuilder
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.pendingchange import Means
+from keel.mesh.lifecycle.removal_policy import Mode
+from keel.mesh.membership import record_builder
+from keel.mesh.node import self_record, store
+from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import others
 from keel.outcome import Done
-from keel.unitnames import TEND_UNIT
+from keel.unit_names import TEND_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes
@@ -68,7 +68,7 @@ def test_whoever_answers_within_15_seconds_has_let_it_go_by_then(world, seconds,
     host, node = world.host("a"), world.loaded("a")
     begun = host.clock.monotonic()
     heard, silent = broadcast.push_records(
-        host, node, others(node), (selfrecord.newest(node) or b"",)
+        host, node, others(node), (self_record.newest(node) or b"",)
     )
     assert host.clock.monotonic() - begun == min(seconds, 15.0)
     assert ("d" in heard, "d" in silent) == (told, not told)
@@ -128,14 +128,14 @@ def test_who_was_cut_off_from_all_is_behind_until_one_answers(world):
     host = world.host("d")
     world.sync("d")
     with raises(Refused, "channel-behind"):
-        catchup.refuse_while_behind(host, "b")
+        catch_up.refuse_while_behind(host, "b")
     tends = world.net.nodes["d"].units.unit(TEND_UNIT)
     before = tends.starts
     world.sync("d")
     assert tends.starts == before
     world.net.heal()
     world.sync("d")
-    catchup.refuse_while_behind(host, "b")
+    catch_up.refuse_while_behind(host, "b")
     assert tends.starts == before + 1  # what waited for the others waits for no timer
 
 
@@ -145,7 +145,7 @@ def test_who_is_alone_is_never_behind(fresh):
     fresh.boot("a")
     assert fresh.host("a").files.exists(fresh.host("a").paths.catching_up)
     fresh.sync("a")
-    catchup.refuse_while_behind(fresh.host("a"), "b")
+    catch_up.refuse_while_behind(fresh.host("a"), "b")
 
 
 def test_mutual_roots_of_the_operators_give_the_right(world):
@@ -223,7 +223,7 @@ def test_votes_block_here_at_once_and_count_with_more_than_half(world):
     assert second.votes == "2 of 4 voted, 3 are needed"
     assert not second.counts
     # a admitted it: it would need no votes, so the third voter is d's own view of b, which fails
-    signs(world, "a", recordbuilder.new_vote, "d")
+    signs(world, "a", record_builder.new_vote, "d")
     world.timers()
     assert [live(world, name) for name in "abc"] == ["abc"] * 3
     assert not lets_in(world, "a", "d")

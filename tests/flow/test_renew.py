@@ -6,13 +6,13 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh import etcdpki
-from keel.mesh.etcdca import renew
+from keel.mesh.etcd.ca import renew
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import Term
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import HOLDER
-from keel.mesh.node import clockcheck
+from keel.mesh.node import clock_check
 from keel.mesh.reconcile import apply
 from keel.outcome import Result
 from keel.types import Secret
@@ -163,7 +163,7 @@ def test_a_signer_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(w
         assert "no member was heard" in results["crl"].text
     assert leaf(world, "a").number == before
     assert files.load_crl(world.host("a")) == crl
-    why, remedy = clockcheck.explain_clock(world.host("a"))
+    why, remedy = clock_check.explain_clock(world.host("a"))
     assert "no member was heard" in why
     assert "--accept-clock" in remedy
     world.net.heal()
@@ -175,7 +175,7 @@ def test_a_signer_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(w
 
 VOUCHED = {
     "NTP": lambda world: setattr(world.net.nodes["a"].machine, "ntp", True),
-    "the operator": lambda world: clockcheck.accept_clock(world.host("a")),
+    "the operator": lambda world: clock_check.accept_clock(world.host("a")),
     "a member": lambda world: (world.net.heal(), world.sync("a")),
 }
 

@@ -5,15 +5,15 @@ from functools import partial
 
 import pytest
 
-from keel.cli import etcd as cli_etcd
+from keel.cli.etcd import upkeep as cli_etcd
 from keel.errors import EtcdError, KeelError, LockHeld, PeerError, Refused
-from keel.mesh.etcdcluster import addlearners, learnerplan, memberplace
+from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.members import find
 from keel.outcome import Done, Result
 from keel.types import LOCALHOST
-from keel.unitnames import FAST_TIMER
+from keel.unit_names import FAST_TIMER
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, grow, learners, off, the_cluster, three_voters, voters
@@ -34,11 +34,11 @@ def lose(world, name):
 
 
 def recover(world, name):
-    return memberplace.recover(world.host(name), world.spec(name), world.loaded(name))
+    return member_place.recover(world.host(name), world.spec(name), world.loaded(name))
 
 
 def preview(world, name):
-    plan = world.plan(name, memberplace.recover, world.loaded(name))
+    plan = world.plan(name, member_place.recover, world.loaded(name))
     return [(step.action, step.subject) for step in plan.steps]
 
 
@@ -283,7 +283,7 @@ def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
     off(world, "c")
     report = cli_etcd.recover.run(world.host("b"))
     assert report.text == (
-        f"a new place in the cluster waits for c: {learnerplan.VOTER_DOWN}; the timer goes on"
+        f"a new place in the cluster waits for c: {learner_plan.VOTER_DOWN}; the timer goes on"
     )
     assert voters(world) == "acde"
     waiting = world.tend_step("b", "replacement").waiting
@@ -302,7 +302,7 @@ def test_a_voter_that_serves_again_needs_no_new_place(world):
     before = own_id(world, "b")
     node.units.start(UNIT, block=False)
     world.net.clock.sleep(20)
-    world.net.clock.sleep(memberplace.REPLACE_SECONDS)
+    world.net.clock.sleep(member_place.REPLACE_SECONDS)
     assert world.tend_step("b", "replacement").text.startswith("this member's etcd serves again")
     whole_again(world, "b")
     assert own_id(world, "b") == before
@@ -352,7 +352,7 @@ def test_under_a_wrong_clock_it_is_refused(world, at):
     def asked():
         if at == "b":
             return recover(world, "b")
-        return addlearners.replace_member(world.host("a"), signer, asker, dry_run=False)
+        return add_learners.replace_member(world.host("a"), signer, asker, dry_run=False)
 
     assert refused(asked) == "clock-off"
     assert own_id(world, "b") == before
@@ -406,7 +406,7 @@ def test_the_signer_replaces_nobody_that_serves_whatever_its_member_thinks(world
     """Its data is there; it only looked for it in the wrong place."""
     asker, before = find(world.loaded("a").view, "b"), own_id(world, "b")
     run = partial(
-        addlearners.replace_member, world.host("a"), world.loaded("a"), asker, dry_run=False
+        add_learners.replace_member, world.host("a"), world.loaded("a"), asker, dry_run=False
     )
     assert refused(run) == "replace-serves"
     assert own_id(world, "b") == before

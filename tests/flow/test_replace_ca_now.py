@@ -3,10 +3,10 @@
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdca import credentialcommands
+from keel.mesh.etcd.credentials import commands as credential_commands
+from keel.mesh.etcd.rotation import member, signer
+from keel.mesh.etcd.rotation.phases import Phase
 from keel.mesh.etcdstate import files
-from keel.mesh.rotation import member, signer
-from keel.mesh.rotation.phases import Phase
 from keel.types import LOCALHOST
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
@@ -39,7 +39,7 @@ def test_from_any_phase(world, wanted):
     """What was revoked stays so, and a program goes on."""
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
     b = world.host("b")
-    credentialcommands.provide(b, world.loaded("b"), "patroni", "postgres", None)
+    credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
     old = crl(world, "a")
     if wanted is not Phase.IDLE:
         start(world)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keel.cli import etcdform
+from keel.cli.etcd import reset as cli_reset
 from keel.errors import (
     DeadlinePassed,
     Exit,
@@ -16,9 +16,9 @@ from keel.errors import (
     UsageError,
 )
 from keel.mesh.channel import rpc
-from keel.mesh.etcdbackup import snapshots
-from keel.mesh.etcdcluster import reset as reset_flow, resetrecord
-from keel.mesh.etcdconf import localetcd
+from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.cluster import reset as reset_flow, reset_record
+from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import Ask, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, LogAnswer
 from keel.mesh.etcdstate import Reset, Stage, files
@@ -50,7 +50,7 @@ def world(tmp_path):
 
 
 def reset(world, *dead, at="a"):
-    return etcdform.reset.run(world.host(at), dead=dead, dry_run=False).text
+    return cli_reset.reset.run(world.host(at), dead=dead, dry_run=False).text
 
 
 def cluster(world, name="a"):
@@ -123,7 +123,7 @@ def test_an_old_cluster_that_lives_on_apart_ends_once_it_is_heard(world):
 
 def test_the_dry_run_compares_and_changes_nothing(tmp_path):
     world = two_left(tmp_path)
-    report = etcdform.reset.run(world.host("b"), dead=("c", "d"), dry_run=True)
+    report = cli_reset.reset.run(world.host("b"), dead=("c", "d"), dry_run=True)
     assert isinstance(report.document, dict)
     found = {one["name"]: one for one in report.document["members"]}
     assert {name: one["state"] for name, one in found.items()} == {
@@ -140,7 +140,7 @@ def test_the_dry_run_compares_and_changes_nothing(tmp_path):
     ]
     assert "MEMBER" in report.text
     assert f"stop {UNIT}" not in world.net.nodes["b"].effects.done
-    other = etcdform.reset.run(world.host("a"), dead=("c", "d"), dry_run=True)
+    other = cli_reset.reset.run(world.host("a"), dead=("c", "d"), dry_run=True)
     assert other.exit is Exit.REFUSED
     assert "type this on b" in "".join(other.notes)
 
@@ -192,7 +192,7 @@ def test_without_the_signer_all_is_saved_for_a_new_mesh(world):
     assert node.units.unit(UNIT).active
     plan = typed(world, "b", "mesh etcd reset --only-snapshot --dry-run")[1]
     assert [line.split()[0] for line in plan.splitlines()] == ["stop-etcd", "take-snapshot"]
-    saved = etcdform.reset.run(node.host, only_snapshot=True, dry_run=False)
+    saved = cli_reset.reset.run(node.host, only_snapshot=True, dry_run=False)
     with node.host.open_snapshot(Path(saved.text), Path(saved.text)) as keys:
         assert len(keys) == len(held) == 1
     assert node.units.unit(UNIT).active
@@ -206,18 +206,18 @@ def test_a_learner_has_only_what_its_leader_sent(world):
     world.timers(*"abcd", seconds=5.0)
     world.etcd.write_logs()
     die(world, *"abc")
-    saved = etcdform.reset.run(world.host("d"), only_snapshot=True, dry_run=False)
+    saved = cli_reset.reset.run(world.host("d"), only_snapshot=True, dry_run=False)
     note = snapshots.load_note(world.host("d"), snapshots.stored(world.host("d"))[0].taken)
     assert (Path(saved.text).exists(), note.keys) == (True, None)
 
 
 def test_a_cluster_that_lives_has_better_ways(world):
     assert (
-        refused(lambda: etcdform.reset.run(world.host("a"), only_snapshot=True, dry_run=False))
+        refused(lambda: cli_reset.reset.run(world.host("a"), only_snapshot=True, dry_run=False))
         == "reset-has-leader"
     )
     with pytest.raises(UsageError):
-        etcdform.reset.run(world.host("a"), dead=["b"], only_snapshot=True, dry_run=False)
+        cli_reset.reset.run(world.host("a"), dead=["b"], only_snapshot=True, dry_run=False)
 
 
 def test_what_fails_on_the_way_leaves_the_member_as_it_was(world):
@@ -280,7 +280,7 @@ def test_with_etcds_users_enabled_it_waits_for_them_to_be_disabled(world):
     world.etcd.users = True
     with pytest.raises(DeadlinePassed, match="auth disable"):
         reset(world, "b", "c")
-    rest = etcdform.reset.run(world.host("a"), dead=("b", "c"), dry_run=True)
+    rest = cli_reset.reset.run(world.host("a"), dead=("b", "c"), dry_run=True)
     assert isinstance(rest.document, dict)
     assert [one["action"] for one in rest.document["steps"]] == ["set-data-aside", "start-etcd"]
     world.etcd.users = False
@@ -339,7 +339,7 @@ def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
     assert node.dies(lambda: reset(world, "b", "c"))
     node.new_life()
     reset_flow.resume(State(node.host, world.loaded("a")))
-    localetcd.reconcile(node.host, world.loaded("a"))
+    local_etcd.reconcile(node.host, world.loaded("a"))
     assert node.host.load(Reset, node.host.paths.etcd_reset) is not None
     cluster(world).compacted = 1 << 62
     world.timers("a", seconds=10.0, rounds=3)
@@ -350,10 +350,10 @@ def test_the_signer_looks_for_itself_and_signs_the_same_again(world):
     host, node = world.host("a"), world.loaded("a")
     me, formation = node.view.by_key(node.key), FormationId("0123456789abcdef")
     assert me is not None
-    assert refused(lambda: resetrecord.grant(host, node, me, formation)) == "reset-has-leader"
+    assert refused(lambda: reset_record.grant(host, node, me, formation)) == "reset-has-leader"
     die(world, *"bc")
     first, again = (
-        savereceived.parse_record(resetrecord.grant(host, node, me, formation)) for _ in range(2)
+        savereceived.parse_record(reset_record.grant(host, node, me, formation)) for _ in range(2)
     )
     assert (again.cluster_id, again.members) == (first.cluster_id, first.members)
     assert again.epoch > first.epoch
@@ -370,7 +370,7 @@ def test_nobody_gives_a_cluster_up_by_a_word_that_the_root_did_not_sign(world):
     forged = dsse.with_signature(envelope, dsse.root_key_id(Fingerprint("0" * 64)), bytes(64))
     with store.locked(host):
         store.merge_into(host, node, (dsse.encode(forged),))
-    assert resetrecord.follow(State(host, world.loaded("b"))).result is Result.NOTHING
+    assert reset_record.follow(State(host, world.loaded("b"))).result is Result.NOTHING
     assert files.load_cluster(host).stage is Stage.FORMED
 
 
@@ -388,7 +388,7 @@ def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
     host = world.host("a")
     newer = replace(files.load_cluster(host), formation=FormationId("1" * 16), epoch=1 << 20)
     host.save(host.paths.etcd_cluster, newer)
-    assert resetrecord.follow(State(host, world.loaded("a"))).result is Result.NOTHING
+    assert reset_record.follow(State(host, world.loaded("a"))).result is Result.NOTHING
     assert files.load_cluster(host) == newer
 
 

@@ -6,13 +6,13 @@ import pytest
 
 from keel import codec
 from keel.errors import EtcdError, Refused
-from keel.mesh.etcdcluster import restart
-from keel.mesh.etcdconf import startguard
+from keel.mesh.etcd.cluster import restart
+from keel.mesh.etcd.local import start_guard
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
 from keel.ports.etcderrors import GrpcCode
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
@@ -168,7 +168,7 @@ def test_apply_restarts_what_runs_with_older_settings(world):
     node = world.net.nodes["b"]
     node.paths.etcd_condition.parent.mkdir(parents=True, exist_ok=True)
     node.paths.etcd_condition.write_text("# an upgrade changed it\n")
-    assert startguard.restart_due(world.host("b"))
+    assert start_guard.restart_due(world.host("b"))
     assert "restart etcd.service: " in typed(world, "b", "spec apply --dry-run")[1]
     world.net.nodes["a"].units.stop(ETCD_UNIT)
     found = apply.apply(world.host("b"))

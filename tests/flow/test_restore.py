@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.cli import etcdrestore
+from keel.cli.etcd import restore as cli_restore
 from keel.errors import EtcdError, LockHeld, Refused
-from keel.mesh.etcdbackup import restore, retention, snapshots
+from keel.mesh.etcd.backup import restore, retention, snapshots
 from keel.ports.etcd import KeyValue
 from keel.spec.model import Backup
 from keel.types import LOCALHOST
@@ -81,10 +81,10 @@ def test_every_key_is_as_it_was(world):
     held = fill(world)
     file = snapshot(world)
     live_on(world)
-    report = etcdrestore.restore.run(world.host("a"), file=file, dry_run=False)
+    report = cli_restore.restore.run(world.host("a"), file=file, dry_run=False)
     assert report.text == "keys restored: 150 deleted since, 100 changed since; keys deleted: 2"
     assert cluster(world).data == held
-    assert etcdrestore.restore.run(world.host("a"), file=file, dry_run=False).text == "already so"
+    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=False).text == "already so"
 
 
 def test_the_one_that_is_restored_makes_no_room_for_the_snapshot_before_it(world):
@@ -129,7 +129,7 @@ def test_of_two_at_once_on_a_node_the_second_is_refused(world, dry_run):
     def in_between(text):
         if text.startswith("run etcdctl"):
             with pytest.raises(LockHeld):
-                etcdrestore.restore.run(host, file=file, dry_run=dry_run)
+                cli_restore.restore.run(host, file=file, dry_run=dry_run)
             refused.append(text)
         return False
 
@@ -143,14 +143,14 @@ def test_the_dry_run_names_what_is_newer_and_changes_nothing(world):
     file = snapshot(world)
     live_on(world)
     before = dict(cluster(world).data)
-    lines = etcdrestore.restore.run(world.host("a"), file=file, dry_run=True).text.splitlines()
+    lines = cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text.splitlines()
     assert lines[:2] == ["delete a: written since", "delete z\\xff: written since"]
     assert lines[2] == "set-back key-0200: changed since"
     assert lines[-2] == "set-back 80 more keys: changed since"
     assert lines[-1] == "write-back 150 keys: deleted since"
     assert cluster(world).data == before
     restored(world.host("a"), file)
-    assert etcdrestore.restore.run(world.host("a"), file=file, dry_run=True).text == "nothing to do"
+    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text == "nothing to do"
 
 
 def test_a_new_mesh_gets_the_old_data(world, tmp_path):

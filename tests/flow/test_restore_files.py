@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdbackup import encryption, retention
+from keel.mesh.etcd.backup import encryption, retention
 from tests.fakes import boltdb
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster

@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import Exit, PeerError, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.etcdca import revocation
+from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcdmsg import KIND_REVOCATION, Revocation, Revoke, RevokeAnswer
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.crls import Reason
@@ -16,10 +16,10 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
-from keel.mesh.node.clockcheck import save_highest_time
+from keel.mesh.node.clock_check import save_highest_time
 from keel.outcome import Result, Waiting
 from keel.types import MeshId
-from keel.unitnames import SYNC_UNIT, TEND_UNIT
+from keel.unit_names import SYNC_UNIT, TEND_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.held import crl
 from tests.flow.removing import finish, sign

@@ -6,9 +6,9 @@ import pytest
 
 from keel.errors import PeerError, Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Phase
+from keel.mesh.invite.invite_state import Phase
 from keel.mesh.lifecycle import trust
-from keel.mesh.membership import dsse, recordbuilder
+from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
 from tests.flow.arranged import given
 from tests.flow.test_join_corners import three_members_and_one_outside
@@ -34,7 +34,7 @@ def test_what_came_since_a_node_was_read_stays_when_something_else_is_merged(wor
     host, stale = world.host("a"), world.loaded("a")
     with store.locked(host):
         for name in "bc":
-            store.sign(host, stale, recordbuilder.new_removal, world.loaded(name).key)
+            store.sign(host, stale, record_builder.new_removal, world.loaded(name).key)
     assert len(world.loaded("a").view.removed) == 2
 
 
@@ -45,7 +45,7 @@ def test_what_is_signed_while_a_sync_runs_goes_with_it(world):
 
     def and_a_signs(path, source, body):
         reply, b.handler = answer(path, source, body), answer
-        host, vote = world.host("a"), recordbuilder.new_vote
+        host, vote = world.host("a"), record_builder.new_vote
         with store.locked(host):
             store.sign(host, world.loaded("a"), vote, world.loaded("c").key)
         return reply

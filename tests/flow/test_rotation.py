@@ -8,8 +8,11 @@ from keel import codec
 from keel.cli import status
 from keel.errors import Exit, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.etcdca import credentialcommands, credentialgate, signerrecord
-from keel.mesh.etcdconf import localstatus
+from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
+from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.rotation import member, signer
+from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdmsg import Ask, RotationAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm
@@ -17,13 +20,11 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import ROTATION, SELF, VERSIONS, SelfRecord
-from keel.mesh.node import selfrecord, store
-from keel.mesh.rotation import member, signer
-from keel.mesh.rotation.phases import Phase
+from keel.mesh.node import self_record, store
 from keel.outcome import Result
 from keel.ports import Completed
 from keel.types import Secret
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import crl, failed, warned
@@ -109,7 +110,7 @@ def test_to_rsa_and_back(world):
     """Also for a program, and for one that joins without knowing what keys the root has. A rotation
     that is thrown away in between stays with the kind that there is."""
     a, b = world.host("a"), world.host("b")
-    credentialcommands.provide(b, world.loaded("b"), "patroni", "postgres", None)
+    credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
 
     def rotate(wanted, names):
         signer.start(a, world.loaded("a"), algorithm=wanted)
@@ -134,7 +135,7 @@ def test_to_rsa_and_back(world):
 def use_elsewhere(world, files_in):
     """b makes files for a program on another machine."""
     b = world.host("b")
-    credentialcommands.export(b, world.loaded("b"), "copies", b.paths.root / files_in)
+    credential_commands.export(b, world.loaded("b"), "copies", b.paths.root / files_in)
 
 
 def start(world):
@@ -191,7 +192,7 @@ def test_the_way_back(world, wanted):
 def test_what_the_new_root_signed_opens_nothing_after_the_way_back(world):
     """A program's certificate from before is good again, but a newer one was signed since: the way
     back ends all the same, and the next rotation renews it with the same key."""
-    credentialcommands.provide(world.host("b"), world.loaded("b"), "patroni", "postgres", None)
+    credential_commands.provide(world.host("b"), world.loaded("b"), "patroni", "postgres", None)
     start(world)
     until(world, Phase.SWITCHED)
     granted = files.load_intermediate(world.host("b"))
@@ -256,7 +257,7 @@ def alarm(world):
 def age(world, name="b", lacks=ROTATION, *, told="a"):
     """One member holds what another one of an older release says of itself."""
     host, node, older = world.host(told), world.loaded(told), world.loaded(name)
-    raw = selfrecord.newest_of(node, older.key) or b""
+    raw = self_record.newest_of(node, older.key) or b""
     record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
     versions = tuple(one for one in VERSIONS if not one.startswith(lacks))
     newer = replace(record, versions=versions, counter=record.counter + 1)
@@ -310,9 +311,9 @@ def test_who_is_done_has_the_signer_look(world):
 def test_the_leader_restarts_last(world):
     start(world)
     world.sync("a")
-    statuses = {name: localstatus.status(world.host(name)) for name in "abc"}
+    statuses = {name: local_status.status(world.host(name)) for name in "abc"}
     (leader,) = [name for name, own in statuses.items() if own.leader == own.member_id]
-    signerrecord.follow(world.host(leader))
+    signer_record.follow(world.host(leader))
     left = member.follow(State(world.host(leader), world.loaded(leader)))
     assert left.text.endswith("its etcd restarts first")
 
@@ -342,7 +343,7 @@ def fingerprint(world, directory):
 
 
 def acknowledge(world, typed):
-    credentialgate.acknowledge(world.host("b"), "copies", typed)
+    credential_gate.acknowledge(world.host("b"), "copies", typed)
 
 
 def programs(world):
@@ -355,13 +356,13 @@ def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
     """One of c's own, by itself; b's, which is used elsewhere, by a person who makes new files and
     says that they are in place."""
     c = world.host("c")
-    credentialcommands.provide(c, world.loaded("c"), "patroni", "postgres", None)
+    credential_commands.provide(c, world.loaded("c"), "patroni", "postgres", None)
     use_elsewhere(world, "first")
     old = fingerprint(world, "first")
     start(world)
     assert refused(lambda one: acknowledge(one, old), world) == "rotation-none"
     with pytest.raises(Refused, match="keel keeps the files of patroni on this member"):
-        credentialgate.acknowledge(c, "patroni", old)
+        credential_gate.acknowledge(c, "patroni", old)
     switching(world)
     assert ("the certificate of patroni", "c", "") in programs(world)
     world.timers(seconds=7.0, rounds=3)
@@ -428,7 +429,7 @@ def test_a_program_elsewhere_is_waited_for_until_it_is_revoked(world):
 
 def test_a_program_that_does_not_take_its_files_is_waited_for(world):
     b = world.net.nodes["b"]
-    credentialcommands.provide(b.host, world.loaded("b"), "patroni", "postgres", "false")
+    credential_commands.provide(b.host, world.loaded("b"), "patroni", "postgres", "false")
     b.proc.answers["systemd-run",] = Completed(returncode=1, stdout=b"", stderr=b"")
     start(world)
     world.timers(seconds=7.0, rounds=5)

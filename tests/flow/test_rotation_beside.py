@@ -4,11 +4,11 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.channel.exchange import ETCD_PATH
+from keel.mesh.etcd.rotation import member, signer
+from keel.mesh.etcd.rotation.phases import Action, Phase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
-from keel.mesh.rotation import member, signer
-from keel.mesh.rotation.phases import Action, Phase
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.test_rotation import drop_old, roll_back, start, until

@@ -3,8 +3,8 @@
 import pytest
 
 from keel.errors import StateCorrupt
-from keel.mesh.rotation import signer
-from keel.mesh.rotation.phases import Phase
+from keel.mesh.etcd.rotation import signer
+from keel.mesh.etcd.rotation.phases import Phase
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import failed

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from keel.errors import PeerError, Refused
-from keel.mesh.etcdca import enrol
+from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcdstate import files
 from tests.flow.arranged import arranged, given
 from tests.flow.held import warned

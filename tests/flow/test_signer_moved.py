@@ -12,17 +12,17 @@ from keel import codec
 from keel.errors import BadValue, PeerError, Refused
 from keel.mesh import etcd
 from keel.mesh.channel import rpc
-from keel.mesh.channel.handlertypes import Handler
-from keel.mesh.etcdca import (
-    credentialcommands,
-    signerexport,
-    signermove,
-    signerrecord,
-    signerstate,
+from keel.mesh.channel.handler_types import Handler
+from keel.mesh.etcd.credentials import commands as credential_commands
+from keel.mesh.etcd.credentials.commands import ListedProgram
+from keel.mesh.etcd.signer import (
+    export as signer_export,
+    move as signer_move,
+    record as signer_record,
+    state as signer_state,
 )
-from keel.mesh.etcdca.credentialcommands import ListedProgram
-from keel.mesh.etcdca.signermove import HAND_OVER, HandOver, HandOverAnswer
-from keel.mesh.etcdca.signerstate import SignerFile
+from keel.mesh.etcd.signer.move import HAND_OVER, HandOver, HandOverAnswer
+from keel.mesh.etcd.signer.state import SignerFile
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdpki import Credential, bundle, certs, chain
 from keel.mesh.etcdpki.certs import Serial
@@ -30,9 +30,9 @@ from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.keypairs import seal
+from keel.mesh.membership.key_pairs import seal
 from keel.mesh.membership.records import Direction
-from keel.mesh.monitoring import signerview
+from keel.mesh.monitoring import signer_view
 from keel.outcome import Waiting
 from keel.types import NodeName, Secret
 from tests.etcdpki import make as pki
@@ -64,7 +64,7 @@ def rounds(world, names=FOUNDERS, count=2):
 
 def move(world, source, target):
     host, node = world.host(source), world.loaded(source)
-    return signermove.move(host, node, world.member(source, target))
+    return signer_move.move(host, node, world.member(source, target))
 
 
 def signs_for_all(world, name, names):
@@ -76,10 +76,10 @@ def signs_for_all(world, name, names):
         assert failed(world, one) == []
     other = next(one for one in names if one != name)
     host, node = world.host(other), world.loaded(other)
-    made = credentialcommands.provide(host, node, "haproxy", "haproxy", None)
+    made = credential_commands.provide(host, node, "haproxy", "haproxy", None)
     assert isinstance(made, ListedProgram)
     before = crl(world, name).number
-    credentialcommands.revoke(host, node, "haproxy")
+    credential_commands.revoke(host, node, "haproxy")
     assert crl(world, name).number == before + 1
 
 
@@ -184,13 +184,13 @@ def test_refused_is_who_cannot_sign(world):
 def export(world):
     file = world.net.nodes["a"].root / "signer.export"
     host, node = world.host("a"), world.loaded("a")
-    signerexport.export(host, node, file, lambda: WORDS)
+    signer_export.export(host, node, file, lambda: WORDS)
     return file
 
 
 def replace(world, name, file, words=WORDS):
     ask = words and (lambda: words)
-    signerexport.replace(world.host(name), world.loaded(name), file, ask)
+    signer_export.replace(world.host(name), world.loaded(name), file, ask)
 
 
 def gone(world):
@@ -202,7 +202,7 @@ def gone(world):
 def test_replaced_from_an_export_everything_renews_and_grows_again(world):
     file = export(world)
     host, node = world.host("c"), world.loaded("c")
-    credentialcommands.provide(host, node, "patroni", "postgres", None)  # since the export
+    credential_commands.provide(host, node, "patroni", "postgres", None)  # since the export
     gone(world)
     replace(world, "b", file)
     signs_for_all(world, "b", "bc")
@@ -214,9 +214,9 @@ def test_replaced_from_an_export_everything_renews_and_grows_again(world):
 @pytest.mark.lives
 def test_a_program_that_ended_since_the_export_stays_ended(world):
     host, node = world.host("c"), world.loaded("c")
-    credentialcommands.provide(host, node, "patroni", "postgres", None)
+    credential_commands.provide(host, node, "patroni", "postgres", None)
     file = export(world)
-    credentialcommands.revoke(host, node, "patroni")
+    credential_commands.revoke(host, node, "patroni")
     rounds(world)
     gone(world)
     replace(world, "b", file)
@@ -228,7 +228,7 @@ def test_a_program_that_ended_since_the_export_stays_ended(world):
 def test_an_export_may_be_older_than_what_the_next_signer_was_given(world):
     file = export(world)
     host, node = world.host("b"), world.loaded("b")
-    credentialcommands.provide(host, node, "patroni", "postgres", None)
+    credential_commands.provide(host, node, "patroni", "postgres", None)
     for _ in range(RENEWED_WEEKS):
         world.net.clock.leap(7 * 86400)
         world.net.clock.sleep(30)
@@ -252,7 +252,7 @@ def test_a_program_is_taken_back_by_the_name_that_was_signed_alone(world):
     """Whatever a member says: a line of the ledger that nobody can read would stop the signer."""
     file = export(world)
     host, node = world.host("c"), world.loaded("c")
-    credentialcommands.provide(host, node, "patroni", "postgres", None)
+    credential_commands.provide(host, node, "patroni", "postgres", None)
     gone(world)
     note = host.paths.credentials / "patroni"
     note.rename(note.with_name("other"))
@@ -301,10 +301,10 @@ def test_what_the_old_one_revoked_while_it_was_cut_off_stays_revoked(world):
 def ended(world, signs, name):
     """The serial of a program's certificate on that member, revoked at once."""
     host, node = world.host(name), world.loaded(name)
-    made = credentialcommands.provide(host, node, "haproxy", "haproxy", None)
+    made = credential_commands.provide(host, node, "haproxy", "haproxy", None)
     assert isinstance(made, ListedProgram)
     assert made.serial is not None
-    assert credentialcommands.revoke(host, node, "haproxy") is None
+    assert credential_commands.revoke(host, node, "haproxy") is None
     assert made.serial in {one.serial for one in crl(world, signs).revoked}
     return Serial(made.serial)
 
@@ -444,7 +444,7 @@ def test_without_a_root_there_is_no_signer(tmp_path):
     world = World(tmp_path)
     world.mesh("ab", mode="cloud")
     with raises(Refused, "no-signer"):
-        signerview.describe_signer(world.host("a"), world.loaded("a"))
+        signer_view.describe_signer(world.host("a"), world.loaded("a"))
     with raises(Refused, "no-certificate"):
         replace(world, "a", tmp_path)
 
@@ -467,7 +467,7 @@ def test_what_is_missing_is_named(world, tmp_path):
 def test_a_short_passphrase_and_a_signer_that_answers_are_refused(world):
     host, node = world.host("a"), world.loaded("a")
     with raises(Refused, "passphrase-short"):
-        signerexport.export(
+        signer_export.export(
             host, node, world.net.nodes["a"].root / "keys", lambda: Secret(b"short")
         )
     for name, rule in (("a", "signer-here"), ("b", "signer-answers")):
@@ -508,7 +508,7 @@ def offered(world, data, source="a"):
 
 def test_files_that_are_no_signer_s_are_not_kept(world):
     host, node = world.host("a"), world.loaded("a")
-    state = signerstate.collect(host, node)
+    state = signer_state.collect(host, node)
     assert "PRIVATE" not in repr(state)
     whole = codec.dumps(state)
     assert offered(world, b"{}") == "signer-state"
@@ -554,7 +554,7 @@ def test_a_record_that_was_not_asked_for_is_not_taken(world):
     host, node = world.host("b"), world.loaded("b")
     mine = files.load_statement_envelope(host) or b""
     roots = files.load_roots(host)
-    foreign = signerrecord.draft(host, node, pki.root(), roots=roots)
+    foreign = signer_record.draft(host, node, pki.root(), roots=roots)
     for raw in (b"", mine, foreign):
         answers(world, "b", lambda raw=raw: raw)
         with raises(PeerError, "bad-answer"):

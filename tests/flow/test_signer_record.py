@@ -3,7 +3,8 @@
 import pytest
 
 from keel.errors import Internal
-from keel.mesh.etcdca import signerrecord, signing
+from keel.mesh.etcd.ca import signing
+from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
@@ -29,7 +30,7 @@ def decide(world, name, signs, *generations):
             signing.make_generation(host, node, number)
         found = [files.load_generation(host, number) for number in generations]
         roots = tuple(one.certificate for one in found if one is not None)
-        signerrecord.decide(host, node, signs=signs, roots=roots)
+        signer_record.decide(host, node, signs=signs, roots=roots)
     return files.load_signing_record(host)
 
 
@@ -117,4 +118,4 @@ def test_a_damaged_record_that_nobody_heard_of_stops_the_signer(world):
 def test_nobody_decides_for_a_key_that_it_lacks(world):
     host, node = world.host("b"), world.loaded("b")
     with pytest.raises(Internal):
-        signerrecord.decide(host, node, signs=1, roots=files.load_roots(host))
+        signer_record.decide(host, node, signs=1, roots=files.load_roots(host))

@@ -5,10 +5,10 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.mesh.channel import catchup
-from keel.mesh.etcdcluster import memberplace, memberremoval
+from keel.mesh.channel import catch_up
+from keel.mesh.etcd.cluster import member_place, member_removal
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.monitoring import status
 from keel.outcome import Result
 from tests.cases import cases
@@ -42,7 +42,7 @@ def look(world):
 
 def sync_after_a_boot(world):
     """At another place, of which the others are told."""
-    catchup.mark_behind(world.host("b"))
+    catch_up.mark_behind(world.host("b"))
     world.net.nodes["b"].move(IPv4Address("198.51.100.7"))
     return world.sync("b")
 
@@ -51,7 +51,7 @@ def recover_without_data(world):
     node = world.net.nodes["b"]
     node.units.stop(UNIT)
     node.files.remove(node.paths.etcd_data)
-    return memberplace.recover(node.host, world.spec("b"), world.loaded("b"))
+    return member_place.recover(node.host, world.spec("b"), world.loaded("b"))
 
 
 @cases(
@@ -85,7 +85,7 @@ def test_of_two_that_were_removed_each_goes_by_what_the_members_say_then(world):
     for name in "cd":
         sign(world, "a", name)
     before = world.net.clock.monotonic()
-    found = memberremoval.take_out_removed(State(world.host("a"), world.loaded("a")))
+    found = member_removal.take_out_removed(State(world.host("a"), world.loaded("a")))
     (cluster,) = world.etcd.births()
     assert (found.result, len(cluster.members)) == (Result.DONE, 3)
     assert world.net.clock.monotonic() == before  # nobody who is a member still is silent

@@ -3,13 +3,14 @@ that matters. Whoever stands before it is told that cause and no other."""
 
 import pytest
 
-from keel.cli import etcdform, status as cli
+from keel.cli import status as cli
+from keel.cli.etcd import form as cli_form
 from keel.errors import Exit, PeerError, Refused
 from keel.mesh.channel.exchange import Hello
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.membership import dsse
-from keel.mesh.node import selfrecord, store
-from keel.mesh.node.pendingchange import settings_of
+from keel.mesh.node import self_record, store
+from keel.mesh.node.pending_change import settings_of
 from keel.mesh.reconcile import apply
 from keel.spec.model import MAX_MTU
 from tests.flow.arranged import given
@@ -49,7 +50,7 @@ def test_status_on_both_ends_names_the_path(world):
 def test_what_is_asked_in_full_packets_takes_more_than_one(world):
     """With a self record that says as little as one can."""
     node = world.loaded("a")
-    hello = Hello(digest="", record=selfrecord.newest(node))
+    hello = Hello(digest="", record=self_record.newest(node))
     assert len(dsse.encode(dsse.seal("hello", hello, node.identity.signing))) > MAX_MTU
 
 
@@ -112,7 +113,7 @@ def test_the_dry_run_of_form_is_a_no_go(tmp_path, formed):
         world.form("a")
         world.rest("a", "b", "c")
     narrow(world, "ac")
-    found = etcdform.form.run(world.host("a"), dry_run=True)
+    found = cli_form.form.run(world.host("a"), dry_run=True)
     assert isinstance(found.document, dict)
     assert found.exit is (Exit.DONE if formed else Exit.REFUSED)
     assert found.document["go"] is False

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.cli import etcd as cli_etcd
+from keel.cli.etcd import upkeep as cli_etcd
 from keel.entrypoints.command import plan_command
 from keel.errors import DeadlinePassed, Refused
 from keel.outcome import Result

@@ -1,11 +1,11 @@
 """Before a start over data the peers are asked how long they saw this disk live."""
 
-from keel.mesh.channel import catchup
-from keel.mesh.etcdcluster import diskage
-from keel.mesh.etcdcluster.diskage import ask_remembered_age
+from keel.mesh.channel import catch_up
+from keel.mesh.etcd.cluster import disk_age
+from keel.mesh.etcd.cluster.disk_age import ask_remembered_age
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import selfrecord
+from keel.mesh.node import self_record
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.test_status import formed
@@ -25,7 +25,7 @@ pair = given(two_members)
 
 def test_a_peer_remembers_the_highest_lived_that_it_was_told(pair):
     assert ask_remembered_age(pair.host("b")) == 0
-    selfrecord.refresh(pair.host("b"), pair.spec("b"), pair.loaded("b"), lived=7)
+    self_record.refresh(pair.host("b"), pair.spec("b"), pair.loaded("b"), lived=7)
     pair.sync("b")
     pair.settle()
     assert ask_remembered_age(pair.host("b")) == 7
@@ -65,7 +65,7 @@ def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
         return host.etcd_at(address)
 
     restarts = replace(host, etcd_at=and_restarts)
-    diskage.count_disk_age(State(restarts, world.loaded("b")))
+    disk_age.count_disk_age(State(restarts, world.loaded("b")))
     world.tend("b")
     world.tend("b")
     assert files.load_disk_age(host).counter == before + 2
@@ -75,7 +75,7 @@ def test_a_count_that_a_node_may_not_tell_yet_is_told_once_it_may(world):
     formed(world)
     world.tend("b")
     world.net.nodes["b"].units.restart(UNIT)
-    catchup.mark_behind(world.host("b"))
+    catch_up.mark_behind(world.host("b"))
     world.net.clock.sleep(20)
     assert {step.name for step in world.tend("b") if step.open} == {"lived"}
     mine = files.load_disk_age(world.host("b")).counter

@@ -6,9 +6,10 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdca import revocation, signing, stalesigner
-from keel.mesh.etcdca.healthprobe import probe_capable
-from keel.mesh.etcdcluster import memberplace, signercatchup
+from keel.mesh.etcd.ca import revocation, signing, stale_signer
+from keel.mesh.etcd.ca.health_probe import probe_capable
+from keel.mesh.etcd.cluster import member_place
+from keel.mesh.etcd.signer import catch_up as signer_catch_up
 from keel.mesh.etcdmsg import TellAnswer
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Restored, files
@@ -103,7 +104,7 @@ def test_nothing_is_signed_until_more_than_half_of_the_others_answered(world):
         signing.require_signer(host)
     with pytest.raises(Refused):
         revocation.issue(host, world.loaded("a"))
-    found = signercatchup.catch_up(State(host, world.loaded("a")))
+    found = signer_catch_up.catch_up(State(host, world.loaded("a")))
     assert (found.result, found.open) == (Result.WAITING, True)
     assert found.waiting[0].waiting_for == "c, d"
     world.net.nodes["b"].power_off()
@@ -116,16 +117,16 @@ def test_nothing_is_signed_until_more_than_half_of_the_others_answered(world):
 
 def test_who_knows_no_more_is_asked_once_a_boot(world):
     host, node = world.host("a"), world.loaded("a")
-    assert signercatchup.catch_up(State(host, node)).result is Result.NOTHING
+    assert signer_catch_up.catch_up(State(host, node)).result is Result.NOTHING
     assert host.files.exists(host.paths.signer_compared)
     world.net.nodes["a"].effects.done.clear()
-    signercatchup.catch_up(State(host, node))
+    signer_catch_up.catch_up(State(host, node))
     assert world.net.nodes["a"].effects.done == []
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.net.partition("a", "bcd")
     assert not host.files.exists(host.paths.signer_compared)
-    assert signercatchup.catch_up(State(host, world.loaded("a"))).result is Result.NOTHING
+    assert signer_catch_up.catch_up(State(host, world.loaded("a"))).result is Result.NOTHING
     assert not host.files.exists(host.paths.signer_compared)
 
 
@@ -173,7 +174,7 @@ def test_what_members_say_is_believed_only_under_this_root(world):
     assert member is not None
     lies = TellAnswer(crl=b"\x30\x00", intermediate=b"\x30\x00", record=b"\xff", formed=True)
     with store.locked(host):
-        note = signercatchup._merge_evidence(host, node, {member: lies})
+        note = signer_catch_up._merge_evidence(host, node, {member: lies})
     assert note.heard == (member.key,)
     assert (files.load_ledger(host), crl(world, "a")) == before
 
@@ -195,7 +196,7 @@ def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world, cou
     assert "restored" in codes(world, "c")
     assert "restored" not in codes(world, "b")
     assert world.host("b").etcd_at(LOCALHOST).get(b"any") is None
-    memberplace.recover(world.host("c"), world.spec("c"), world.loaded("c"))
+    member_place.recover(world.host("c"), world.spec("c"), world.loaded("c"))
     world.rest(*"abcd")
     assert world.formed("abcd")
     assert "restored" not in codes(world, "c")
@@ -205,7 +206,7 @@ def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(wo
     host = world.host("a")
     replies = probe_capable(State(host, world.loaded("a")))
     host.paths.etcd_crl.write_bytes(b"")
-    stalesigner.detect(State(host), replies)
+    stale_signer.detect(State(host), replies)
     assert files.load_restored(host) is None
 
 
@@ -217,8 +218,8 @@ def test_a_signer_with_a_wrong_clock_still_takes_what_its_members_can_show(world
     member = node.view.by_key(d.key)
     assert member is not None
     with store.locked(host):
-        stalesigner.suspend_signing(host)
-        signercatchup._merge_evidence(
-            host, node, {member: signercatchup.own_evidence(world.host("d"))}
+        stale_signer.suspend_signing(host)
+        signer_catch_up._merge_evidence(
+            host, node, {member: signer_catch_up.own_evidence(world.host("d"))}
         )
     assert live_grant(files.load_ledger(host), d.key) is not None

@@ -8,7 +8,7 @@ import pytest
 from keel.cli import status as cli
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import validation
-from keel.mesh.monitoring import status, statusdocument
+from keel.mesh.monitoring import status, status_document
 from keel.mesh.node import store
 from tests.cases import cases
 from tests.flow.held import codes, says, warned
@@ -201,7 +201,7 @@ def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_t
     assert [one["code"] for one in found["warnings"]] == ["all-silent"]
     assert [one["state"] for one in found["members"]] == ["down", "down"]
     spec, now = world.spec("a"), world.net.clock.now()
-    held = statusdocument.warnings(
+    held = status_document.warnings(
         spec, *status.collect_all(State(world.host("a"), spec=spec)), now
     )
     assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
@@ -257,7 +257,7 @@ def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
     ended = None if seconds is None else now - timedelta(seconds=seconds)
     peer = replace(one.peer, latest_handshake=ended)
     met = replace(one, heard=True, shut=False, peer=peer)
-    (told,) = statusdocument.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    (told,) = status_document.mesh_warnings(spec, replace(seen, members=(met,)), now)
     assert told.remedy.startswith("look again" if carries else "its packets arrive here")
 
 
@@ -278,7 +278,7 @@ def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
     spec, now = world.spec("a"), world.net.clock.now()
     seen = status.collect(world.host("a"), spec)
     met = replace(seen.members[0], silent_seconds=ago, silent_at_most=at_most)
-    (told,) = statusdocument.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    (told,) = status_document.mesh_warnings(spec, replace(seen, members=(met,)), now)
     assert expected in told.text
     ages = {"rx_age_seconds": ago, "rx_age_at_most_seconds": at_most}
     _, row = cli.members_text(

@@ -9,11 +9,11 @@ import pytest
 from keel.cli import spec as cli_spec, status as cli
 from keel.errors import KeelError
 from keel.mesh import etcdstate
-from keel.mesh.etcdcluster import memberlist
-from keel.mesh.etcdcluster.memberlist import Source
+from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcdstate import Failure, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status, statusdocument
+from keel.mesh.monitoring import status, status_document
 from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
@@ -348,13 +348,13 @@ def test_the_list_is_asked_of_a_voter_that_answers(world):
     formed(world)
     world.net.nodes["b"].units.stop("etcd.service")
     voters = [world.loaded(name).address for name in "bc"]
-    found = memberlist.best_known(world.host("a"), None, voters)
+    found = member_list.best_known(world.host("a"), None, voters)
     assert found.source is Source.ETCD
     assert len(found.members) == 3
-    assert memberlist.best_known(world.host("a"), None, voters[:1]).source is Source.RECORD
+    assert member_list.best_known(world.host("a"), None, voters[:1]).source is Source.RECORD
     own = world.host("a").etcd_at(LOCALHOST).status()
     world.net.nodes["a"].units.stop("etcd.service")
-    assert memberlist.best_known(world.host("a"), own, ()).source is Source.RECORD
+    assert member_list.best_known(world.host("a"), own, ()).source is Source.RECORD
 
 
 def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_it(world):
@@ -380,7 +380,7 @@ def seen_from_a(world):
 
 
 def told(world, spec, seen, etcd):
-    found = statusdocument.warnings(spec, seen, etcd, world.host("a").clock.now())
+    found = status_document.warnings(spec, seen, etcd, world.host("a").clock.now())
     return [(one.code, one.text.partition("; ")[2]) for one in found]
 
 
@@ -469,7 +469,7 @@ def test_what_waits_for_the_operator_says_why_and_what_to_type_and_once(world):
     spec, seen, etcd = seen_from_a(world)
     waiting = Waiting(what="etcd here", waiting_for="the operator", why="it is odd", remedy="mend")
     waits = replace(etcd, waiting=(waiting,))
-    (one,) = statusdocument.warnings(spec, seen, waits, world.net.clock.now())
+    (one,) = status_document.warnings(spec, seen, waits, world.net.clock.now())
     assert one.text == "etcd: etcd here waits for the operator: it is odd"
     assert one.remedy == "mend"
     now = world.net.clock.now()

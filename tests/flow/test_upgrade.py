@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from keel.mesh.etcdbackup import snapshots
+from keel.mesh.etcd.backup import snapshots
 from tests.fakes.etcd import UNIT
 from tests.flow.growing import three_voters
 from tests.flow.test_remove_cli import document, typed

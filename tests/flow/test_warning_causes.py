@@ -7,8 +7,8 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import PeerError
-from keel.mesh.rotation.phases import Phase
-from keel.unitnames import ETCD_UNIT
+from keel.mesh.etcd.rotation.phases import Phase
+from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import codes, warned

@@ -3,7 +3,7 @@ type the same hints in the lab."""
 
 import pytest
 
-from keel.unitnames import SYNC_TIMER
+from keel.unit_names import SYNC_TIMER
 from tests.flow.arranged import given
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import codes

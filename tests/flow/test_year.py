@@ -8,7 +8,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.mesh.etcdca import revocation
+from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import der, serial_of
 from keel.mesh.etcdpki.ledger import granted_to

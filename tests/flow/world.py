@@ -10,11 +10,11 @@ from pathlib import Path
 from keel.entrypoints.command import plan_command
 from keel.errors import EtcdError, KeelError
 from keel.mesh import etcd
-from keel.mesh.etcdbackup import copies, daily
-from keel.mesh.etcdcluster import diskage
-from keel.mesh.etcdcluster.quorumpolicy import Override
-from keel.mesh.etcdconf import startguard
-from keel.mesh.etcdform import form as etcdform
+from keel.mesh.etcd.backup import copies, daily
+from keel.mesh.etcd.cluster import disk_age
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.etcd.form import form as etcdform
+from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.handlers import dispatch
 from keel.mesh.invite.token import Token, parse_token
@@ -23,29 +23,29 @@ from keel.mesh.lifecycle import (
     inviter,
     joiner as join,
     leave,
-    networkchange,
+    network_change,
     remove,
     trust as trustflow,
 )
 from keel.mesh.lifecycle.inviter import MadeInvite
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.lifecycle.leave import Left
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import notify
-from keel.mesh.node import pendingchange, specfile, store
-from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange
+from keel.mesh.node import pending_change, spec_file, store
+from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync, tend
-from keel.mesh.reconcile.damage import run_with_repair
-from keel.mesh.wireguard import commitconfirm
+from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Done, Incomplete, Plan, StepResult
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import Nonce
-from keel.unitnames import (
+from keel.unit_names import (
     ALERT_UNIT,
     BACKUP_UNIT,
     ENABLED_UNITS,
@@ -73,7 +73,7 @@ overlays: {{etcd: disabled}}
 
 @dataclass(frozen=True)
 class Asks:
-    """keel.mesh.etcdconf.startguard.PeerChecks on the fake overlay."""
+    """keel.mesh.etcd.local.start_guard.PeerChecks on the fake overlay."""
 
     host: Host
 
@@ -81,7 +81,7 @@ class Asks:
         return tuple(one for one in members if self._saw_leader(one))
 
     def remembered_age(self, *, patient: bool) -> int | None:
-        return diskage.ask_remembered_age(self.host, patient=patient)
+        return disk_age.ask_remembered_age(self.host, patient=patient)
 
     def _saw_leader(self, address: IPv6Address) -> bool:
         try:
@@ -116,7 +116,7 @@ class World:
         node.paths.spec.write_text(SPEC.format(mode=mode, name=name))
         node.handler = partial(self._receive, node)
         node.units.on_start[SYNC_UNIT] = partial(self._start_sync, node)
-        node.units.on_start[commitconfirm.UNDO_UNIT] = partial(self._run, node, self._quiet_undo)
+        node.units.on_start[commit_confirm.UNDO_UNIT] = partial(self._run, node, self._quiet_undo)
         node.units.on_start[TEND_UNIT] = partial(self._kick, node, self._quiet_tend)
         node.units.on_start[ALERT_UNIT] = partial(self._kick, node, self._alert)
         node.units.on_start[BACKUP_UNIT] = partial(self._start_backup, node)
@@ -221,7 +221,7 @@ class World:
     def open_window(self, name: str, whom: str) -> None:
         """Leave the removal of `whom` on the node as a change to be confirmed."""
         host, subject = self.host(name), self.loaded(whom)
-        armed = pendingchange.begin(
+        armed = pending_change.begin(
             PeerRemoval(
                 subject=subject.key, name=whom, address=subject.address, means=Means.REMOVAL
             ),
@@ -234,10 +234,10 @@ class World:
         host.save(host.paths.pending_change, armed)
 
     def confirm(self, name: str) -> Done[Removed | None]:
-        return networkchange.confirm(self.host(name), self.held(name))
+        return network_change.confirm(self.host(name), self.held(name))
 
     def undo(self, name: str) -> Done[None]:
-        return commitconfirm.undo(self.host(name), self.held(name))
+        return commit_confirm.undo(self.host(name), self.held(name))
 
     def tend(self, name: str) -> tuple[StepResult, ...]:
         results = tend.tend(self.host(name))
@@ -302,7 +302,7 @@ class World:
     def up(self, name: str) -> None:
         """`keel mesh up`."""
         host = self.host(name)
-        run_with_repair(host, lambda: networkchange.mesh_up(host, self.held(name)))
+        run_with_repair(host, lambda: network_change.mesh_up(host, self.held(name)))
 
     def timers(self, *names: str, seconds: float = 60.0, rounds: int = 1) -> None:
         """Run sync and tend on these nodes (default: all), letting time pass after each round."""
@@ -357,10 +357,10 @@ class World:
         return self.net.nodes[name].host
 
     def spec(self, name: str) -> Spec:
-        return specfile.load(self.host(name))
+        return spec_file.load(self.host(name))
 
     def held(self, name: str) -> Spec:
-        return specfile.read_or_recover(self.host(name))
+        return spec_file.read_or_recover(self.host(name))
 
     def loaded(self, name: str) -> Node:
         return store.require(self.host(name))
@@ -442,7 +442,7 @@ class World:
             return False
         try:
             invocation = node.units.state(ETCD_UNIT).invocation_id
-            start = partial(startguard.guard, node.host, Asks(node.host), invocation=invocation)
+            start = partial(start_guard.guard, node.host, Asks(node.host), invocation=invocation)
             run_with_repair(node.host, start)
         except KeelError as error:
             self.refused.append((node.name, error))

@@ -9,8 +9,8 @@ import pytest
 
 import keel
 from keel import errors
-from keel.mesh.monitoring import alertstate
-from keel.mesh.monitoring.warningcatalog import KINDS
+from keel.mesh.monitoring import alert_state
+from keel.mesh.monitoring.warning_catalog import KINDS
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
 
@@ -122,8 +122,8 @@ def test_the_reference_has_every_setting_with_its_default():
 def test_the_manual_names_what_is_alerted_at_once_and_nothing_else():
     told = re.search(r"told at once: (.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
     assert told
-    assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == alertstate.AT_ONCE
-    assert set(KINDS) >= alertstate.AT_ONCE
+    assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == alert_state.AT_ONCE
+    assert set(KINDS) >= alert_state.AT_ONCE
 
 
 def test_the_manual_names_every_gauge_and_no_other():

@@ -20,7 +20,15 @@ MODULES = sorted((REPOSITORY / "keel").rglob("*.py"))
 
 MAX_LINES = 450
 """Below the docstring."""
-GROUND = {"keel", "keel.__main__", "keel.mesh", "keel.spec", "keel.cli", "keel.system"}
+GROUND = {
+    "keel",
+    "keel.__main__",
+    "keel.mesh",
+    "keel.mesh.etcd",
+    "keel.spec",
+    "keel.cli",
+    "keel.system",
+}
 """Packages and the way in; packages below a layer's package belong to that layer."""
 
 
@@ -93,8 +101,12 @@ VIOLATIONS = {
         "import keel.mesh.reconcile.sync",
         "layers",
     ),
-    "flow-imports-the-gateway": ("keel.mesh.etcd", "import keel.mesh.etcdclient", "adapters"),
-    "pure-reads-the-disk": ("keel.mesh.rotation.phases", "import keel.mesh.node.store", "pure"),
+    "flow-imports-the-gateway": ("keel.mesh.etcd_hooks", "import keel.mesh.etcdclient", "adapters"),
+    "pure-reads-the-disk": (
+        "keel.mesh.etcd.rotation.phases",
+        "import keel.mesh.node.store",
+        "pure",
+    ),
 }
 
 
@@ -156,7 +168,7 @@ RULE = r"[A-Z]\d{1,2}"
 
 
 def test_a_rule_that_is_cited_is_the_module_s_own():
-    """Another module's is cited with that module's name: `(keel.mesh.node.pendingchange, W1)`."""
+    """Another module's is cited with that module's name: `(keel.mesh.node.pending_change, W1)`."""
     strange = {}
     for path in MODULES:
         text = path.read_text()
@@ -207,7 +219,7 @@ def test_the_broad_excepts_are_the_three_that_are_allowed():
     found = {name_of(path) for path in MODULES if "except Exception" in path.read_text()}
     assert found == {
         "keel.__main__",
-        "keel.system.channelserver",
+        "keel.system.channel_server",
         "keel.mesh.reconcile.tend",
     }
     assert not any(re.search(r"except( BaseException)?:", path.read_text()) for path in MODULES)

@@ -5,6 +5,8 @@ import dataclasses
 import importlib
 import inspect
 import pprint
+import subprocess
+import sys
 from functools import reduce
 from pathlib import Path
 
@@ -56,6 +58,14 @@ def test_a_public_name_takes_what_it_ever_took(line):
     needed = {key for key, one in now.items() if one.default is inspect.Parameter.empty}
     assert old <= set(now)
     assert needed <= old
+
+
+def test_a_subject_below_the_public_package_loads_neither_the_join_nor_the_tend():
+    code = "import sys; from keel.mesh.etcd import backup, signer; print(*sys.modules)"
+    run = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True)
+    loaded = set(run.stdout.split())
+    assert "keel.mesh.etcd.signer" in loaded
+    assert not loaded & {"keel.mesh.lifecycle.joiner", "keel.mesh.reconcile.tend"}
 
 
 def test_a_public_record_is_a_frozen_dataclass():

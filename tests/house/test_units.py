@@ -10,13 +10,13 @@ import pytest
 
 import keel
 from keel.cli import parser
-from keel.cli.commandtree import TREE
+from keel.cli.command_tree import TREE
 from keel.mesh.channel.limits import SLOW, Limits
 from keel.mesh.etcdconf import render_drop_in
 from keel.parallel import MAX_THREADS
 from keel.paths import Paths
 from keel.spec.model import DEFAULT_INTERFACE
-from keel.unitnames import PASSES
+from keel.unit_names import PASSES
 from tests.cases import cases
 from tests.fakes import fence
 

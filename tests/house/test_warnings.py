@@ -3,7 +3,7 @@ critical warning by a scenario in the lab, any other warning by a test on whole 
 
 import pytest
 
-from keel.mesh.monitoring.warningcatalog import KINDS, Severity
+from keel.mesh.monitoring.warning_catalog import KINDS, Severity
 from tests.house.test_docs import REPOSITORY
 
 SCENARIOS, FLOW_TESTS = REPOSITORY / "netns/scenarios", REPOSITORY / "tests/flow"

@@ -6,7 +6,7 @@ import pytest
 
 from keel import codec
 from keel.errors import BadValue, Refused
-from keel.mesh.invite.invitestate import (
+from keel.mesh.invite.invite_state import (
     LIFE,
     InviteState,
     Phase,

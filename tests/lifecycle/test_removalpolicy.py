@@ -3,11 +3,11 @@
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.lifecycle import removalpolicy
-from keel.mesh.lifecycle.removalpolicy import Mode, RemovalView
-from keel.mesh.membership.recordbuilder import Right
+from keel.mesh.lifecycle import removal_policy
+from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
+from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.votes import Tally
-from keel.mesh.node.pendingchange import Means
+from keel.mesh.node.pending_change import Means
 from tests.raises import raises
 from tests.records import replace
 
@@ -39,7 +39,7 @@ VIEW = RemovalView(
 def test_the_strongest_means_is_taken_and_a_lost_signer_goes_by_votes_alone(
     right, signer, mode, means
 ):
-    assert removalpolicy.decide(replace(VIEW, right=right, is_signer=signer), mode) is means
+    assert removal_policy.decide(replace(VIEW, right=right, is_signer=signer), mode) is means
 
 
 @pytest.mark.parametrize(
@@ -55,12 +55,12 @@ def test_the_strongest_means_is_taken_and_a_lost_signer_goes_by_votes_alone(
 )
 def test_who_does_not_go(view, mode, rule):
     with raises(Refused, rule):
-        removalpolicy.decide(view, mode)
+        removal_policy.decide(view, mode)
 
 
 def test_votes_are_counted_in_words():
     tally = Tally(voters=1, electorate=3, counts=False, votes=frozenset(), listed=frozenset())
-    assert removalpolicy.count_text(None) == "no vote counts yet"
-    assert removalpolicy.count_text(tally) == "1 of 3 voted, 2 are needed"
+    assert removal_policy.count_text(None) == "no vote counts yet"
+    assert removal_policy.count_text(tally) == "1 of 3 voted, 2 are needed"
     enough = replace(tally, voters=2, counts=True)
-    assert removalpolicy.count_text(enough) == "2 of 3 voted, 2 are needed: removed for all"
+    assert removal_policy.count_text(enough) == "2 of 3 voted, 2 are needed: removed for all"

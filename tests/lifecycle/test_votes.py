@@ -1,6 +1,6 @@
 """Votes while the members change."""
 
-from keel.mesh.lifecycle.removalpolicy import Mode
+from keel.mesh.lifecycle.removal_policy import Mode
 from tests.flow.world import World
 
 

@@ -8,14 +8,14 @@ import pytest
 from msgspec import Struct
 
 from keel.errors import BadSignature, BadValue
-from keel.mesh.membership import dsse, keypairs
+from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.dsse import Signature
 from keel.types import Fingerprint, Secret
 from tests.cases import cases
 from tests.records import replace
 
-PAIR = keypairs.signing_pair(Secret(bytes(range(32))))
-OTHER = keypairs.signing_pair(Secret(bytes(32)))
+PAIR = key_pairs.signing_pair(Secret(bytes(range(32))))
+OTHER = key_pairs.signing_pair(Secret(bytes(32)))
 ROOT = Fingerprint("ab" * 32)
 
 
@@ -86,7 +86,9 @@ def test_nothing_is_parsed_before_it_is_verified():
 )
 def test_a_well_signed_payload_is_still_parsed_strictly(payload):
     unsigned = replace(SEALED, payload=payload, signatures=())
-    signed = dsse.with_signature(unsigned, PAIR.public, keypairs.sign(PAIR, dsse.message(unsigned)))
+    signed = dsse.with_signature(
+        unsigned, PAIR.public, key_pairs.sign(PAIR, dsse.message(unsigned))
+    )
     with pytest.raises(BadValue):
         dsse.open_as(Note, signed, "note", PAIR.public)
 

@@ -1,7 +1,7 @@
 """What the signed records tell of who came and went."""
 
 from keel.mesh.membership.members import view
-from keel.mesh.monitoring.commandlog import events
+from keel.mesh.monitoring.command_log import events
 from tests.factories_mesh import Mesh
 
 MESH = Mesh()

@@ -1,8 +1,8 @@
 """What a node signs from what its roster shows."""
 
-from keel.mesh.membership import dsse, recordbuilder, roster
+from keel.mesh.membership import dsse, record_builder, roster
 from keel.mesh.membership.members import view
-from keel.mesh.membership.recordbuilder import Right
+from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.records import Removal, Vote
 from tests.cases import cases
 from tests.factories_mesh import Mesh, at, key, nonce, pair
@@ -15,11 +15,11 @@ MUTUAL = [MESH.said("a", roots=["b"]), MESH.said("b", roots=["a"])]
 
 
 def remove(held, by, who):
-    return recordbuilder.new_removal(held, pair(by), key(who), now=at(8), nonce=nonce("r"))
+    return record_builder.new_removal(held, pair(by), key(who), now=at(8), nonce=nonce("r"))
 
 
 def vote(held, by, who):
-    return recordbuilder.new_vote(held, pair(by), key(who), now=at(8), nonce=nonce("v", by))
+    return record_builder.new_vote(held, pair(by), key(who), now=at(8), nonce=nonce("v", by))
 
 
 def with_records(held, *made):
@@ -45,7 +45,7 @@ def live(held):
     },
 )
 def test_who_may_remove_whom(by, who, right):
-    assert recordbuilder.right_to_remove(MESH.roster(A, B, X, *MUTUAL), key(by), key(who)) is right
+    assert record_builder.right_to_remove(MESH.roster(A, B, X, *MUTUAL), key(by), key(who)) is right
 
 
 @cases(

@@ -3,8 +3,8 @@
 import json
 
 from keel import codec
-from keel.mesh.membership import truststore
-from keel.mesh.membership.truststore import Origin, TrustRoot, TrustStore
+from keel.mesh.membership import trust_store
+from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from tests.factories_mesh import at, key
 
 A, B = (
@@ -15,17 +15,17 @@ BOTH = TrustStore(roots=(A, B))
 
 
 def test_roots_may_ask_whoever_made_them_and_others_may_not():
-    assert [truststore.may_ask(BOTH, key(name)) for name in "abc"] == [True, True, False]
+    assert [trust_store.may_ask(BOTH, key(name)) for name in "abc"] == [True, True, False]
 
 
 def test_a_blocked_root_may_ask_nothing():
-    blocked = truststore.with_block(BOTH, key("a"), why="lost", now=at(1))
-    assert not truststore.may_ask(blocked, key("a"))
-    assert truststore.without(blocked, key("a")) == TrustStore(roots=(B,))
+    blocked = trust_store.with_block(BOTH, key("a"), why="lost", now=at(1))
+    assert not trust_store.may_ask(blocked, key("a"))
+    assert trust_store.without(blocked, key("a")) == TrustStore(roots=(B,))
 
 
 def test_what_a_later_version_wrote_survives_a_rewrite():
-    store = truststore.with_block(BOTH, key("c"), why="x", now=at(1))
+    store = trust_store.with_block(BOTH, key("c"), why="x", now=at(1))
     document = json.loads(codec.dumps(store)) | {"later": 1}
     for name in ("roots", "blocks"):
         document[name][0]["more"] = [name]

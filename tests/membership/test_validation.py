@@ -6,7 +6,7 @@ import json
 import pytest
 
 from keel.errors import BadSignature, BadValue, KeelError, Refused
-from keel.mesh.membership import dsse, keypairs
+from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.addressing import address_of, mesh_id_of, prefix_of
 from keel.mesh.membership.records import MAX_RECORD_BYTES, MAX_ROOT_BYTES, Direction, SigningRecord
 from keel.mesh.membership.validation import read, read_genesis, record_names
@@ -29,7 +29,7 @@ def rule_of(error):
 def resigned(raw, payload, by):
     """The record with another payload, signed well."""
     envelope = replace(envelope_of(raw), payload=payload, signatures=())
-    signature = keypairs.sign(pair(by), dsse.message(envelope))
+    signature = key_pairs.sign(pair(by), dsse.message(envelope))
     return dsse.encode(dsse.with_signature(envelope, key(by), signature))
 
 
@@ -161,7 +161,7 @@ def test_a_later_version_of_a_known_kind_is_kept_unread():
         payload=b"whatever",
         signatures=(),
     )
-    signature = keypairs.sign(pair("a"), dsse.message(later))
+    signature = key_pairs.sign(pair("a"), dsse.message(later))
     raw = dsse.encode(dsse.with_signature(later, key("a"), signature))
     entry = read(raw, MESH.id)
     assert (entry.kind, entry.signer, entry.body) == ("self.v2", key("a"), None)

@@ -5,12 +5,12 @@ from functools import partial
 
 import pytest
 
-from keel.mesh.node import clockskew
-from keel.mesh.node.clockskew import HighestTime, Offsets, ahead_by, vouched
+from keel.mesh.node import clock_skew
+from keel.mesh.node.clock_skew import HighestTime, Offsets, ahead_by, vouched
 
 NOW = datetime(2026, 5, 4, 3, 2, 1, tzinfo=UTC)
 BUILT = datetime(2026, 1, 1, tzinfo=UTC)
-judge = partial(clockskew.judge, earliest=BUILT)
+judge = partial(clock_skew.judge, earliest=BUILT)
 
 
 def offsets(*ahead):

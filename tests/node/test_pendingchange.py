@@ -8,8 +8,14 @@ import pytest
 
 from keel import codec
 from keel.errors import StateCorrupt
-from keel.mesh.node import pendingchange
-from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange, Settings, SettingsChange
+from keel.mesh.node import pending_change
+from keel.mesh.node.pending_change import (
+    Means,
+    PeerRemoval,
+    PendingChange,
+    Settings,
+    SettingsChange,
+)
 from keel.types import Nonce, SigningKey
 from tests.cases import cases
 from tests.records import replace
@@ -27,7 +33,7 @@ RESETTING = SettingsChange(before=BEFORE, after=replace(BEFORE, port=51999))
 
 
 def armed(change=REMOVING, witnesses="cd", sessions=()):
-    return pendingchange.begin(
+    return pending_change.begin(
         change,
         id=Nonce("0" * 32),
         now=NOW,
@@ -88,4 +94,4 @@ def test_when_only_the_operator_confirms(change, witnesses, sessions, operator):
     ],
 )
 def test_more_than_half_of_the_witnesses_confirm(witnesses, answered, enough):
-    assert pendingchange.suffices(armed(witnesses=witnesses), [KEY[n] for n in answered]) is enough
+    assert pending_change.suffices(armed(witnesses=witnesses), [KEY[n] for n in answered]) is enough

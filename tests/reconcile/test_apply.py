@@ -6,12 +6,12 @@ from keel.cli import spec as cli_spec
 from keel.entrypoints.command import plan_command
 from keel.errors import DiskTrouble, KeelError, Refused, SpecError
 from keel.mesh.lifecycle import create
-from keel.mesh.node import specfile, store
+from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply
 from keel.mesh.reconcile.diff import Action
 from keel.mesh.wireguard import tunnel
 from keel.spec.model import Overlay, Spec
-from keel.unitnames import ENABLED_UNITS
+from keel.unit_names import ENABLED_UNITS
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.flow.world import World
@@ -27,7 +27,7 @@ def write_spec(node, text):
 def make_member(root):
     """A mesh of one whose spec then changed, and whose sync timer somebody stopped."""
     node = FakeNet(root).node("a")
-    create.create(node.host, specfile.load(node.host))
+    create.create(node.host, spec_file.load(node.host))
     node.units.disable("keel-mesh-sync.timer")
     node.units.stop("keel-mesh-sync.timer")
     node.paths.channel_drop_in.unlink()
@@ -86,7 +86,7 @@ def test_tcp_is_bound_and_unbound_as_the_spec_says(tmp_path):
     node = FakeNet(tmp_path).node("a")
     node.overlay_etcd_installed = True
     write_spec(node, "installation: {mode: cloud_advanced}\nnetwork: {tcp_bound: host}\n")
-    create.create(node.host, specfile.load(node.host))
+    create.create(node.host, spec_file.load(node.host))
     assert apply.differences(node.host) == ()
     assert node.machine.tcp_bound_now() != "off"
     write_spec(node, "installation: {mode: cloud_advanced}\nnetwork: {tcp_bound: off}\n")
@@ -98,35 +98,35 @@ def test_tcp_is_bound_and_unbound_as_the_spec_says(tmp_path):
 def test_enabling_etcd_keeps_the_operators_words(tmp_path):
     node = FakeNet(tmp_path).node("a")
     write_spec(node, "# mine\noverlays: {etcd: disabled}   # not yet\n")
-    specfile.set_etcd(node.host, Overlay.ENABLED)
+    spec_file.set_etcd(node.host, Overlay.ENABLED)
     assert node.paths.spec.read_text() == "# mine\noverlays: {etcd: enabled}   # not yet\n"
     node.new_life()
-    assert not specfile.set_etcd(node.host, Overlay.ENABLED)
+    assert not spec_file.set_etcd(node.host, Overlay.ENABLED)
     assert not node.effects.done
 
 
 def test_enabling_etcd_without_a_spec_begins_one(tmp_path):
     node = FakeNet(tmp_path).node("a")
-    specfile.set_etcd(node.host, Overlay.ENABLED)
-    assert specfile.load(node.host).etcd_enabled
+    spec_file.set_etcd(node.host, Overlay.ENABLED)
+    assert spec_file.load(node.host).etcd_enabled
     assert node.paths.spec.stat().st_mode & 0o777 == 0o640
 
 
 def test_a_file_that_was_named_has_to_be_there(tmp_path):
     node = FakeNet(tmp_path).node("a")
     with pytest.raises(SpecError, match="no such file"):
-        specfile.read_strict(node.host, tmp_path / "nowhere.yaml", needed=True)
+        spec_file.read_strict(node.host, tmp_path / "nowhere.yaml", needed=True)
 
 
 def test_a_member_keeps_its_interface_and_nothing_changes(tmp_path):
     node = FakeNet(tmp_path).node("a")
-    create.create(node.host, specfile.load(node.host))
+    create.create(node.host, spec_file.load(node.host))
     write_spec(node, "network: {wireguard: {interface: keel7, mtu: 1300}}\n")
     node.new_life()
     with raises(Refused, "interface-fixed"):
         apply.apply(node.host)
     assert not [text for text in node.effects.done if not text.startswith("lock")]
-    tunnel.bring_up(node.host, specfile.load(node.host), store.require(node.host), ())
+    tunnel.bring_up(node.host, spec_file.load(node.host), store.require(node.host), ())
     assert list(node.wireguard.devices) == ["keel0"]
     assert [one.name for one in apply.differences(node.host)] == ["wireguard.mtu"]
 
@@ -134,10 +134,10 @@ def test_a_member_keeps_its_interface_and_nothing_changes(tmp_path):
 def test_what_a_member_cannot_become_any_more_is_a_difference(tmp_path):
     node = FakeNet(tmp_path).node("a")
     write_spec(node, "node: {name: a}\n")
-    create.create(node.host, specfile.load(node.host))
-    assert apply.fixed_differences(node.host, specfile.read_strict(node.host)) == ()
+    create.create(node.host, spec_file.load(node.host))
+    assert apply.fixed_differences(node.host, spec_file.read_strict(node.host)) == ()
     write_spec(node, "node: {name: z}\nnetwork: {wireguard: {interface: keel7}}\n")
-    found = apply.fixed_differences(node.host, specfile.read_strict(node.host))
+    found = apply.fixed_differences(node.host, spec_file.read_strict(node.host))
     assert [(one.name, one.now, one.wanted) for one in found] == [
         ("network.wireguard.interface", "keel0", "keel7"),
         ("node.name", "a", "z"),
@@ -177,7 +177,7 @@ def test_a_spec_that_is_no_spec_is_the_operators_to_mend_and_not_a_lost_state(tm
     else:
         write_spec(node, "#" * (2 * 1024 * 1024))
     with pytest.raises(SpecError) as caught:
-        specfile.load(node.host)
+        spec_file.load(node.host)
     assert str(node.paths.spec) in caught.value.summary()
 
 

@@ -3,14 +3,14 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.mesh.etcdconf import localetcdplan
+from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, NodeView, decide, differences, etcd_differences
 from keel.outcome import Plan, Step
 from keel.ports import UnitState, WgBackend, WgDevice, WgPeerState
 from keel.spec.model import Network, Spec, TcpBound
 from keel.types import Capability, WgKey
-from keel.unitnames import ENABLED_UNITS
+from keel.unit_names import ENABLED_UNITS
 from tests.cases import cases
 from tests.records import replace
 
@@ -165,7 +165,7 @@ def test_certificates_drift_when_they_end_soon_or_fail(failures, left, drift):
 
 
 def test_every_step_of_etcds_own_plan_is_told_as_a_thing_that_differs():
-    steps = tuple(Step(action=one, subject="there", why="so it is") for one in localetcdplan.Action)
+    steps = tuple(Step(action=one, subject="there", why="so it is") for one in local_plan.Action)
     found = list(etcd_differences(Plan(steps=steps)))
     assert all(one.now == "so it is" for one in found)
     assert sorted(one.name for one in found) == [

@@ -7,7 +7,7 @@ import pytest
 from keel.mesh.etcdconf import EtcdSettings, render_env
 from keel.mesh.etcdstate import RecordState
 from keel.ports import UnitRuns
-from keel.spec.etcdoverrides import (
+from keel.spec.etcd_overrides import (
     HARM,
     find_harmful_setting,
     find_override,

@@ -17,7 +17,7 @@ from keel.spec.model import (
     capability,
 )
 from keel.spec.parse import parse_spec, render_spec
-from keel.spec.yamltext import MAX_SPEC_BYTES
+from keel.spec.yaml_text import MAX_SPEC_BYTES
 from keel.types import Capability, Endpoint, Mode
 from tests import records
 

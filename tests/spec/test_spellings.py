@@ -11,7 +11,7 @@ from hypothesis import given, settings, strategies as st
 
 from keel import codec
 from keel.errors import SpecError
-from keel.spec import yamltext
+from keel.spec import yaml_text
 from keel.spec.edit import set_etcd_overlay
 from keel.spec.model import CommandTarget, DirectoryCopy, MailChannel, Overlay
 from keel.spec.parse import READERS, parse_spec, render_spec
@@ -89,7 +89,7 @@ def use_or_refuse(raw):
     """Do with a spec what keel does with one. Anything but a SpecError would be a bug in keel."""
     with suppress(SpecError):
         spec = parse_spec(raw)
-        codec.dumps(yamltext.load(raw))  # for the cache
+        codec.dumps(yaml_text.load(raw))  # for the cache
         for target in (*spec.monitor.channels, *spec.backup.copies):
             match target:
                 case CommandTarget(argv=words):

@@ -18,7 +18,7 @@ from keel.system.clock import SystemClock
 from keel.system.console import StderrConsole
 from keel.system.locks import Flocks
 from keel.system.machine import LinuxMachine, underlay_addresses
-from keel.system.randombytes import SystemRandom
+from keel.system.random_bytes import SystemRandom
 from keel.system.systemd import Systemd
 from keel.types import Endpoint
 from tests.cases import cases

@@ -1,4 +1,4 @@
-"""keel.system.copydirectory on real directories, and with the real findmnt."""
+"""keel.system.copy_directory on real directories, and with the real findmnt."""
 
 import os
 import stat
@@ -9,9 +9,9 @@ import pytest
 
 import keel
 from keel import codec
-from keel.mesh.etcdbackup.copynames import DirectoryRequest, DirectoryResult, Series
-from keel.recordtypes import replace
-from keel.system import copydirectory
+from keel.mesh.etcd.backup.copy_names import DirectoryRequest, DirectoryResult, Series
+from keel.record_types import replace
+from keel.system import copy_directory
 from keel.system.processes import Programs
 from keel.system.snapshots import SnapshotDisk
 from tests.fakes.machine import FakeProc
@@ -66,7 +66,7 @@ def with_fstab(file, text):
 def test_only_this_node_s_copies_of_this_cluster_are_pruned(share, job):
     yesterday = [f"{SERIES}-20260109T080000Z{suffix}" for suffix in (".age", ".sealed")]
     fill(share, *NOT_THIS_SERIES, *yesterday, f"{SERIES}-20260108T080000Z.db")
-    result = copydirectory.store(job, FakeProc())
+    result = copy_directory.store(job, FakeProc())
     assert (result.problem, result.unencrypted) == ("", ())
     assert set(os.listdir(share)) == {NEW, *yesterday, *NOT_THIS_SERIES}
 
@@ -75,7 +75,7 @@ def test_partial_files_of_interrupted_copies_are_deleted(share, job):
     fill(share, f"{NEW}.part", f"{SERIES}-20260101T080000Z.db.part")
     fill(share, "a-monday.db.part", "a-friday.db.part")
     os.utime(share / "a-monday.db.part", (0, 0))
-    copydirectory.store(job, FakeProc())
+    copy_directory.store(job, FakeProc())
     assert set(os.listdir(share)) == {NEW, "a-friday.db.part"}  # which may be in use
 
 
@@ -83,20 +83,20 @@ def test_a_failed_copy_leaves_nothing_and_prunes_nothing(share, job):
     old = f"{SERIES}-20260101T080000Z.db"
     fill(share, old)
     (share / NEW).mkdir()
-    assert copydirectory.store(replace(job, keep=1), FakeProc()).problem == "is a directory"
+    assert copy_directory.store(replace(job, keep=1), FakeProc()).problem == "is a directory"
     assert set(os.listdir(share)) == {old, NEW}
 
 
 def test_an_old_copy_that_cannot_be_deleted_is_named(share, job):
     (share / f"{SERIES}-20260101T080000Z.db").mkdir()
-    result = copydirectory.store(replace(job, keep=1), FakeProc())
+    result = copy_directory.store(replace(job, keep=1), FakeProc())
     assert not result.problem
     assert "cannot delete the old copy" in result.notes[-1]
 
 
 def test_the_directory_is_never_created(share, job):
     share.rmdir()
-    assert copydirectory.store(job, FakeProc()).problem == "no such file or directory"
+    assert copy_directory.store(job, FakeProc()).problem == "no such file or directory"
     assert not share.exists()
 
 
@@ -107,10 +107,10 @@ def test_nothing_is_written_below_a_mount_point_that_is_not_mounted(tmp_path, jo
     (tmp_path / "link").symlink_to(nas / "keel")
     fstab = f"/swap none swap sw 0 0\nnas:/x {tmp_path}/my\\040nas/ nfs noauto 0 0\n"
     proc = with_fstab(tmp_path / "fstab", fstab)
-    result = copydirectory.store(replace(job, directory=f"{tmp_path}/{path}"), proc)
+    result = copy_directory.store(replace(job, directory=f"{tmp_path}/{path}"), proc)
     assert result.problem == f"{nas} is not mounted"
     assert list(nas.rglob("*")) == [nas / "keel"]
-    assert not copydirectory.store(job, proc).problem
+    assert not copy_directory.store(job, proc).problem
 
 
 def test_the_program_writes_a_copy_that_only_its_owner_reads(share, job):

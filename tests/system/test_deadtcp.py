@@ -5,7 +5,7 @@ from ipaddress import IPv6Network
 import pytest
 
 from keel.errors import DiskTrouble
-from keel.system.deadtcp import Connection, end_dead, find_dead
+from keel.system.dead_tcp import Connection, end_dead, find_dead
 from tests.cases import cases
 from tests.fakes.machine import FakeProc
 

@@ -10,7 +10,7 @@ from keel.ports import UnitRuns
 from keel.ports.etcd import DataState, StrayMember
 from keel.system.etcd import EtcdUnit
 from keel.types import LOCALHOST, Secret
-from keel.unitnames import ETCD_UNIT
+from keel.unit_names import ETCD_UNIT
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.raises import raises

@@ -10,7 +10,7 @@ import keel
 from keel.mesh import etcdconf
 from keel.paths import Paths
 from keel.ports import Completed
-from keel.spec.etcdoverrides import GUARD, LOCAL_GUARD
+from keel.spec.etcd_overrides import GUARD, LOCAL_GUARD
 from keel.system.files import DurableFiles
 from keel.system.installation import LocalInstallation, local_unit, program
 from tests.cases import cases

@@ -8,7 +8,7 @@ from ipaddress import IPv6Address, IPv6Network
 import pytest
 
 from keel.errors import DeadlinePassed, DiskTrouble, Exit, PortTaken, ProcFailed, Refused
-from keel.mesh.membership.keypairs import wg_pair
+from keel.mesh.membership.key_pairs import wg_pair
 from keel.ports import Completed, WgBackend, WgPeer
 from keel.system.wireguard import WireGuardTools
 from keel.types import Endpoint, Secret, WgKey

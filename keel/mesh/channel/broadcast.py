@@ -9,7 +9,7 @@ from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer, RosterAnswer
 from keel.mesh.channel.messages import Answered
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.node import selfrecord
+from keel.mesh.node import self_record
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
 
@@ -30,11 +30,11 @@ def ping(
     """Ask each member for a signed answer. `full` pads the ping to full-size packets. `with_self`
     does so with this node's self record, which may announce a new endpoint."""
     digest = roster.digest(node.roster)
-    own = selfrecord.newest(node) if with_self else None
+    own = self_record.newest(node) if with_self else None
     hellos = {}
     for member in members:
         # A self record is larger than a packet, and the receiver's own changes nothing there.
-        padding = selfrecord.newest_of(node, member.key) if full else None
+        padding = self_record.newest_of(node, member.key) if full else None
         hellos[member] = Hello(digest=digest, record=own or padding)
     return rpc.call_all(
         host, node, hellos, HELLO, HelloAnswer, timeout_seconds=timeout_seconds, meanwhile=meanwhile

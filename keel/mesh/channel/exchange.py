@@ -33,7 +33,7 @@ class Hello(Struct, frozen=True, kw_only=True):
 
 
 class HelloAnswer(Struct, frozen=True, kw_only=True):
-    """`etcd` is the role of the member's etcd (keel.mesh.monitoring.etcdstatus)."""
+    """`etcd` is the role of the member's etcd (keel.mesh.monitoring.etcd_status)."""
 
     digest: str
     etcd: str = "none"

@@ -23,7 +23,7 @@ TOTAL_RATE = Rate(per_second=50.0, burst=200)  # what two small cores verify wit
 
 
 class Limits(Struct, frozen=True, kw_only=True):
-    """The limits of keel.system.channelserver."""
+    """The limits of keel.system.channel_server."""
 
     max_body_bytes: int = 256 << 10
     connections: int = 64

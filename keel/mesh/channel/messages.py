@@ -16,7 +16,7 @@ from keel.errors import BadSignature, BadValue, PeerError, Refused
 from keel.mesh.channel.exchange import ROSTER
 from keel.mesh.channel.refusals import Refusal, parse_plain
 from keel.mesh.membership import dsse
-from keel.mesh.membership.keypairs import SigningPair
+from keel.mesh.membership.key_pairs import SigningPair
 from keel.types import MeshId, Nonce, SigningKey
 
 T = TypeVar("T")

@@ -1,4 +1,4 @@
-"""How this node's own etcd is configured and started. Other programs import the names below."""
+"""Renders etcd's settings and the drop-in of its unit. Other programs import the names below."""
 
 from keel.mesh.etcdconf.dropin import (
     PROXY_VARIABLES as PROXY_VARIABLES,
@@ -20,4 +20,4 @@ from keel.mesh.etcdconf.envfile import (
 )
 from keel.mesh.etcdstate import RecordState as RecordState
 from keel.ports.etcdids import METRICS_PORT as METRICS_PORT
-from keel.spec.etcdoverrides import ENV_FILE as ENV_FILE, GUARD as GUARD
+from keel.spec.etcd_overrides import ENV_FILE as ENV_FILE, GUARD as GUARD

@@ -3,7 +3,7 @@
 from ipaddress import IPv6Network
 
 from keel.mesh.etcdconf.envfile import LAID_DIR, QUOTA_DEFAULT_BYTES
-from keel.spec.etcdoverrides import ENV_FILE, GUARD
+from keel.spec.etcd_overrides import ENV_FILE, GUARD
 
 PROXY_VARIABLES = tuple(
     name

@@ -10,7 +10,7 @@ from ipaddress import IPv6Address
 
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcdids import METRICS_PORT, address_of_url, client_url, member_name, peer_url
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 from keel.types import LOCALHOST
 
 QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024  # a snapshot travels at 43 KB/s to 0.75 MB/s on a bad link

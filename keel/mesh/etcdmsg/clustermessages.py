@@ -13,7 +13,7 @@ from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.records import in_range
 from keel.outcome import Step
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"

@@ -6,13 +6,13 @@ from cryptography import x509
 
 from keel.errors import BadValue
 from keel.mesh import etcdmsg, etcdpki, etcdstate
-from keel.mesh.channel.workerapi import WorkerRequest
+from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_grant, check_record
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Cluster, Marker, Stage, Wanted, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import addressing, dsse
-from keel.mesh.membership.keypairs import SigningPair
+from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host

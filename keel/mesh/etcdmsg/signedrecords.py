@@ -9,9 +9,9 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
 from keel.mesh.membership import dsse, records
-from keel.mesh.membership.keypairs import SigningPair
+from keel.mesh.membership.key_pairs import SigningPair
 from keel.ports.etcdids import cluster_token
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 from keel.types import (
     EtcdClusterId,
     EtcdMemberId,

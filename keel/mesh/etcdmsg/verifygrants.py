@@ -18,7 +18,7 @@ from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, Generation, ResetRecord, SignerRecord
-from keel.mesh.node import clockskew
+from keel.mesh.node import clock_skew
 from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import Fingerprint, MeshId
 
@@ -186,7 +186,7 @@ def _check_cluster_id(record: ClusterRecord, cluster: Cluster) -> None:
 def _check_dates(record: ClusterRecord, now: datetime) -> None:
     if record.expires - record.issued != RECORD_LIFE:
         raise Refused("record-life", "a cluster record lives for an hour", ASK_SIGNER)
-    if record.issued > now + clockskew.LIMIT:
+    if record.issued > now + clock_skew.LIMIT:
         raise Refused(
             "record-from-future",
             f"the cluster record is of {codec.format_time(record.issued)},"

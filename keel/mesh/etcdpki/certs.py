@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import SignatureAlgorithmOID
 
 from keel.errors import Internal, PkiRejected
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 from keel.types import Fingerprint, MeshId, Secret
 
 Serial = NewType("Serial", str)  # 40 hex digits

@@ -11,7 +11,7 @@ from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
 from keel.mesh.etcdpki.profile import BACKDATED, Kind, Template, profile_check, template_for
 from keel.ports.etcdids import member_name
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 from keel.types import MeshId, Secret
 
 SERIAL_BYTES = 20

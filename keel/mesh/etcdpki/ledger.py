@@ -18,7 +18,7 @@ from keel import codec
 from keel.errors import BadValue, StateCorrupt
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.crls import Reason, Revoked
-from keel.recordtypes import StateRecord
+from keel.record_types import StateRecord
 from keel.types import SigningKey
 
 

@@ -8,7 +8,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import Internal
-from keel.recordtypes import StateRecord, public_record, replace
+from keel.record_types import StateRecord, public_record, replace
 from keel.types import EtcdClusterId, FormationId, Nonce, SigningKey
 
 RECORD_LIFE = timedelta(hours=1)

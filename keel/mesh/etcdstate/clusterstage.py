@@ -5,7 +5,7 @@ from dataclasses import field
 from enum import StrEnum
 
 from keel.errors import Refused
-from keel.recordtypes import public_record, replace
+from keel.record_types import public_record, replace
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, Nonce, RecordHash
 
 

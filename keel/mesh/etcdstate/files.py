@@ -16,7 +16,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadValue, PkiRejected, StateCorrupt
 from keel.mesh import etcdpki
-from keel.mesh.channel.workerapi import WorkerRequest
+from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcdpki import Credential, bundle, certs, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority
 from keel.mesh.etcdpki.ledger import GrantLine, Ledger, read_ledger
@@ -27,7 +27,7 @@ from keel.mesh.membership import dsse
 from keel.mesh.membership.records import SignerRecord, SigningRecord
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.recordtypes import StateRecord
+from keel.record_types import StateRecord
 from keel.types import Fingerprint, NodeName, Secret, parse_hex
 
 T = TypeVar("T")

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.recordtypes import StateRecord
+from keel.record_types import StateRecord
 from keel.types import EtcdMemberId, SigningKey
 
 

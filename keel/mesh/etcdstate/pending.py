@@ -5,7 +5,7 @@ from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
-from keel.recordtypes import StateRecord, public_record, replace
+from keel.record_types import StateRecord, public_record, replace
 from keel.types import SigningKey
 
 

@@ -6,10 +6,10 @@ from keel.errors import Refused
 from keel.mesh.etcdstate import Reservation, Stage, files
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.truststore import may_ask
-from keel.mesh.node import clockcheck, selfrecord
+from keel.mesh.membership.trust_store import may_ask
+from keel.mesh.node import clock_check, self_record
 from keel.mesh.node.store import Node
-from keel.mesh.wireguard import commitconfirm
+from keel.mesh.wireguard import commit_confirm
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import SigningKey
@@ -31,15 +31,15 @@ def in_force(host: Host) -> Reservation | None:
 
 def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
     """Make or renew the reservation for `by`. Hold the lock."""
-    clockcheck.refuse_wrong_clock(host)
-    capable = selfrecord.is_capable(host, spec)
+    clock_check.refuse_wrong_clock(host)
+    capable = self_record.is_capable(host, spec)
     if capable and by != node.key and not may_ask(node.trust, by):
         raise Refused(
             "reserve-not-trusted",
             "the node that forms is no trust root of this capable member",
             "`keel mesh trust add --root` on that member, naming the node that forms",
         )
-    commitconfirm.refuse_pending(host, "reserve-window")
+    commit_confirm.refuse_pending(host, "reserve-window")
     state = State(host, node)
     if state.cluster.stage is not Stage.IDLE:
         raise Refused(

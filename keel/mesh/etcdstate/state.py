@@ -17,7 +17,7 @@ from keel.errors import PkiRejected, StateCorrupt
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files
-from keel.mesh.node import clockcheck, specfile, store
+from keel.mesh.node import clock_check, spec_file, store
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import SigningKey
@@ -42,9 +42,9 @@ class State:
             vars(self)["spec"] = spec
 
     node = _loaded(store.require)
-    spec = _loaded(specfile.load)
-    highest_time = _loaded(clockcheck.load_highest_time)
-    clock_is_off = _loaded(clockcheck.clock_is_off)
+    spec = _loaded(spec_file.load)
+    highest_time = _loaded(clock_check.load_highest_time)
+    clock_is_off = _loaded(clock_check.clock_is_off)
 
     cluster = _loaded(files.load_cluster)
     raw_record = _loaded(files.load_record)

@@ -6,20 +6,20 @@ from functools import partial
 from ipaddress import IPv6Address
 
 from keel.errors import KeelError, Refused
-from keel.mesh.channel import catchup, exchange, messages, refusals
+from keel.mesh.channel import catch_up, exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
-from keel.mesh.channel.handlertypes import Handler, Request
+from keel.mesh.channel.handler_types import Handler, Request
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import Claim, claimed_members
+from keel.mesh.invite.invite_state import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import roster
-from keel.mesh.node import lastpass, selfrecord, store, units
+from keel.mesh.node import last_pass, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
-from keel.recordtypes import public_record
+from keel.record_types import public_record
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
@@ -98,7 +98,7 @@ def _handle(
                 node, _ = merge_records(host, spec, body.records, sender)
             return exchange.reply_to(node.roster, body)
         member = next(member for member in node.view.members if member.key == sender)
-        catchup.refuse_while_behind(host, member.display)
+        catch_up.refuse_while_behind(host, member.display)
         if node.is_removed:
             text = "it was removed from the mesh itself"
             raise Refused("node-removed", text, "`keel mesh sync`, then ask again")
@@ -121,9 +121,9 @@ def _hello(
         units.kick_sync(host)
     elif body.record is not None:
         merge_records(host, spec, (body.record,), sender)
-    capable = selfrecord.is_capable(host, spec)
+    capable = self_record.is_capable(host, spec)
     return HelloAnswer(
         digest=roster.digest(store.require(host).roster),
         etcd=handlers.own_role(host),
-        tend_silent_seconds=lastpass.silent_seconds(host) if capable else None,
+        tend_silent_seconds=last_pass.silent_seconds(host) if capable else None,
     )

@@ -5,29 +5,23 @@ from collections.abc import Mapping
 from keel import codec
 from keel.errors import Refused
 from keel.mesh import etcdmsg
-from keel.mesh.channel.handlertypes import Handler, Request
+from keel.mesh.channel.handler_types import Handler, Request
 from keel.mesh.channel.limits import SLOW, STARTS_PASS
-from keel.mesh.channel.workerapi import MAX_ANSWER_BYTES, WorkerRequest
-from keel.mesh.etcdca import (
-    credentials,
-    credentialsigning,
-    enrol,
-    revocation,
-    signermove,
-    signing,
-    stalesigner,
-)
-from keel.mesh.etcdcluster import (
-    addlearners,
+from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.etcd.ca import enrol, revocation, signing, stale_signer
+from keel.mesh.etcd.cluster import (
+    add_learners,
     bootstrap,
-    etcdpackage,
-    memberplace,
-    resetrecord,
+    etcd_package,
+    member_place,
+    reset_record,
     restart,
-    signercatchup,
 )
-from keel.mesh.etcdconf import localstatus
-from keel.mesh.etcdform import measure
+from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
+from keel.mesh.etcd.form import measure
+from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.rotation import member
+from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer
 from keel.mesh.etcdmsg.credentialmessages import RevokeCredential, SignCredential
@@ -36,15 +30,14 @@ from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import PACKAGE, RESET, RESTART, ROTATION, TYPED
-from keel.mesh.membership.truststore import may_ask
-from keel.mesh.monitoring.commandlog import TypedAnswer
-from keel.mesh.node import selfrecord, store, units
+from keel.mesh.membership.trust_store import may_ask
+from keel.mesh.monitoring.command_log import TypedAnswer
+from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.rotation import member
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.types import SigningKey
-from keel.unitnames import FAST_TIMER
+from keel.unit_names import FAST_TIMER
 
 
 def kinds() -> Mapping[str, Handler]:
@@ -54,10 +47,12 @@ def kinds() -> Mapping[str, Handler]:
         enrol.ENROLL: Handler(etcdmsg.Enroll, _enroll, STARTS_PASS),
         enrol.GRANT: Handler(etcdmsg.TakeGrant, _store_grant, STARTS_PASS),
         bootstrap.GIVE_UP: Handler(etcdmsg.GiveUp, _give_up, SLOW),
-        stalesigner.TELL: Handler(etcdmsg.Tell, lambda req: signercatchup.own_evidence(req.host)),
+        stale_signer.TELL: Handler(
+            etcdmsg.Tell, lambda req: signer_catch_up.own_evidence(req.host)
+        ),
         RESTART: Handler(Ask, restart.answer),
-        signermove.HAND_OVER: Handler(signermove.HandOver, signermove.handle_hand_over),
-        signermove.SIGN_ON: Handler(signermove.SignOn, signermove.handle_sign_on, STARTS_PASS),
+        signer_move.HAND_OVER: Handler(signer_move.HandOver, signer_move.handle_hand_over),
+        signer_move.SIGN_ON: Handler(signer_move.SignOn, signer_move.handle_sign_on, STARTS_PASS),
         credentialmessages.SIGN: Handler(SignCredential, _credentials, STARTS_PASS),
         credentialmessages.REVOKE: Handler(RevokeCredential, _credentials, STARTS_PASS),
         credentialmessages.LIST: Handler(Ask, _credentials),
@@ -68,26 +63,26 @@ def kinds() -> Mapping[str, Handler]:
         formmessages.ENROLMENT: Handler(Ask, _enrolment),
         formmessages.ENROLLED: Handler(etcdmsg.TakeGrant, _store_form_grant, STARTS_PASS),
         formmessages.REPORT: Handler(formmessages.Measure, measure.answer, SLOW),
-        memberplace.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
-        memberplace.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
+        member_place.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
+        member_place.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
         TYPED: Handler(Ask, _typed),
-        PACKAGE: Handler(Ask, etcdpackage.answer),
-        RESET: Handler(AskReset, resetrecord.answer, SLOW),
+        PACKAGE: Handler(Ask, etcd_package.answer),
+        RESET: Handler(AskReset, reset_record.answer, SLOW),
     }
 
 
 def _credentials(request: Request) -> object:
-    return credentialsigning.answer(request.host, request.member, request.body)
+    return credential_signing.answer(request.host, request.member, request.body)
 
 
 def _probe(request: Request) -> etcdmsg.ProbeAnswer:
     host, node, sender = request.host, request.node, request.member.key
     state = State(host)
     cluster, roots, granted, crl = state.cluster, state.roots, state.intermediate, state.crl
-    health = localstatus.health(host)
+    health = local_status.health(host)
     return etcdmsg.ProbeAnswer(
-        capability=selfrecord.own_capability(host, request.spec),
+        capability=self_record.own_capability(host, request.spec),
         confirmed=not host.files.exists(host.paths.pending_join(node.mesh)),
         window_open=store.change_is_pending(host),
         stage=cluster.stage,
@@ -100,7 +95,7 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         root=certs.fingerprint(roots[0]) if roots else None,
         intermediate=certs.serial_of(granted[1].certificate) if granted else None,
         given_up=cluster.given_up,
-        newest_of_you=selfrecord.newest_of(node, sender) if request.body.of_me else None,
+        newest_of_you=self_record.newest_of(node, sender) if request.body.of_me else None,
         trusts_you=may_ask(node.trust, sender),
         etcd=health,
         replacing=savereceived.wants_replacement(host, node.key),
@@ -150,7 +145,7 @@ def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
 def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
     """The sender's position in the learner queue. If it has none yet, a tend gives it one."""
     signing.require_authority(request.host)
-    position = addlearners.queue_position(request.host, request.member.key)
+    position = add_learners.queue_position(request.host, request.member.key)
     if position.cluster and position.place is None:
         units.kick_tend(request.host)
     return position
@@ -158,7 +153,7 @@ def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
 
 def _log(request: Request) -> LogAnswer:
     """How far this member's raft log goes. That reads all data, so only without a leader."""
-    if localstatus.sees_leader(request.host):
+    if local_status.sees_leader(request.host):
         raise Refused("reset-has-leader", "etcd has a leader", "look at `keel mesh etcd status`")
     reply = request.host.worker(WorkerRequest.LOG)
     return codec.loads(LogAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
@@ -172,7 +167,7 @@ def _typed(request: Request) -> TypedAnswer:
 
 def _replace(request: Request) -> etcdmsg.ReplaceAnswer:
     dry_run = request.body.dry_run
-    return addlearners.replace_member(request.host, request.node, request.member, dry_run=dry_run)
+    return add_learners.replace_member(request.host, request.node, request.member, dry_run=dry_run)
 
 
 def _reserve(request: Request) -> formmessages.ReserveAnswer:
@@ -189,10 +184,10 @@ def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
     """This member's certificate request, with a fresh self record: the sender's may be stale."""
     host = request.host
     with store.locked(host):
-        node = selfrecord.refresh(host, request.spec, store.require(host))
+        node = self_record.refresh(host, request.spec, store.require(host))
         _authorize_form(host, node, request.member.key)
         raw = enrol.enrolment(host, node)
-    return formmessages.EnrolmentAnswer(enrolment=raw, record=selfrecord.newest(node) or b"")
+    return formmessages.EnrolmentAnswer(enrolment=raw, record=self_record.newest(node) or b"")
 
 
 def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:

@@ -1,19 +1,19 @@
-"""What the worker does for the channel, which lacks the rights (keel.mesh.channel.workerapi).
+"""What the worker does for the channel, which lacks the rights (keel.mesh.channel.worker_api).
 
 A request has no arguments: what is done follows from this node's own state alone.
 """
 
 from keel import codec
 from keel.errors import Refused
-from keel.mesh.channel.workerapi import WorkerRequest
-from keel.mesh.etcdcluster import reset
-from keel.mesh.etcdconf import localstatus
-from keel.mesh.etcdform import measure
+from keel.mesh.channel.worker_api import WorkerRequest
+from keel.mesh.etcd.cluster import reset
+from keel.mesh.etcd.form import measure
+from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
-from keel.mesh.monitoring import commandlog
+from keel.mesh.monitoring import command_log
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.unitnames import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
+from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 
 KICKS = {
     TEND_UNIT: WorkerRequest.TEND,
@@ -36,7 +36,7 @@ def answer(host: Host, name: str) -> bytes:
         case WorkerRequest.LOG:
             return codec.dumps(reset.inspect_own_data(host))
         case WorkerRequest.TYPED:
-            return codec.dumps(commandlog.TypedAnswer(commands=commandlog.read(host)))
+            return codec.dumps(command_log.TypedAnswer(commands=command_log.read(host)))
         case WorkerRequest.HALT:
             _halt(host)
         case WorkerRequest.READY:
@@ -49,7 +49,7 @@ def answer(host: Host, name: str) -> bytes:
 def _halt(host: Host) -> None:
     """Stop etcd for good, unless it ever had a leader."""
     formed = files.load_cluster(host).stage is Stage.FORMED
-    if formed or localstatus.had_leader(host, store.require(host).address):
+    if formed or local_status.had_leader(host, store.require(host).address):
         raise Refused(
             "formation-alive",
             "this node saw a leader of that formation",

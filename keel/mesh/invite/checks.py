@@ -11,7 +11,7 @@ from ipaddress import IPv6Address
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
-from keel.mesh.invite.invitestate import OPEN, Claim, InviteState, Phase, open_claims
+from keel.mesh.invite.invite_state import OPEN, Claim, InviteState, Phase, open_claims
 from keel.mesh.invite.messages import (
     MAX_REQUEST_BYTES,
     PROTOCOL,

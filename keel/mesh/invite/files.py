@@ -4,11 +4,11 @@ from pathlib import Path
 
 from keel import codec
 from keel.errors import StateCorrupt
-from keel.mesh.invite.invitestate import InviteState
+from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.node.store import read_all
 from keel.ports import Host
-from keel.recordtypes import StateRecord
+from keel.record_types import StateRecord
 from keel.types import InviteId, MeshId, SigningKey
 
 

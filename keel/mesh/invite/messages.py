@@ -20,7 +20,7 @@ from keel.mesh.channel.messages import message_hash
 from keel.mesh.channel.refusals import Refusal, parse_plain
 from keel.mesh.invite.token import EtcdHint, InviteKeys
 from keel.mesh.membership import dsse
-from keel.mesh.membership.keypairs import SigningPair
+from keel.mesh.membership.key_pairs import SigningPair
 from keel.types import (
     Capability,
     Endpoint,

@@ -24,7 +24,7 @@ from itertools import islice
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.membership.keypairs import WgPair, wg_pair
+from keel.mesh.membership.key_pairs import WgPair, wg_pair
 from keel.types import (
     Endpoint,
     Fingerprint,

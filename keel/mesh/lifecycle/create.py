@@ -3,8 +3,8 @@
 from keel.errors import Refused
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Genesis
-from keel.mesh.membership.truststore import TrustStore
-from keel.mesh.node import clockcheck, lastpass, removed, selfrecord, store, units
+from keel.mesh.membership.trust_store import TrustStore
+from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done, Row
@@ -24,11 +24,11 @@ def create(host: Host, spec: Spec) -> Done[Node]:
     with store.locked(host):
         refuse_pending(host)
         before = store.load(host)
-        etcd = selfrecord.is_capable(host, spec)
+        etcd = self_record.is_capable(host, spec)
         if before is None:
             own_name(host, spec)  # these three may refuse, before anything is made
             host.wireguard.show(spec.network.wireguard.interface)
-            clockcheck.refuse_wrong_clock(host)  # etcd's root would expire by it
+            clock_check.refuse_wrong_clock(host)  # etcd's root would expire by it
             host.begin(
                 install_units_step(host),
                 (True, "make-keys", "this node", "a signing and a WireGuard key"),
@@ -41,7 +41,7 @@ def create(host: Host, spec: Spec) -> Done[Node]:
             host.begin()
         host.installation.complete(etcd=etcd)
         node = before or _found_mesh(host, spec)
-        node = selfrecord.refresh(host, spec, node)
+        node = self_record.refresh(host, spec, node)
         tunnel.bring_up(host, spec, node)
     units.start_units(host)
     changed = () if before else (f"mesh/{node.mesh} created",)
@@ -78,11 +78,11 @@ def _found_mesh(host: Host, spec: Spec) -> Node:
         name=own_name(host, spec),
         ed25519=identity.signing.public,
         wireguard=identity.wireguard.public,
-        capability=selfrecord.own_capability(host, spec),
+        capability=self_record.own_capability(host, spec),
         time=host.clock.now(),
         nonce=host.nonce(),
     )
     store.save_trust(host, TrustStore())
-    lastpass.note_tend(host)
+    last_pass.note_tend(host)
     store.save_genesis(host, dsse.encode(dsse.seal(GENESIS, genesis, identity.signing)))
     return store.require(host)

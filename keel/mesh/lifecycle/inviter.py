@@ -17,21 +17,21 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
-from keel.mesh.invite import checks, files, invitestate, messages
-from keel.mesh.invite.invitestate import Claim, InviteState, Phase
+from keel.mesh.invite import checks, files, invite_state, messages
+from keel.mesh.invite.invite_state import Claim, InviteState, Phase
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
-from keel.mesh.membership import members, recordbuilder, roster
+from keel.mesh.membership import members, record_builder, roster
 from keel.mesh.membership.members import list_names
 from keel.mesh.membership.records import ADMISSION, Admission
-from keel.mesh.node import clockcheck, removed, selfrecord, store, units
+from keel.mesh.node import clock_check, removed, self_record, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.wireguard import commitconfirm, tunnel
+from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host
-from keel.recordtypes import public_record, replace
+from keel.record_types import public_record, replace
 from keel.spec.model import Spec
 from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
-from keel.unitnames import PASSES_UNIT
+from keel.unit_names import PASSES_UNIT
 
 NTP_SECONDS = 3600.0
 """How long after a boot NTP may still correct the clock. Without NTP, invites must end too."""
@@ -57,17 +57,17 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
 
 
 def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta) -> MadeInvite:
-    clockcheck.refuse_wrong_clock(host)
-    endpoints = selfrecord.own_endpoints(host, spec)
+    clock_check.refuse_wrong_clock(host)
+    endpoints = self_record.own_endpoints(host, spec)
     if not endpoints:
         raise Refused(
             "no-endpoint",
             "no address is known at which others could reach this node",
             f"set network.wireguard.endpoints in {host.paths.spec}",
         )
-    with commitconfirm.changing(host) as node:
+    with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
-        state = invitestate.new_invite(
+        state = invite_state.new_invite(
             files.load_invites(host),
             invite=InviteId(host.random.bytes(16).hex()),
             secret=Secret(host.random.bytes(32)),
@@ -105,7 +105,7 @@ def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> Invite
         state = files.load_invite(host, wanted)
         if state is not None and state.phase is Phase.SPENT:
             return state
-        if state is None or not invitestate.open_at(state, host.clock.now()):
+        if state is None or not invite_state.open_at(state, host.clock.now()):
             raise PeerError(
                 "the invited node",
                 "invite-lapsed",
@@ -127,9 +127,9 @@ def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> Invite
 def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
     """Cancel the invite whose ID starts with `wanted`. A joiner that claimed it has a signed
     admission, so it is removed, unless it was a member before."""
-    with commitconfirm.changing(host) as node:
-        state = invitestate.find_invite(files.load_invites(host), wanted)
-        cancelled = invitestate.cancel_invite(state, host.clock.now())
+    with commit_confirm.changing(host) as node:
+        state = invite_state.find_invite(files.load_invites(host), wanted)
+        cancelled = invite_state.cancel_invite(state, host.clock.now())
         claim, others = state.claim, list_names(store.others(node))
         removes = claim is not None and node.view.by_key(claim.ed25519) is None
         if removes and node.me is None:
@@ -143,7 +143,7 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
         )
         if claim is not None and removes:
             node, _ = store.merge_into(host, node, (claim.admission,))
-            node, _ = store.sign(host, node, recordbuilder.new_removal, claim.ed25519)
+            node, _ = store.sign(host, node, record_builder.new_removal, claim.ed25519)
         files.save_invite(host, cancelled)
         tunnel.bring_up(host, spec, node)
     units.kick_sync(host)
@@ -191,7 +191,7 @@ def confirm(
         node, now = store.require(host), host.clock.now()
         for state in files.load_invites(host):
             claim = state.claim
-            if claim is None or claim.ed25519 != key or not invitestate.open_at(state, now):
+            if claim is None or claim.ed25519 != key or not invite_state.open_at(state, now):
                 continue
             records = (claim.admission,) if record is None else (claim.admission, record)
             node, _ = store.merge_locked(host, node, records)
@@ -222,14 +222,14 @@ def due_to_end(
 ) -> tuple[list[InviteState], list[InviteState]]:
     """The invites to close, and those that ended a day ago; none while the clock is in doubt."""
     now = host.clock.now()
-    old = [state for state in invites if invitestate.may_forget(state, now)]
-    lapsed = (i for i in invites if i.phase in invitestate.OPEN and now >= i.expires)
+    old = [state for state in invites if invite_state.may_forget(state, now)]
+    lapsed = (i for i in invites if i.phase in invite_state.OPEN and now >= i.expires)
     expired = [state for state in lapsed if state not in old]
     return (expired, old) if (expired or old) and _clock_is_sure(host, node) else ([], [])
 
 
 def _clock_is_sure(host: Host, node: Node) -> bool:
-    if host.files.exists(host.paths.catching_up) or clockcheck.clock_is_off(host):
+    if host.files.exists(host.paths.catching_up) or clock_check.clock_is_off(host):
         return False
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
     return not needs_ntp or host.machine.clock_synchronized()
@@ -315,7 +315,7 @@ def _etcd_part(
 def _records(node: Node) -> tuple[bytes, ...]:
     """The records that prove and locate the inviter, and as many more as fit. The sync brings the
     rest, so that no mesh is too large to join."""
-    own = selfrecord.newest(node)
+    own = self_record.newest(node)
     needed = (*members.chain(node.roster, node.key)[1:], *(() if own is None else (own,)))
     others = (raw for raw in roster.missing(node.roster, ()) if raw not in needed)
     return (*needed, *exchange.batch(others, ANSWER_RECORDS_BYTES))

@@ -23,11 +23,11 @@ from keel.mesh.invite import messages
 from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_join
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import InviteKeys, Token, derive
-from keel.mesh.lifecycle import create, joinplan
+from keel.mesh.lifecycle import create, join_plan
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.truststore import Origin, TrustRoot, TrustStore
-from keel.mesh.node import clockcheck, lastpass, removed, selfrecord, store, units
+from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
+from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.wireguard import tunnel, wgconf
 from keel.outcome import Done
@@ -60,8 +60,8 @@ def join(
     with locked(host):
         with store.locked(host):
             before = store.load(host)
-            others = joinplan.check(host, before, token, discard=discard)
-            host.begin(joinplan.plan(host, spec, token, before, others))
+            others = join_plan.check(host, before, token, discard=discard)
+            host.begin(join_plan.plan(host, spec, token, before, others))
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)
             if before is None:
@@ -156,8 +156,8 @@ def _first_contact(
             ed25519=identity.signing.public,
             wireguard=identity.wireguard.public,
             name=create.own_name(host, spec),
-            capability=selfrecord.own_capability(host, spec),
-            endpoints=selfrecord.own_endpoints(host, spec)[: messages.MAX_ENDPOINTS],
+            capability=self_record.own_capability(host, spec),
+            endpoints=self_record.own_endpoints(host, spec)[: messages.MAX_ENDPOINTS],
             enrolment=ask_etcd(identity),
         )
         host.wireguard.raise_interface(
@@ -256,8 +256,8 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
         store.adopt_pending_keys(host, token.mesh)
         store.save_trust(host, trust)
         store.save_roster(host, records)
-        node = selfrecord.refresh(host, spec, node)
-        lastpass.note_tend(host)
+        node = self_record.refresh(host, spec, node)
+        last_pass.note_tend(host)
         store.save_genesis(host, admitted.genesis)
         # The connection is from the temporary address. And a handshake with this node's own key
         # and the old preshared key would fail, and cost WireGuard five seconds.
@@ -270,13 +270,13 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
 
 def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     with store.locked(host):
-        host.installation.complete(etcd=selfrecord.is_capable(host, spec))
+        host.installation.complete(etcd=self_record.is_capable(host, spec))
         tunnel.bring_up(host, spec, node)
     units.start_units(host)
 
 
 def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> None:
-    hello = Hello(digest=roster.digest(node.roster), record=selfrecord.newest(node))
+    hello = Hello(digest=roster.digest(node.roster), record=self_record.newest(node))
     while True:
         sent, timeout = host.clock.now(), _try_seconds(host, deadline)
         try:
@@ -289,8 +289,8 @@ def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> No
             host.clock.sleep(RETRY_SECONDS)
     if node.told_removed:
         host.files.remove(host.paths.told_removed)
-    if not clockcheck.judge_clock(host).heard:  # else a sync has the times of more members
-        clockcheck.save_offsets(host, (reply.time,), asked=sent)
+    if not clock_check.judge_clock(host).heard:  # else a sync has the times of more members
+        clock_check.save_offsets(host, (reply.time,), asked=sent)
 
 
 def _try_seconds(host: Host, deadline: Deadline) -> float:

@@ -9,15 +9,15 @@ from msgspec import Struct
 
 from keel.errors import Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcdcluster import memberremoval, quorumpolicy
-from keel.mesh.etcdcluster.quorumpolicy import Override
+from keel.mesh.etcd.cluster import member_removal, quorum_policy
+from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle import joiner, removalpolicy
-from keel.mesh.membership import recordbuilder
+from keel.mesh.lifecycle import joiner, removal_policy
+from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
-from keel.mesh.wireguard import commitconfirm, firewall
+from keel.mesh.wireguard import commit_confirm, firewall
 from keel.outcome import Done
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -52,11 +52,11 @@ def leave(
 
 
 def _leave(host: Host, spec: Spec) -> Done[Left]:
-    with commitconfirm.changing(host) as before:
+    with commit_confirm.changing(host) as before:
         others = _to_tell(before)
-        node, removal = store.sign(host, before, recordbuilder.new_removal, before.key)
+        node, removal = store.sign(host, before, record_builder.new_removal, before.key)
     told, not_told = broadcast.push_records(host, node, others, removal, timeout_seconds=30.0)
-    memberremoval.leave_last_of_two(host, before)
+    member_removal.leave_last_of_two(host, before)
     with store.locked(host):
         if _is_in_cluster(host):  # etcd stops before its network goes
             host.overlay.stop()
@@ -76,7 +76,7 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
 
 
 def check_may_leave(host: Host) -> Node:
-    with commitconfirm.changing(host) as node:
+    with commit_confirm.changing(host) as node:
         if not node.is_removed and store.others(node) and State(host).authority is not None:
             raise Refused(
                 "leave-holder",
@@ -97,8 +97,10 @@ def _check_quorum(host: Host, node: Node, typed: str | None, consent: Override |
     if me is None or node.is_removed or not (_is_in_cluster(host) and store.others(node)):
         return
     if consent is not None and not host.dry_run:
-        removalpolicy.require_typed_name(me.display, typed)
-    for warning in memberremoval.check_removal(host, node, me, consent, command=quorumpolicy.LEAVE):
+        removal_policy.require_typed_name(me.display, typed)
+    for warning in member_removal.check_removal(
+        host, node, me, consent, command=quorum_policy.LEAVE
+    ):
         host.console.say(warning)
 
 

@@ -11,23 +11,23 @@ from msgspec import Struct, field
 
 from keel.errors import Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcdcluster import memberremoval
-from keel.mesh.etcdcluster.quorumpolicy import Override
+from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle import removalpolicy
-from keel.mesh.lifecycle.removalpolicy import Mode, RemovalView
-from keel.mesh.membership import members, recordbuilder
+from keel.mesh.lifecycle import removal_policy
+from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
+from keel.mesh.membership import members, record_builder
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import Admission, Genesis
-from keel.mesh.membership.truststore import with_block
+from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import removed, store
-from keel.mesh.node.pendingchange import Means, PeerRemoval, PendingChange
+from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node, others
-from keel.mesh.wireguard import commitconfirm
+from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
@@ -41,7 +41,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
     etcd: str = ""  # a note, if it stays in the etcd cluster
-    enforced: memberremoval.Enforced = field(default_factory=memberremoval.Enforced)
+    enforced: member_removal.Enforced = field(default_factory=member_removal.Enforced)
     admitter: str = ""  # who could remove it for all
 
 
@@ -62,7 +62,7 @@ def remove(
         return Done(value=gone)
     member = members.find(node.view, text)
     view = _observe(host, node, member, mode)
-    means = removalpolicy.decide(view, mode)
+    means = removal_policy.decide(view, mode)
     removing = PeerRemoval(
         subject=member.key, name=member.display, address=member.address, means=means
     )
@@ -73,18 +73,18 @@ def remove(
             " another machine instead"
         )
     if (mode is Mode.LOST or consent not in (None, Override())) and not host.dry_run:
-        removalpolicy.require_typed_name(member.display, typed)
-    if removalpolicy.is_done(view, means):
+        removal_policy.require_typed_name(member.display, typed)
+    if removal_policy.is_done(view, means):
         return Done(value=_result(node, removing))
     option = "" if mode is Mode.PLAIN else f"--{mode.value} "
-    commitconfirm.refuse_pending(host)
+    commit_confirm.refuse_pending(host)
     command = f"keel mesh remove {option}{member.display}"
-    notes = memberremoval.check_removal(host, node, member, consent, command=command, means=means)
+    notes = member_removal.check_removal(host, node, member, consent, command=command, means=means)
     for note in notes:
         host.console.say(note)
-    host.begin(removalpolicy.plan(view, means))
+    host.begin(removal_policy.plan(view, means))
     if view.blocked:  # its peer is gone already
-        with commitconfirm.changing(host) as node:
+        with commit_confirm.changing(host) as node:
             node, records = _sign_or_block(host, node, removing)
         return _announce(host, node, removing, records)
     return _drop_peer(host, spec, removing)
@@ -98,7 +98,7 @@ def _drop_peer(
         return removing
 
     try:
-        pending = commitconfirm.change(host, spec, check_still_member)
+        pending = commit_confirm.change(host, spec, check_still_member)
     except Refused:
         gone = _already_removed(store.require(host), removing.subject)
         if gone is None:
@@ -113,7 +113,7 @@ def carry_out(
     host: Host, spec: Spec, pending: PendingChange, removing: PeerRemoval
 ) -> Done[Removed]:
     """Finish a removal that was confirmed."""
-    with commitconfirm.committing(host, spec, pending) as node:
+    with commit_confirm.committing(host, spec, pending) as node:
         node, records = _sign_or_block(host, node, removing)
     return _announce(host, node, removing, records)
 
@@ -123,11 +123,11 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
     member = node.view.by_key(removing.subject)
     if member is None:  # signed already, and told once more
         why = "it is removed, and they hear it again"
-        return Plan.of((True, removalpolicy.TELL, removing.name, why))
+        return Plan.of((True, removal_policy.TELL, removing.name, why))
     view = _observe(host, node, member, Mode.PLAIN)
-    lost = removing.means is Means.REMOVAL and view.right is recordbuilder.Right.NONE
+    lost = removing.means is Means.REMOVAL and view.right is record_builder.Right.NONE
     means = Means.BLOCK if lost else removing.means
-    return removalpolicy.plan_confirmed(view, means)
+    return removal_policy.plan_confirmed(view, means)
 
 
 def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
@@ -135,12 +135,12 @@ def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
     return RemovalView(
         is_self=member.key == node.key,
         name=member.display,
-        right=recordbuilder.right_to_remove(node.roster, node.key, member.key),
+        right=record_builder.right_to_remove(node.roster, node.key, member.key),
         is_signer=signer.signer_of(State(host, node)) == member.key,
         answers=answers,
         blocked=member.key in node.blocked,
-        voted=recordbuilder.current_vote(node.roster, node.key, member.key) is not None,
-        listed=member.address in memberremoval.recorded(State(host)),
+        voted=record_builder.current_vote(node.roster, node.key, member.key) is not None,
+        listed=member.address in member_removal.recorded(State(host)),
         admitter=_admitter_name(node, member.key),
     )
 
@@ -150,19 +150,19 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     remove was lost meanwhile, only a block remains. Hold the lock."""
     subject, means = removing.subject, removing.means
     live = node.me is not None
-    right = recordbuilder.right_to_remove(node.roster, node.key, subject)
-    by_right = means is Means.REMOVAL and live and right is not recordbuilder.Right.NONE
+    right = record_builder.right_to_remove(node.roster, node.key, subject)
+    by_right = means is Means.REMOVAL and live and right is not record_builder.Right.NONE
     if by_right or subject in node.view.removed:
-        return store.sign(host, node, recordbuilder.new_removal, subject)
+        return store.sign(host, node, record_builder.new_removal, subject)
     why = f"{'voted out' if means is Means.VOTE else 'removed'} by `keel mesh remove`"
     store.save_trust(host, with_block(node.trust, subject, why=why, now=host.clock.now()))
     node = store.require(host)
-    own = recordbuilder.current_vote(node.roster, node.key, subject)
+    own = record_builder.current_vote(node.roster, node.key, subject)
     if means is not Means.VOTE or not live:
         return node, ()
     if own is not None:
         return node, (own,)
-    return store.sign(host, node, recordbuilder.new_vote, subject)
+    return store.sign(host, node, record_builder.new_vote, subject)
 
 
 def _announce(
@@ -173,8 +173,8 @@ def _announce(
         broadcast.push_records(host, node, others(node), records) if records else ((), ())
     )
     result = _result(node, removing)
-    enforced = memberremoval.finish_removal(host, node, removing.subject, removing.name)
-    stays = removing.address in memberremoval.recorded(State(host)) and not result.counts
+    enforced = member_removal.finish_removal(host, node, removing.subject, removing.name)
+    stays = removing.address in member_removal.recorded(State(host)) and not result.counts
     etcd = "it stays a member of etcd, which counts it: this removal is local" if stays else ""
     result = replace(result, told=told, not_told=not_told, etcd=etcd, enforced=enforced)
     return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))
@@ -183,7 +183,7 @@ def _announce(
 def _result(node: Node, removing: PeerRemoval) -> Removed:
     subject, means = removing.subject, removing.means
     counts = subject in node.view.removed
-    votes = removalpolicy.count_text(node.view.tallies.get(subject)) if means is Means.VOTE else ""
+    votes = removal_policy.count_text(node.view.tallies.get(subject)) if means is Means.VOTE else ""
     return Removed(
         name=removing.name,
         address=removing.address,

@@ -1,14 +1,14 @@
 """`keel mesh trust`: which members' operators this node obeys."""
 
 from keel.errors import Refused
-from keel.mesh.membership import members, truststore as trust
+from keel.mesh.membership import members, trust_store as trust
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.truststore import Origin, TrustRoot
-from keel.mesh.node import removed, selfrecord, store, units
-from keel.mesh.wireguard import commitconfirm
+from keel.mesh.membership.trust_store import Origin, TrustRoot
+from keel.mesh.node import removed, self_record, store, units
+from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Done
 from keel.ports import Host
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec.model import Spec
 
 
@@ -26,7 +26,7 @@ def listing(host: Host) -> list[dict[str, str]]:
 
 def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
     """Add or drop a trust root; it stays a member either way. Adding also lifts a block."""
-    with commitconfirm.changing(host) as node:
+    with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
         member, before = members.find(node.view, name), node.trust
         if member.key == node.key:
@@ -39,7 +39,7 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
             root = TrustRoot(key=member.key, origin=Origin.OPERATOR, since=host.clock.now())
             wanted = replace(rest, roots=(*rest.roots, root))
         changes = wanted != before
-        signs = changes and selfrecord.due(host, spec, replace(node, trust=wanted)) is not None
+        signs = changes and self_record.due(host, spec, replace(node, trust=wanted)) is not None
         host.begin(
             (lifts, "lift-block", member.display, "this node hears and reaches it again"),
             (adds, "add-root", member.display, "it may ask this node for acts"),
@@ -49,7 +49,7 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
         if not changes:
             return Done(value=member)
         store.save_trust(host, wanted)
-        selfrecord.refresh(host, spec, store.require(host))
+        self_record.refresh(host, spec, store.require(host))
     if lifts:
         units.kick_sync(host)  # which lets it in again
     what = "trusted" if add else "no longer trusted"

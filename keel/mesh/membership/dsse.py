@@ -13,8 +13,8 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, BadValue
-from keel.mesh.membership import keypairs
-from keel.recordtypes import replace
+from keel.mesh.membership import key_pairs
+from keel.record_types import replace
 from keel.types import Fingerprint, RecordHash, SigningKey
 
 T = TypeVar("T")
@@ -51,10 +51,10 @@ def message(envelope: Envelope) -> bytes:
     return b"DSSEv1 %d %s %d %s" % (len(name), name, len(payload), payload)
 
 
-def seal(kind: str, body: object, *pairs: keypairs.SigningPair) -> Envelope:
+def seal(kind: str, body: object, *pairs: key_pairs.SigningPair) -> Envelope:
     envelope = Envelope(payloadType=payload_type(kind), payload=codec.dumps(body), signatures=())
     for pair in pairs:
-        envelope = with_signature(envelope, pair.public, keypairs.sign(pair, message(envelope)))
+        envelope = with_signature(envelope, pair.public, key_pairs.sign(pair, message(envelope)))
     return envelope
 
 
@@ -128,7 +128,7 @@ def verified(envelope: Envelope, kind: str, key: SigningKey) -> bytes:
 
 def signed_by(envelope: Envelope, key: SigningKey) -> bool:
     values = [signature.sig for signature in envelope.signatures if signature.keyid == key]
-    return bool(values) and all(keypairs.verify(key, message(envelope), value) for value in values)
+    return bool(values) and all(key_pairs.verify(key, message(envelope), value) for value in values)
 
 
 def open_as(cls: type[T], envelope: Envelope, kind: str, key: SigningKey) -> T:

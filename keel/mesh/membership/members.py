@@ -20,7 +20,7 @@ from keel.mesh.membership.records import Admission, Genesis, SelfRecord
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey
 
 

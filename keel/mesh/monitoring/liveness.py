@@ -10,7 +10,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.ports import WgDevice, WgPeerState
-from keel.recordtypes import StateRecord, replace
+from keel.record_types import StateRecord, replace
 from keel.types import Endpoint, WgKey
 
 DOWN_SECONDS = 45.0

@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from keel import VERSION
-from keel.mesh.monitoring.alertwatch import Gauge, gauge
-from keel.mesh.monitoring.etcdstatus import EtcdReport, Phase
+from keel.mesh.monitoring.alert_watch import Gauge, gauge
+from keel.mesh.monitoring.etcd_status import EtcdReport, Phase
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 

@@ -15,16 +15,16 @@ from keel import codec
 from keel.errors import KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import alertstate, metrics, status, statusdocument
-from keel.mesh.monitoring.alertstate import JOURNAL, Event, Notice
-from keel.mesh.monitoring.alertwatch import Gauge, load_alerts, write_textfile
-from keel.mesh.monitoring.warningcatalog import Severity, Warning, of_failure, warn
-from keel.mesh.node import lastpass, store
+from keel.mesh.monitoring import alert_state, metrics, status, status_document
+from keel.mesh.monitoring.alert_state import JOURNAL, Event, Notice
+from keel.mesh.monitoring.alert_watch import Gauge, load_alerts, write_textfile
+from keel.mesh.monitoring.warning_catalog import Severity, Warning, of_failure, warn
+from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.ports import Host
 from keel.spec.model import AlertChannel, CommandTarget, MailChannel, Spec, WebhookChannel
-from keel.unitnames import ALERT_UNIT
+from keel.unit_names import ALERT_UNIT
 
 STATUS_INTERVAL_SECONDS = 60.0
 """The least time between two full statuses: each pings all members, and passes may come fast."""
@@ -43,18 +43,18 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     warnings, gauges = _take_status(state, failures, now)
     with store.locked(host):
         before = load_alerts(host)
-        alerts = alertstate.keep_channels(alertstate.update(before, warnings, now), channels)
-        notices = alertstate.due(alerts, JOURNAL, now)
-        alerts = alertstate.mark_sent(alerts, JOURNAL, notices, now)
+        alerts = alert_state.keep_channels(alert_state.update(before, warnings, now), channels)
+        notices = alert_state.due(alerts, JOURNAL, now)
+        alerts = alert_state.mark_sent(alerts, JOURNAL, notices, now)
         if alerts != before:
             store.save_anyway(host, host.paths.alerts, alerts)
     for notice in notices:
         host.console.say(f"alert: {notice.text}; {notice.alert.remedy}")
     unit_failed = False
-    if any(alertstate.due(alerts, key, now) for key in channels):
+    if any(alert_state.due(alerts, key, now) for key in channels):
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
-    lastpass.stamp(host, host.paths.alerts_checked)
+    last_pass.stamp(host, host.paths.alerts_checked)
     # last: a textfile that cannot be written must stop no alert
     write_textfile(host, now, {warning.code for warning in warnings}, gauges)
     if unit_failed:
@@ -70,7 +70,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
 
 
 def _is_status_recent(host: Host, failures: Failures) -> bool:
-    age = lastpass.age(host, host.paths.alerts_checked)
+    age = last_pass.age(host, host.paths.alerts_checked)
     if age >= QUIET_INTERVAL_SECONDS:
         return False
     return not (load_alerts(host).open or failures.entries) or age < STATUS_INTERVAL_SECONDS
@@ -84,7 +84,7 @@ def _take_status(
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
-        warnings = statusdocument.warnings(state.spec, mesh, etcd, now)
+        warnings = status_document.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
         own = warn("etcd-failed", subject="status", detail=error.summary(), remedy=error.remedy())
         return [*failed, own], []
@@ -96,11 +96,11 @@ def deliver(
 ) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
     """Send each channel what is due, in parallel; return the names of those that accepted it."""
     labels, alerts, now = channel_names(spec), load_alerts(host), host.clock.now()
-    due = {key: notices for key in labels if (notices := alertstate.due(alerts, key, now))}
+    due = {key: notices for key in labels if (notices := alert_state.due(alerts, key, now))}
     if is_trial:
         text = "this is a trial; nothing is wrong"
         trial = Warning(code="trial", severity=Severity.WARNING, text=text, remedy="nothing")
-        due = dict.fromkeys(labels, (Notice(Event.RAISED, alertstate.new_alert(trial, now)),))
+        due = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
     if not due:
         host.begin(Plan())
         return Done(value=())
@@ -119,9 +119,9 @@ def deliver(
             with store.locked(host):
                 alerts, now = load_alerts(host), host.clock.now()
                 if error is None:
-                    alerts = alertstate.mark_sent(alerts, key, due[key], now)
+                    alerts = alert_state.mark_sent(alerts, key, due[key], now)
                 else:
-                    alerts = alertstate.mark_failed(alerts, key, error.problem, now)
+                    alerts = alert_state.mark_failed(alerts, key, error.problem, now)
                 store.save_anyway(host, host.paths.alerts, alerts)
     if missing:
         return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)

@@ -8,22 +8,22 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.etcdconf.localstatus import LocalStatus
+from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import etcdstatus, liveness, livenessfile
-from keel.mesh.monitoring.etcdstatus import EtcdReport
-from keel.mesh.monitoring.warningcatalog import Warning, warn
+from keel.mesh.monitoring import etcd_status, liveness, liveness_file
+from keel.mesh.monitoring.etcd_status import EtcdReport
+from keel.mesh.monitoring.warning_catalog import Warning, warn
 from keel.mesh.node import (
-    clockskew,
-    clonewatch,
-    lastpass,
-    pendingchange,
-    selfrecord,
-    setaside,
+    clock_skew,
+    clone_watch,
+    last_pass,
+    pending_change as pendingchange,
+    self_record,
+    set_aside,
     store,
     units,
 )
@@ -31,7 +31,7 @@ from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
@@ -73,8 +73,8 @@ def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshRep
     """Collect the status of the mesh and of etcd. The local etcd is asked during the ping."""
     host = state.host
     local: list[LocalStatus] = []
-    mesh = collect(host, state.spec, state.node, lambda: local.append(etcdstatus.ask_local(host)))
-    return mesh, etcdstatus.collect(state, mesh.etcd_roles, local[0], mesh.units.etcd, failures)
+    mesh = collect(host, state.spec, state.node, lambda: local.append(etcd_status.ask_local(host)))
+    return mesh, etcd_status.collect(state, mesh.etcd_roles, local[0], mesh.units.etcd, failures)
 
 
 def collect(
@@ -87,7 +87,7 @@ def collect(
     answers = broadcast.ping(host, node, store.others(node), full=True, meanwhile=meanwhile)
     ended = host.clock.now()
     device = host.wireguard.show(spec.network.wireguard.interface)
-    samples = livenessfile.update(host, device, answers).peers
+    samples = liveness_file.update(host, device, answers).peers
     now = host.clock.monotonic()
 
     def report_on(member: Member) -> MemberReport:
@@ -102,7 +102,7 @@ def collect(
             peer=peer,
             silent_seconds=silence,
             silent_at_most=silence if its_time else liveness.silent_at_most(sample, now=now),
-            clock_offset=clockskew.ahead_by(its_time, started, ended) if its_time else None,
+            clock_offset=clock_skew.ahead_by(its_time, started, ended) if its_time else None,
             heard=peer is not None and peer.received_bytes > (old.received_bytes if old else 0),
             shut=isinstance(answer, PeerError) and answer.shut,
         )
@@ -113,8 +113,8 @@ def collect(
     small = broadcast.small_only(host, node, suspects)
     hellos = {member.key: hello for member, hello in rpc.bodies({**answers, **small}).items()}
     untended = {key: hello.tend_silent_seconds for key, hello in hellos.items()}
-    if selfrecord.is_capable(host, spec):
-        untended[node.key] = lastpass.silent_seconds(host)
+    if self_record.is_capable(host, spec):
+        untended[node.key] = last_pass.silent_seconds(host)
     digests = {hello.digest for hello in hellos.values()}
     change = store.load_pending_change(host)
     return MeshReport(
@@ -140,11 +140,11 @@ def _local_warnings(
     """The warnings that follow from this node's files alone."""
     yield from exposed_directories(host)
     # A ping brings only one of the clone's two records, which displaces the roster's proof.
-    if node.me and len(node.me.self_hashes) < 2 and clonewatch.is_cloned(host, node):
+    if node.me and len(node.me.self_hashes) < 2 and clone_watch.is_cloned(host, node):
         yield warn("clone", subject=node.name, detail="another machine signs with this node's key")
-    for path, became in setaside.list_damaged(host):
+    for path, became in set_aside.list_damaged(host):
         yield warn("state-damaged", subject=path, detail=became)
-    if failure := lastpass.failed_sync(host):
+    if failure := last_pass.failed_sync(host):
         text, remedy = failure
         yield warn("sync-failed", detail=text, remedy=remedy)
     if spec.unread:

@@ -17,14 +17,14 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
-from keel.mesh.membership import addressing, dsse, keypairs, members, roster, validation
+from keel.mesh.membership import addressing, dsse, key_pairs, members, roster, validation
 from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.roster import Merged, Roster
-from keel.mesh.membership.truststore import TrustStore
-from keel.mesh.node.pendingchange import PendingChange
+from keel.mesh.membership.trust_store import TrustStore
+from keel.mesh.node.pending_change import PendingChange
 from keel.paths import Paths
 from keel.ports import Host
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.types import MeshId, Secret, SigningKey, parse_wg_key
 
 T = TypeVar("T")
@@ -37,8 +37,8 @@ _RELATIVE = Paths(Path())
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    signing: keypairs.SigningPair
-    wireguard: keypairs.WgPair
+    signing: key_pairs.SigningPair
+    wireguard: key_pairs.WgPair
 
 
 class Node(Struct, frozen=True, kw_only=True):
@@ -171,7 +171,7 @@ def require(host: Host) -> Node:
 
 
 def own_key(host: Host) -> SigningKey:
-    return keypairs.signing_pair(_load_key(host, host.paths.signing_key)).public
+    return key_pairs.signing_pair(_load_key(host, host.paths.signing_key)).public
 
 
 def make_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
@@ -179,9 +179,9 @@ def make_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
     for path in (signing, wireguard):
         host.files.make_dir(path.parent)
         if host.files.read(path) is None:
-            seed = Secret(host.random.bytes(keypairs.KEY_BYTES))
+            seed = Secret(host.random.bytes(key_pairs.KEY_BYTES))
             # clamped, so that the file holds what WireGuard shows
-            key = keypairs.wg_pair(seed).private if path == wireguard else seed
+            key = key_pairs.wg_pair(seed).private if path == wireguard else seed
             host.files.create(path, base64.b64encode(key.reveal()) + b"\n")
     return _load_identity(host, signing, wireguard)
 
@@ -307,8 +307,8 @@ def load_pending_change(host: Host) -> PendingChange | None:
 
 def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
     return Identity(
-        signing=keypairs.signing_pair(_load_key(host, signing)),
-        wireguard=keypairs.wg_pair(_load_key(host, wireguard)),
+        signing=key_pairs.signing_pair(_load_key(host, signing)),
+        wireguard=key_pairs.wg_pair(_load_key(host, wireguard)),
     )
 
 

@@ -5,9 +5,9 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel import unitnames
+from keel import unit_names
 from keel.errors import ProcFailed, Refused
-from keel.mesh.node import lastpass
+from keel.mesh.node import last_pass
 from keel.ports import CHANNEL_PORT, Host, UnitState
 
 MASKED = "is masked"
@@ -32,7 +32,7 @@ def drop_in(address: IPv6Address) -> bytes:
 
 def _reload_if_stale(host: Host) -> None:
     """A daemon-reload takes half a second, and a unit that is not loaded yet needs none."""
-    if host.units.state(unitnames.CHANNEL_SOCKET).stale:
+    if host.units.state(unit_names.CHANNEL_SOCKET).stale:
         host.units.reload_configuration()
 
 
@@ -46,12 +46,12 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
 
 
 def inspect_units(host: Host) -> OwnUnits:
-    names = (*unitnames.ENABLED_UNITS, *unitnames.PASSES)
-    etcd, *own = host.units.states(unitnames.ETCD_UNIT, *names)
+    names = (*unit_names.ENABLED_UNITS, *unit_names.PASSES)
+    etcd, *own = host.units.states(unit_names.ETCD_UNIT, *names)
     states = dict(zip(names, own, strict=True))
     faults = {unit: _fault(unit, state) for unit, state in states.items()}
     return OwnUnits(
-        listens=states[unitnames.CHANNEL_SOCKET].active == "active",
+        listens=states[unit_names.CHANNEL_SOCKET].active == "active",
         wrong={unit: why for unit, why in faults.items() if why},
         states=states,
         etcd=etcd,
@@ -62,11 +62,11 @@ def _fault(unit: str, state: UnitState) -> str:
     """keel-mesh.service need not be active: every sync does its work."""
     if state.enabled.startswith("masked"):
         return MASKED
-    if state.active == "failed" and unit != unitnames.CHANNEL_SOCKET:
+    if state.active == "failed" and unit != unit_names.CHANNEL_SOCKET:
         return "failed"
-    if unit in unitnames.ENABLED_UNITS and state.enabled != "enabled":
+    if unit in unit_names.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled: no boot starts it"
-    return "does not run" if unit in unitnames.TIMERS and state.active == "inactive" else ""
+    return "does not run" if unit in unit_names.TIMERS and state.active == "inactive" else ""
 
 
 def unmask_hint(unit: str, state: UnitState) -> str:
@@ -77,19 +77,19 @@ def unmask_hint(unit: str, state: UnitState) -> str:
 
 def refuse_masked(host: Host) -> None:
     """systemd cannot enable or start a masked unit."""
-    names = unitnames.ENABLED_UNITS
+    names = unit_names.ENABLED_UNITS
     for unit, state in zip(names, host.units.states(*names), strict=True):
         if _fault(unit, state) == MASKED:
             raise Refused("unit-masked", f"{unit} {MASKED}", unmask_hint(unit, state))
 
 
 def listens(host: Host) -> bool:
-    return host.units.state(unitnames.CHANNEL_SOCKET).active == "active"
+    return host.units.state(unit_names.CHANNEL_SOCKET).active == "active"
 
 
 def start_channel(host: Host) -> None:
     try:
-        host.units.start(unitnames.CHANNEL_SOCKET)
+        host.units.start(unit_names.CHANNEL_SOCKET)
     except ProcFailed as error:
         host.console.say(
             f"the channel does not listen: {error.summary()}: see who has TCP port {CHANNEL_PORT},"
@@ -101,38 +101,38 @@ def start_units(host: Host) -> None:
     # An interrupted run may have written the drop-in. Check first: enabling makes all units stale.
     _reload_if_stale(host)
     _enable_units(host)
-    lastpass.note_tend(host)
+    last_pass.note_tend(host)
     start_channel(host)
-    host.units.start(*unitnames.TIMERS, unitnames.MESH_UNIT, block=False)
+    host.units.start(*unit_names.TIMERS, unit_names.MESH_UNIT, block=False)
 
 
 def _enable_units(host: Host) -> None:
     """systemd reports a loaded unit as disabled until the next reload. The units of a node that
     joins are not loaded yet, so a join needs no reload."""
-    host.units.enable(*unitnames.ENABLED_UNITS)
-    if any(state.enabled != "enabled" for state in host.units.states(*unitnames.ENABLED_UNITS)):
+    host.units.enable(*unit_names.ENABLED_UNITS)
+    if any(state.enabled != "enabled" for state in host.units.states(*unit_names.ENABLED_UNITS)):
         host.units.reload_configuration()
 
 
 def kick_sync(host: Host) -> None:
-    host.units.start(unitnames.SYNC_UNIT, block=False)
+    host.units.start(unit_names.SYNC_UNIT, block=False)
 
 
 def kick_tend(host: Host) -> None:
     """Run a tend now. If one is running, systemd starts no second: then the fast timer does."""
-    host.units.start(unitnames.TEND_UNIT, unitnames.FAST_TIMER, block=False)
+    host.units.start(unit_names.TEND_UNIT, unit_names.FAST_TIMER, block=False)
 
 
 def stop_units(host: Host) -> None:
-    host.units.stop(unitnames.FAST_TIMER)  # usually a pass stops it
+    host.units.stop(unit_names.FAST_TIMER)  # usually a pass stops it
     for unit in (
-        *unitnames.TIMERS,
-        unitnames.CHANNEL_SOCKET,
-        *unitnames.PULLED_IN,
-        unitnames.MESH_UNIT,
+        *unit_names.TIMERS,
+        unit_names.CHANNEL_SOCKET,
+        *unit_names.PULLED_IN,
+        unit_names.MESH_UNIT,
     ):
-        if unit not in unitnames.PULLED_IN:
+        if unit not in unit_names.PULLED_IN:
             host.units.disable(unit)
         host.units.stop(unit)
-    for unit in unitnames.PASSES:  # a running pass would find no mesh, and fail
+    for unit in unit_names.PASSES:  # a running pass would find no mesh, and fail
         host.units.stop(unit)

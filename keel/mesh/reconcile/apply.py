@@ -3,23 +3,23 @@
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.etcdcluster import restart
-from keel.mesh.etcdconf import localetcd, localetcdplan, startguard
+from keel.mesh.etcd.cluster import restart
+from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, start_guard
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import etcdstatus
-from keel.mesh.node import netsettings, selfrecord, specfile, store, units
-from keel.mesh.node.pendingchange import PendingChange, settings_of
+from keel.mesh.monitoring import etcd_status
+from keel.mesh.node import net_settings, self_record, spec_file, store, units
+from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import diff, tend
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
-from keel.mesh.wireguard import commitconfirm, tunnel
+from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
-from keel.unitnames import ENABLED_UNITS, ETCD_UNIT
+from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
 
 INTERFACE = "network.wireguard.interface"
 
@@ -35,15 +35,15 @@ class Applied(Struct, frozen=True, kw_only=True):
 
 def differences(host: Host) -> tuple[Difference, ...]:
     """Where this node differs from its spec; changes nothing."""
-    spec, node = specfile.read_strict(host), store.load(host)
+    spec, node = spec_file.read_strict(host), store.load(host)
     if node is None:
         return ()
-    interface = specfile.load(host).network.wireguard.interface  # see fixed_differences
-    spec = netsettings.with_settings(spec, replace(settings_of(spec), interface=interface))
+    interface = spec_file.load(host).network.wireguard.interface  # see fixed_differences
+    spec = net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
     failures = files.load_failures(host).entries
     renewals = [f.text for f in failures if f.subject in tend.RENEWAL_STEPS]
-    ends = {kind: cert.not_valid_after_utc for kind, cert in etcdstatus.certificates(State(host))}
-    ends.pop(etcdstatus.ROOT, None)  # no pass renews a root; status warns of its end
+    ends = {kind: cert.not_valid_after_utc for kind, cert in etcd_status.certificates(State(host))}
+    ends.pop(etcd_status.ROOT, None)  # no pass renews a root; status warns of its end
     return (
         *diff.differences(spec, _observe(host, spec, node)),
         *diff.etcd_differences(_etcd_plan(host, spec, node)),
@@ -58,7 +58,7 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
     if me is None:
         return ()
     rows: list[tuple[str, str, str]] = [("node.name", me.name, spec.node.name or me.name)]
-    if (settings := netsettings.load(host)) and settings.interface:
+    if (settings := net_settings.load(host)) and settings.interface:
         rows.append((INTERFACE, settings.interface, spec.network.wireguard.interface))
     if files.load_cluster(host).stage is not Stage.IDLE:
         rows.append(("installation.mode", Mode.CLOUD_ADVANCED.value, spec.installation.mode.value))
@@ -82,15 +82,15 @@ def refuse_interface(host: Host, spec: Spec) -> None:
 
 def _plan(host: Host, spec: Spec, node: Node) -> Plan:
     etcd = _etcd_plan(host, spec, node)
-    writes = any(step.action == localetcdplan.Action.WRITE_DROP_IN for step in etcd.steps)
-    due = spec.etcd_enabled and startguard.restart_due(host, about_to_change=writes)
+    writes = any(step.action == local_plan.Action.WRITE_DROP_IN for step in etcd.steps)
+    due = spec.etcd_enabled and start_guard.restart_due(host, about_to_change=writes)
     restarts = Plan.of((due, "restart", ETCD_UNIT, "once no other voter objects: newer settings"))
     return Plan.of(diff.decide(spec, _observe(host, spec, node)), etcd, restarts)
 
 
 def apply(host: Host) -> Done[Applied]:
     """A change to the network goes first, and the rest only once that is confirmed."""
-    spec, node = specfile.read_strict(host), store.load(host)
+    spec, node = spec_file.read_strict(host), store.load(host)
     if node is None:
         return Done(value=Applied())
     refuse_interface(host, spec)
@@ -104,32 +104,32 @@ def apply(host: Host) -> Done[Applied]:
         return Done(value=Applied(), changed=tuple(changed))
     with store.between_passes(host):
         before = _etcd_plan(host, spec, node)
-        left = localetcd.reconcile(host, node)
+        left = local_etcd.reconcile(host, node)
         changed += [step.text for step in before.steps]
-        if startguard.restart_due(host):
+        if start_guard.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting is None:
                 changed.append("restart etcd.service: it ran with older settings")
             else:
                 left = replace(left, waiting=(*left.waiting, waiting))
-    due = startguard.restart_due(host)
+    due = start_guard.restart_due(host)
     return Done(value=Applied(left=left, restart_due=due), changed=tuple(changed))
 
 
 def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
     """Change port, MTU and endpoints, and describe what was done. It has to be confirmed, unless
     there is no other member to be cut off from."""
-    with commitconfirm.changing(host) as node:
+    with commit_confirm.changing(host) as node:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
         changed = tuple(step.text for step in steps if step.action in included)
         if not any(step.action == Action.RESET for step in steps):
             return ()
         if not others(node):
-            netsettings.save(host, settings_of(spec))
-            commitconfirm.apply_state(host, spec)
+            net_settings.save(host, settings_of(spec))
+            commit_confirm.apply_state(host, spec)
             return changed
-    return commitconfirm.change_settings(host, spec) or changed
+    return commit_confirm.change_settings(host, spec) or changed
 
 
 def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
@@ -145,7 +145,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
         if Action.UNBOUND_TCP in due:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
-            specfile.update_cache(host)
+            spec_file.update_cache(host)
     if Action.ENABLE in due:  # outside the lock, which the started units take
         units.start_units(host)
     return tuple(step.text for step in steps)
@@ -156,14 +156,14 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
         address=node.address,
         device=host.wireguard.show(spec.network.wireguard.interface),
         tcp_bound=host.machine.tcp_bound_now(),
-        capability=selfrecord.own_capability(host, spec),
+        capability=self_record.own_capability(host, spec),
         units=dict(zip(ENABLED_UNITS, host.units.states(*ENABLED_UNITS), strict=True)),
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
-        in_force=netsettings.load(host),
-        channels_kept=bool(spec.unread) or specfile.cached_monitor(host) == spec.monitor,
+        in_force=net_settings.load(host),
+        channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
     )
 
 
 def _etcd_plan(host: Host, spec: Spec, node: Node) -> Plan:
     """Until the spec enables etcd, only the tend looks after it."""
-    return localetcd.plan(State(host, node, spec)) if spec.etcd_enabled else Plan()
+    return local_etcd.plan(State(host, node, spec)) if spec.etcd_enabled else Plan()

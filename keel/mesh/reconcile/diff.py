@@ -12,10 +12,10 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel import codec
-from keel.mesh.etcdconf import localetcdplan
+from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
-from keel.mesh.node import pendingchange
-from keel.mesh.node.pendingchange import Settings, settings_of
+from keel.mesh.node import pending_change
+from keel.mesh.node.pending_change import Settings, settings_of
 from keel.outcome import Plan, Step
 from keel.ports import CHANNEL_PORT, UnitState, WgDevice
 from keel.spec.model import Spec, TcpBound
@@ -74,7 +74,7 @@ def decide(spec: Spec, view: NodeView) -> Plan:
 def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
     wireguard, device = spec.network.wireguard, view.device
     # A changed setting has to be confirmed; an interface that merely drifted is just put right.
-    guarded = pendingchange.differences(view.in_force, settings_of(spec)) if view.in_force else ()
+    guarded = pending_change.differences(view.in_force, settings_of(spec)) if view.in_force else ()
     in_force = (view.in_force or settings_of(spec)).endpoints
     pairs = {
         "endpoints": (_endpoints(in_force), _endpoints(wireguard.endpoints)),
@@ -113,7 +113,7 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
 
 def etcd_differences(plan: Plan) -> Iterator[Difference]:
     for step in plan.steps:
-        _, name, wanted = localetcdplan.TARGETS[step.action]
+        _, name, wanted = local_plan.TARGETS[step.action]
         yield Difference(name=name, now=step.why, wanted=wanted)
 
 

@@ -10,32 +10,32 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 
 from keel.errors import KeelError, PeerError
-from keel.mesh.channel import broadcast, catchup, exchange, rpc
+from keel.mesh.channel import broadcast, catch_up, exchange, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
-from keel.mesh.invite.invitestate import InviteState
+from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.members import list_names
-from keel.mesh.monitoring import alertwatch, livenessfile
+from keel.mesh.monitoring import alert_watch, liveness_file
 from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import (
-    clockcheck,
-    clonewatch,
-    lastpass,
-    netsettings,
-    selfrecord,
-    specfile,
+    clock_check,
+    clone_watch,
+    last_pass,
+    net_settings,
+    self_record,
+    spec_file,
     store,
 )
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
-from keel.mesh.wireguard import commitconfirm, tunnel
+from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import Endpoint, RecordHash
-from keel.unitnames import CHANNEL_SOCKET
+from keel.unit_names import CHANNEL_SOCKET
 
 ROUNDS = 8  # exchanges with one member in one pass; each carries 120 KiB of records
 ROUNDS_SECONDS = 60.0  # no round begins after this, so a slow member cannot use up the unit's time
@@ -56,7 +56,7 @@ def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     try:
         synced, missing = _sync(host, spec)
     except KeelError as error:
-        lastpass.note_failed_sync(host, error)
+        last_pass.note_failed_sync(host, error)
         raise
     host.files.remove(host.paths.sync_failed)
     if missing:
@@ -67,22 +67,22 @@ def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
 
 
 def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
-    if undone := commitconfirm.undo_abandoned(host, spec):
+    if undone := commit_confirm.undo_abandoned(host, spec):
         host.console.say(f"{undone} was undone: its command and its timer are gone")
-    if commitconfirm.stage_of(host) == "confirmed":
-        from keel.mesh.lifecycle import networkchange  # seldom needed, and loads much
+    if commit_confirm.stage_of(host) == "confirmed":
+        from keel.mesh.lifecycle import network_change  # seldom needed, and loads much
 
-        networkchange.confirm(host, spec)
-    spec = netsettings.in_force(host, spec)
+        network_change.confirm(host, spec)
+    spec = net_settings.in_force(host, spec)
     if host.dry_run:
         host.begin(_plan(host, spec))
     node = _reconcile_local(host, spec)
-    if selfrecord.is_capable(host, spec):
-        alertwatch.report_silent_tend(host)
+    if self_record.is_capable(host, spec):
+        alert_watch.report_silent_tend(host)
     _finish_join(host, node)
     was_away = host.files.exists(host.paths.catching_up)
     node, learned, errors = _exchange_rosters(host, spec, node)
-    if errors and not learned and (was_away or clonewatch.is_cloned(host, node)):
+    if errors and not learned and (was_away or clone_watch.is_cloned(host, node)):
         # A clone may hold this node's WireGuard sessions. WireGuard makes new ones after 15 s
         # without a reply, which is longer than one attempt to connect.
         node, learned, errors = _exchange_rosters(host, spec, node)
@@ -90,16 +90,16 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     if reached or not errors:  # a node that is alone has nobody to catch up with
         host.files.remove(host.paths.catching_up)
     else:
-        catchup.mark_behind(host)
+        catch_up.mark_behind(host)
     if reached and node.told_removed:
         host.files.remove(host.paths.told_removed)
         kick_tend(host)
-    if was_away or clonewatch.is_cloned(host, node):
+    if was_away or clone_watch.is_cloned(host, node):
         _announce_self(host, spec, reached)
     if was_away and reached:
         kick_tend(host)  # its steps have waited for this node to catch up
-    clockcheck.advance_highest_time(host)
-    alertwatch.wake_tend_if_due(host, node)
+    clock_check.advance_highest_time(host)
+    alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     return synced, tuple(errors[name].summary() for name in sorted(errors))
 
@@ -113,7 +113,7 @@ def _plan(host: Host, spec: Spec) -> Plan:
     joining = load_pending_join(host, node.mesh) is not None
     peer_names = tunnel.peer_names(node, invites, host.clock.now())
     device = host.wireguard.show(spec.network.wireguard.interface)
-    outdated = selfrecord.due(host, spec, node) is not None
+    outdated = self_record.due(host, spec, node) is not None
     before = [(True, "forget-invite", state.invite, "it ended a day ago") for state in ended]
     before += [(True, "end-invite", state.invite, "its time is over") for state in expired]
     after = [(not listens(host), "start", CHANNEL_SOCKET, "the channel does not listen")]
@@ -130,9 +130,9 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
     """Do what needs no other member: ended invites, the self record, the interface's peers."""
     with store.locked_node(host) as node:
         store.keep_copies(host)
-        specfile.update_cache(host)
+        spec_file.update_cache(host)
         invites = inviter.forget_ended(host, node)
-        node = selfrecord.refresh(host, spec, node)
+        node = self_record.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
         if not listens(host):  # systemd does not retry a socket that failed, as on a port in use
             start_channel(host)
@@ -148,7 +148,7 @@ def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
     be new. Silent members get it from the others, which saves a second time-out."""
     with store.locked(host):
         before = store.require(host)
-        node = selfrecord.refresh(host, spec, before)
+        node = self_record.refresh(host, spec, before)
     if node.me is not None and node.roster != before.roster:
         records = tuple(node.roster.raws[record] for record in node.me.self_hashes)
         members = [member for member in others(node) if member.display in reached]
@@ -184,7 +184,7 @@ def _peers_to_renew(
     without a sample is left alone: it may be about to answer."""
     now, monotonic = host.clock.now(), host.clock.monotonic()
     states = {state.key: state for state in device.peers}
-    samples = livenessfile.load(host).peers
+    samples = liveness_file.load(host).peers
     endpoints = {member.wireguard: tunnel.endpoints_of(node, member) for member in others(node)}
     temporary = {tunnel.temporary_peer(node, invite).key for invite in invites}
     for peer in tunnel.wanted_peers(spec, node, invites, now):
@@ -228,9 +228,9 @@ def _exchange_rosters(
         answers = rpc.call_all(host, node, requests, exchange.ROSTER, exchange.RosterAnswer)
         if number == 0:
             device = host.wireguard.show(spec.network.wireguard.interface)
-            livenessfile.update(host, device, answers)
+            liveness_file.update(host, device, answers)
             times = [answer.time for answer in answers.values() if isinstance(answer, Answered)]
-            clockcheck.save_offsets(host, times, asked=asked)
+            clock_check.save_offsets(host, times, asked=asked)
         requests = {}
         for member, answer in answers.items():
             if isinstance(answer, KeelError):

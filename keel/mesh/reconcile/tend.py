@@ -9,32 +9,33 @@ from functools import cached_property
 
 from keel.errors import Internal, KeelError, StateCorrupt
 from keel.mesh import etcdstate
-from keel.mesh.etcdbackup import daily
-from keel.mesh.etcdca import credentials, enrol, renew, revocation, signerrecord
-from keel.mesh.etcdcluster import (
-    addlearners,
+from keel.mesh.etcd.backup import daily
+from keel.mesh.etcd.ca import enrol, renew, revocation
+from keel.mesh.etcd.cluster import (
+    add_learners,
     bootstrap,
     defragmentation,
-    diskage,
-    etcdpackage,
-    memberplace,
-    memberremoval,
+    disk_age,
+    etcd_package,
+    member_place,
+    member_removal,
     reset,
-    signercatchup,
 )
-from keel.mesh.etcdconf import corruption, localetcd, localstatus
+from keel.mesh.etcd.credentials import programs as credentials
+from keel.mesh.etcd.local import corruption, service as local_etcd, status as local_status
+from keel.mesh.etcd.rotation import member, signer
+from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_record
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import notify
-from keel.mesh.node import lastpass, selfrecord, store
+from keel.mesh.node import last_pass, self_record, store
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
-from keel.mesh.reconcile.damage import run_with_repair
-from keel.mesh.rotation import member, signer
+from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
-from keel.recordtypes import replace
-from keel.unitnames import FAST_TIMER
+from keel.record_types import replace
+from keel.unit_names import FAST_TIMER
 
 STAGES = {
     etcdstate.Stage.IDLE: "no etcd runs here yet",
@@ -60,8 +61,8 @@ class Pass:
         self._read_again()
 
     @cached_property
-    def local_status(self) -> localstatus.LocalStatus:
-        return localstatus.ask_local(self.host)
+    def local_status(self) -> local_status.LocalStatus:
+        return local_status.ask_local(self.host)
 
     def run(self, name: str) -> StepResult:
         """Run one step. Its failure stays in failures.json until it succeeds."""
@@ -125,14 +126,14 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         results: tuple[StepResult, ...]
         if node.is_removed:
             results = (this.run(REMOVED), this.run("alerts"))
-        elif not selfrecord.is_capable(host, this.state.spec):
+        elif not self_record.is_capable(host, this.state.spec):
             unable = StepResult(
                 name="etcd", result=Result.NOTHING, text="this node cannot run etcd"
             )
             results = (unable, this.run("relay"), this.run("alerts"))
         else:
             results = _run_all(this)
-        lastpass.note_tend(host)
+        last_pass.note_tend(host)
         _switch_fast_timer(host, node, results)
     return results
 
@@ -169,17 +170,17 @@ def _load_failures(host: Host) -> etcdstate.Failures:
 
 def _reconcile_etcd(this: Pass) -> StepResult:
     host, state = this.host, this.state
-    local = this.local_status = localstatus.ask_local(host)  # a bootstrap may have started it
+    local = this.local_status = local_status.ask_local(host)  # a bootstrap may have started it
     if local.status is not None and corruption.stop_if_corrupt(host, local.status):
-        local = this.local_status = localstatus.LocalStatus()
+        local = this.local_status = local_status.LocalStatus()
     if local.status is None:
-        memberremoval.refuse_unlisted(host, state.node)
+        member_removal.refuse_unlisted(host, state.node)
     elif state.cluster.stage is etcdstate.Stage.FORMED:
-        plan = localetcd.plan(state, local)
+        plan = local_etcd.plan(state, local)
         if not plan.steps and not plan.waiting:
             return nothing(STAGES[state.cluster.stage])
     before = files.load_cluster(host)
-    plan = localetcd.reconcile(host, state.node, local)
+    plan = local_etcd.reconcile(host, state.node, local)
     after = files.load_cluster(host)
     if plan.waiting:
         return waits(*plan.waiting)
@@ -191,7 +192,7 @@ def _reconcile_etcd(this: Pass) -> StepResult:
 def _stop_removed(state: State) -> StepResult:
     """Nothing of a removed member may serve or be used any more."""
     state.host.files.remove(state.host.paths.installed_credentials)
-    if state.node.key in state.node.view.removed and localetcd.is_installed(state.host):
+    if state.node.key in state.node.view.removed and local_etcd.is_installed(state.host):
         state.host.overlay.stop()  # only by the roster, not on hearsay
     raise refusal(state.host)
 
@@ -220,8 +221,8 @@ def _is_open(host: Host, node: Node) -> bool:
 
 
 STEPS: dict[str, Callable[[Pass], StepResult]] = {
-    "signer": lambda this: signerrecord.check(this.state),
-    "memory": lambda this: signercatchup.catch_up(this.state),
+    "signer": lambda this: signer_record.check(this.state),
+    "memory": lambda this: signer_catch_up.catch_up(this.state),
     "credentials": lambda this: enrol.get_certificate(this.state),
     "claims": lambda this: revocation.revoke_unconfirmed(this.state),
     "renewal": lambda this: renew.renew(this.state),
@@ -238,16 +239,16 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     "superseded": lambda _: nothing("an intermediate that was renewed is left to expire"),
     "relay": lambda this: enrol.relay(this.state),
     "programs": lambda this: credentials.maintain(this.state),
-    "expulsion": lambda this: memberremoval.take_out_removed(this.state),
-    "membership": lambda this: addlearners.add_and_promote(this.state),
-    "replacement": lambda this: memberplace.resume_replacement(this.state),
-    "place": lambda this: memberplace.ask_position(this.state),
+    "expulsion": lambda this: member_removal.take_out_removed(this.state),
+    "membership": lambda this: add_learners.add_and_promote(this.state),
+    "replacement": lambda this: member_place.resume_replacement(this.state),
+    "place": lambda this: member_place.ask_position(this.state),
     "space": lambda this: defragmentation.defragment_own(
         this.host, this.state.node, this.local_status.status
     ),
-    "lived": lambda this: diskage.count_disk_age(this.state),
+    "lived": lambda this: disk_age.count_disk_age(this.state),
     "snapshot": lambda this: daily.snapshot_daily(this.state),
-    "updates": lambda this: etcdpackage.check_for_update(this.state),
+    "updates": lambda this: etcd_package.check_for_update(this.state),
     "alerts": lambda this: notify.raise_alerts(this.state, this.failures),
 }
 """The steps of a pass in their order: a later one may depend on an earlier one. Their names stand

@@ -8,10 +8,10 @@ from datetime import datetime
 
 from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invitestate import InviteState, claimed_members
+from keel.mesh.invite.invite_state import InviteState, claimed_members
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import CRL, REMOVAL, RESET, SIGNING, VOTE
-from keel.mesh.node import netsettings, pendingchange, selfrecord, store, units
+from keel.mesh.node import net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
@@ -26,10 +26,10 @@ URGENT = (CRL, REMOVAL, RESET, SIGNING, VOTE)  # these take away access, and wai
 def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None) -> WgDevice:
     """Return the interface as it was before. The firewall is loaded before any peer that it
     restricts. Hold the lock."""
-    spec = netsettings.in_force(host, spec)
+    spec = net_settings.in_force(host, spec)
     invites = load_invites(host) if invites is None else invites
-    if netsettings.load(host) is None:
-        netsettings.save(host, pendingchange.settings_of(spec))
+    if net_settings.load(host) is None:
+        net_settings.save(host, pending_change.settings_of(spec))
     wanted = spec.network.wireguard
     device = host.wireguard.raise_interface(
         wanted.interface, port=wanted.port, mtu=wanted.mtu, private=node.identity.wireguard.private
@@ -46,7 +46,7 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
 
 def plan(host: Host, spec: Spec, node: Node, invites: Invites) -> Plan:
     """What `bring_up` would do now."""
-    spec = netsettings.in_force(host, spec)
+    spec = net_settings.in_force(host, spec)
     wanted, now = spec.network.wireguard, host.clock.now()
     device = host.wireguard.show(wanted.interface)
     differences = _differences(spec, node, device)
@@ -156,7 +156,7 @@ def endpoints_of(node: Node, member: Member) -> tuple[Endpoint, ...]:
 
 
 def _wants_tcp_bound(host: Host, spec: Spec) -> bool:
-    capable = selfrecord.is_capable(host, spec)
+    capable = self_record.is_capable(host, spec)
     return capable and spec.network.tcp_bound is TcpBound.HOST
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.errors import BadValue
 from keel.ports import WgDevice, WgPeer, WgPeerState
-from keel.recordtypes import replace
+from keel.record_types import replace
 from keel.spec.model import MIN_MTU
 from keel.types import Endpoint, WgKey, parse_wg_key
 

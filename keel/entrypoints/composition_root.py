@@ -1,0 +1,94 @@
+"""Builds the Host of real adapters."""
+
+import os
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import TextIO
+
+from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
+from keel.mesh.etcdstate.numbered import newest_complete
+from keel.paths import Paths
+from keel.ports import Host
+from keel.ports.etcd import SnapshotContent
+from keel.system.channel_client import HttpChannel
+from keel.system.clock import SystemClock
+from keel.system.console import StderrConsole
+from keel.system.etcd import EtcdUnit
+from keel.system.files import DurableFiles
+from keel.system.installation import LocalInstallation
+from keel.system.locks import Flocks
+from keel.system.machine import LinuxMachine
+from keel.system.notifiers import Notifiers
+from keel.system.processes import Programs
+from keel.system.random_bytes import SystemRandom
+from keel.system.snapshot_etcd import SnapshotEtcd
+from keel.system.snapshots import SnapshotDisk
+from keel.system.systemd import Systemd
+from keel.system.wireguard import WireGuardTools
+from keel.types import LOCALHOST
+
+
+def compose(
+    *, verbose: bool, stderr: TextIO, colour: bool = False, paths: Paths | None = None
+) -> Host:
+    paths = paths or Paths()
+    clock = SystemClock()
+    files = DurableFiles()
+    live = not verbose and os.environ.get("TERM") != "dumb"
+    console = StderrConsole(clock, stderr, colour=colour, live=live)
+    proc = Programs(lambda line: console.write(f"{line}\n")) if verbose else Programs()
+    units = Systemd(proc)
+    machine = LinuxMachine(proc, clock)
+
+    # These three load modules that status and sync do without.
+    def permit() -> None:
+        from keel.entrypoints import etcd_start_check
+
+        etcd_start_check.permit(host, etcd_start_check.peer_checks(host))
+
+    def run_here(request: str) -> bytes:
+        from keel.mesh.handlers import worker
+
+        return worker.answer(host, request)
+
+    def open_snapshot(file: Path, name: Path) -> AbstractContextManager[SnapshotContent]:
+        from keel.system.snapshot_file import SnapshotReader
+
+        return SnapshotReader(paths, files, machine, clock, console).open_snapshot(file, name)
+
+    def client_files() -> ClientFiles:
+        """The newest complete pair of leaves."""
+        number = newest_complete(host, "leaf")
+        return ClientFiles(
+            client=paths.client_credential(number),
+            member=paths.member_credential(number),
+            trust=paths.etcd_trust,
+        )
+
+    def private_client(port: int) -> tuple[GatewayClient, Path]:
+        pems = client_files()
+        return GatewayClient(LOCALHOST, pems, clock, ports=Ports(client=port)), pems.member
+
+    private_etcd = SnapshotEtcd(paths, proc, clock, private_client)
+    host = Host(
+        paths=paths,
+        clock=clock,
+        random=SystemRandom(),
+        files=files,
+        locks=Flocks(clock, console),
+        proc=proc,
+        wireguard=WireGuardTools(proc, units, clock),
+        units=units,
+        installation=LocalInstallation(paths, files=files, units=units, proc=proc, console=console),
+        machine=machine,
+        console=console,
+        channel=HttpChannel(clock),
+        etcd_at=lambda address: GatewayClient(address, client_files(), clock),
+        alerts=Notifiers(proc),
+        snapshots=SnapshotDisk(),
+        open_snapshot=open_snapshot,
+        open_member=private_etcd.open_member,
+        overlay=EtcdUnit(paths, files=files, units=units, proc=proc, before_birth=permit),
+        worker=run_here,
+    )
+    return host

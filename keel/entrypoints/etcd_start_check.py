@@ -1,0 +1,38 @@
+"""The full check of whether etcd may start. keel.entrypoints.etcdguard skips it with a permit."""
+
+import contextlib
+import os
+import sys
+from functools import partial
+
+from keel.entrypoints import etcdguard
+from keel.errors import KeelError
+from keel.mesh.etcd.cluster.disk_age import ask_remembered_age
+from keel.mesh.etcd.local.start_guard import PeerChecks, encode_loaded, guard
+from keel.mesh.etcdclient import those_with_leader
+from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.ports import Host
+
+LEADER_SECONDS = 6.0
+"""A first connection at 250 ms takes four round trips; a lost packet adds a second or three."""
+
+
+def peer_checks(host: Host) -> PeerChecks:
+    leaders = partial(those_with_leader, host.etcd_at, timeout_seconds=LEADER_SECONDS)
+    return PeerChecks(leaders=leaders, remembered_age=partial(ask_remembered_age, host))
+
+
+def check(host: Host) -> None:
+    start = partial(guard, host, peer_checks(host), invocation=os.environ.get("INVOCATION_ID", ""))
+    allowed = run_with_repair(host, partial(start, environment=os.environ))
+    sys.stderr.write(f"etcd may start: {allowed.why}\n")
+
+
+def permit(host: Host, peers: PeerChecks) -> None:
+    """Check a bootstrap's start now and leave the guard a permit. After a refusal there is none, so
+    the guard repeats the check and logs the refusal."""
+    boot = etcdguard.this_boot(host.files, host.paths)
+    with contextlib.suppress(KeelError):
+        guard(host, peers, invocation="", address_seconds=0.0)
+        loads = encode_loaded(host, "")
+        etcdguard.issue(host.files, host.paths, boot=boot, now=host.clock.monotonic(), loads=loads)

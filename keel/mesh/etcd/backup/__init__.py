@@ -1,0 +1,1 @@
+"""Snapshots of etcd's data, their copies, and restoring them."""

@@ -1,0 +1,86 @@
+"""Compares two sets of keys: a snapshot with the cluster, or two of the cluster's members."""
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import Struct
+
+from keel.mesh.etcd.backup.key_reader import read_all
+from keel.mesh.membership.members import find
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.ports.etcd import KeyValue
+from keel.ports.pace import Pace
+from keel.types import LOCALHOST
+
+MAX_NAME_BYTES = 200
+
+
+class Change(Struct, frozen=True):
+    """A key that differs; None on the side that lacks it."""
+
+    key: bytes
+    then: KeyValue | None
+    now: KeyValue | None
+
+    @property
+    def restored(self) -> str:
+        """What a restore does: the key is `back`, `changed` or `deleted`."""
+        return "back" if self.now is None else "deleted" if self.then is None else "changed"
+
+    @property
+    def leased(self) -> bool:
+        """Whether the key has a lease on either side."""
+        return any(side.lease for side in (self.then, self.now) if side)
+
+
+class Progress:
+    """Shows on the console which share of both sides' `total` keys has been read."""
+
+    def __init__(self, host: Host, what: str, total: int) -> None:
+        self._console = host.console
+        self._pace = Pace(host.clock)
+        self._what = what
+        self._total = total
+        self._read = 0
+
+    def counted(self, keys: Iterable[KeyValue]) -> Iterator[KeyValue]:
+        for key in keys:
+            self._read += 1
+            if self._pace.due():
+                percent = 100 * self._read // max(self._read, self._total)
+                self._console.waiting(f"{self._what}: {percent} %")
+            yield key
+
+
+def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
+    """Compare this member (`then`) with another (`now`) at a revision that both have."""
+    here, there = host.etcd_at(LOCALHOST), host.etcd_at(find(node.view, name).address)
+    own, other = here.count_keys(), there.count_keys()
+    revision = min(own.revision, other.revision)
+    progress = Progress(host, f"comparing with {name}", own.count + other.count)
+    return differences(*(progress.counted(read_all(etcd, revision)) for etcd in (here, there)))
+
+
+def differences(then: Iterable[KeyValue], now: Iterable[KeyValue]) -> Iterator[Change]:
+    """Merge both sides in key order, so that neither has to fit into memory."""
+    old_keys, new_keys = iter(then), iter(now)
+    old, new = next(old_keys, None), next(new_keys, None)
+    while old or new:
+        key = min(side.key for side in (old, new) if side)
+        before = after = None
+        if old and old.key == key:
+            before, old = old, next(old_keys, None)
+        if new and new.key == key:
+            after, new = new, next(new_keys, None)
+        if before != after:
+            yield Change(key, before, after)
+
+
+def printable(raw: bytes) -> str:
+    return raw.decode("utf-8", "backslashreplace")
+
+
+def key_name(key: bytes) -> str:
+    """A key for one line of a terminal: shortened, and with control characters escaped."""
+    text = printable(key[:MAX_NAME_BYTES]) + ("..." if len(key) > MAX_NAME_BYTES else "")
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

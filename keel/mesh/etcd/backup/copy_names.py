@@ -1,0 +1,95 @@
+"""The names of copies, and which files in a directory a node may delete. Pure.
+
+(N1) A name has the node, the mesh and the etcd cluster. So a new mesh, or a new cluster in the same
+     mesh, never replaces a copy of the data that it is about to restore.
+(N2) Only copies of the same node, mesh and cluster are pruned, and never the one just written.
+(N3) Earlier releases wrote NODE-WEEKDAY.db. Such a file may be any mesh's, so it is never deleted.
+"""
+
+import contextlib
+import re
+from collections.abc import Iterable
+from datetime import datetime
+
+from msgspec import Struct
+
+from keel.mesh.etcd.backup import retention
+from keel.spec.model import Backup
+
+PLAIN, PARTIAL = ".db", ".part"
+ID_DIGITS = 8
+_SUFFIX = r"\.(?:db|sealed|age)"
+_TIME = r"\d{8}T\d{6}Z"
+_WEEKDAY = "(?:mon|tues|wednes|thurs|fri|satur|sun)day"
+
+
+class Series(Struct, frozen=True, kw_only=True):
+    """One node's copies of one cluster. `mesh` and `cluster` are the first digits of their IDs."""
+
+    node: str
+    mesh: str
+    cluster: str
+
+    def __str__(self) -> str:
+        return f"{self.node}-{self.mesh}-{self.cluster}"
+
+    def name_by_time(self, taken: datetime, suffix: str) -> str:
+        return f"{self}-{taken:%Y%m%dT%H%M%SZ}{suffix}"
+
+    def name_by_weekday(self, taken: datetime, suffix: str) -> str:
+        return f"{self}-{taken:%A}{suffix}".lower()
+
+    def surplus(self, names: Iterable[str], written: str, keep: int) -> list[str]:
+        """The copies beyond `keep`, chosen as for local snapshots (N2). One snapshot may have a
+        copy in two formats, which count as one."""
+        times = self._times((written, *sorted(names, reverse=True)))
+        kept = [retention.Snapshot(taken=t, size_bytes=0) for t in dict.fromkeys(times.values())]
+        doomed = {snapshot.taken for snapshot in retention.surplus(kept, Backup(keep=keep))}
+        return [name for name, taken in times.items() if taken in doomed]
+
+    def is_partial(self, name: str) -> bool:
+        """Whether this node left the file behind when a copy was interrupted."""
+        return bool(re.fullmatch(rf"{self._any_cluster()}{_SUFFIX}\.part", name))
+
+    def is_earlier_partial(self, name: str) -> bool:
+        """The same for an earlier release. Another mesh's node may still be writing it."""
+        return bool(re.fullmatch(rf"{self.node}-{_WEEKDAY}{_SUFFIX}\.part", name))
+
+    def unencrypted(self, names: Iterable[str]) -> tuple[str, ...]:
+        """Shell patterns for this node's unencrypted copies, including those of N3."""
+        patterns = set()
+        for name in names:
+            if re.fullmatch(rf"{self._any_cluster()}\.db", name):
+                patterns.add(f"{self.node}-{self.mesh}-*{PLAIN}")
+            elif re.fullmatch(rf"{self.node}-{_WEEKDAY}\.db", name):
+                patterns.add(name)
+        return tuple(sorted(patterns))
+
+    def _any_cluster(self) -> str:
+        return rf"{self.node}-{self.mesh}-\w+-{_TIME}"
+
+    def _times(self, names: Iterable[str]) -> dict[str, datetime]:
+        times = {}
+        for name in names:
+            if match := re.fullmatch(rf"{self}-({_TIME}){_SUFFIX}", name):
+                with contextlib.suppress(ValueError):  # no date, so not keel's file
+                    times[name] = datetime.fromisoformat(match[1])
+        return times
+
+
+class DirectoryRequest(Struct, frozen=True, kw_only=True):
+    """What keel.system.copy_directory reads on its standard input."""
+
+    source: str
+    directory: str
+    name: str
+    series: Series
+    keep: int
+
+
+class DirectoryResult(Struct, frozen=True, kw_only=True):
+    """What keel.system.copy_directory prints. `problem` is empty if the copy was written."""
+
+    problem: str = ""
+    notes: tuple[str, ...] = ()
+    unencrypted: tuple[str, ...] = ()

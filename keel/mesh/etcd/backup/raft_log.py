@@ -1,0 +1,218 @@
+"""Reads etcd's write-ahead log, and commits its tail. Pure. No tool of etcd's does either.
+
+The log ends at the first record that cannot be read. After a power cut the last records may be torn
+and still parse, so their checksums are verified; etcd verifies the older ones itself.
+
+A log has hundreds of megabytes, and keel's worker may use less. So only one record is in memory at
+a time.
+"""
+
+import io
+import struct
+from collections.abc import Iterable, Iterator
+from enum import IntEnum
+from typing import BinaryIO
+
+from msgspec import Struct
+
+from keel.mesh.etcd.backup import protobuf
+
+CHECKED_BYTES = 4 << 20
+"""Far more than etcd writes between two syncs, and a second's work for Python."""
+MAX_RECORD_BYTES = 32 << 20  # etcd takes requests of 1.5 MB, and advises against more than 10 MB
+_HEAD = struct.Struct("<Q")
+_LENGTH = (1 << 56) - 1
+_CASTAGNOLI = 0x82F63B78
+
+
+class _Kind(IntEnum):
+    METADATA = 1
+    ENTRY = 2
+    STATE = 3
+    CRC = 4
+    SNAPSHOT = 5
+
+
+_CONF_CHANGE = 1
+_ADD_VOTER, _REMOVE = 0, 1
+
+
+class Position(Struct, frozen=True, order=True):
+    """By Raft's rule, the log that ends highest has every committed entry that any survivor has."""
+
+    term: int = 0
+    index: int = 0
+
+
+class RaftLog(Struct, kw_only=True):
+    """`state`: the last term and vote. `changes`: conf changes not yet in `voters`, by index.
+    `end`: the offset after the last record. `seed`: its checksum, which the next one continues."""
+
+    member: int = 0
+    cluster: int = 0
+    last: Position = Position()
+    commit: int = 0
+    terms: tuple[Position, ...] = ()  # the first entry of each term
+    state: tuple[int, int] = (0, 0)
+    voters: frozenset[int] = frozenset()
+    changes: dict[int, tuple[int, int]] = {}
+    end: int = 0
+    seed: int = 0
+
+    @property
+    def recoverable(self) -> Position:
+        """The newest entry that can be brought back: a learner's log cannot be committed here."""
+        if self.member in self.voters:
+            return self.last
+        term = max((first.term for first in self.terms if first.index <= self.commit), default=0)
+        return Position(term, self.commit)
+
+
+class _Record(Struct, frozen=True):
+    kind: int
+    checksum: int
+    data: bytes
+    fields: tuple[tuple[int, int | bytes], ...]
+    end: int
+
+
+def read(earlier: Iterable[BinaryIO], last: BinaryIO) -> RaftLog:
+    """Read a log's files in the order of their names. Only the last one may be torn. ValueError
+    for a record that etcd cannot have written."""
+    log = RaftLog()
+    for file in earlier:
+        for record in _records(file):
+            _apply(log, record)
+    for record in _until_torn(last, log.seed):
+        _apply(log, record)
+    for change, member in log.changes.values():
+        if change == _ADD_VOTER:
+            log.voters |= {member}
+        elif change == _REMOVE:
+            log.voters -= {member}
+    log.changes = {}
+    return log
+
+
+def commit_record(log: RaftLog) -> bytes:
+    """The record that commits all entries, to be written at `log.end`; empty if none is needed."""
+    if log.commit >= log.last.index:
+        return b""
+    term, vote = log.state
+    data = _number(1, term) + _number(2, vote) + _number(3, log.last.index)
+    return frame(_Kind.STATE, checksum(log.seed, data), data)
+
+
+def frame(kind: int, crc: int, data: bytes) -> bytes:
+    """Encode a record as in the file: length, record, padding to eight bytes."""
+    record = _number(1, kind) + _number(2, crc) + b"\x1a" + _varint(len(data)) + data
+    padding = -len(record) % 8
+    head = len(record) | ((0x80 | padding) << 56 if padding else 0)
+    return _HEAD.pack(head) + record + bytes(padding)
+
+
+def checksum(seed: int, data: bytes) -> int:
+    """CRC-32C, carried on from the record before."""
+    crc = seed ^ 0xFFFFFFFF
+    for byte in data:
+        crc = _TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)
+    return crc ^ 0xFFFFFFFF
+
+
+def _apply(log: RaftLog, record: _Record) -> None:
+    log.end, log.seed = record.end, record.checksum
+    ints = {number: value for number, value in record.fields if isinstance(value, int)}
+    blobs = {number: value for number, value in record.fields if isinstance(value, bytes)}
+    match record.kind:
+        case _Kind.METADATA:  # 1 node ID, 2 cluster ID
+            log.member, log.cluster = ints.get(1, 0), ints.get(2, 0)
+        case _Kind.STATE:  # 1 term, 2 vote, 3 commit
+            log.state, log.commit = (ints.get(1, 0), ints.get(2, 0)), ints.get(3, 0)
+        case _Kind.ENTRY:  # 1 type, 2 term, 3 index, 4 data (conf change: 2 type, 3 node ID)
+            index = ints.get(3, 0)
+            # a new leader may overwrite the entries from this index on
+            log.changes = {at: change for at, change in log.changes.items() if at < index}
+            if ints.get(1, 0) == _CONF_CHANGE:
+                conf = dict(protobuf.fields(blobs.get(4, b"")))
+                log.changes[index] = (int(conf.get(2, 0)), int(conf.get(3, 0)))
+            _end_at(log, Position(ints.get(2, 0), index))
+        case _Kind.SNAPSHOT:  # 1 index, 2 term, 3 conf state (1 voters)
+            at = Position(ints.get(2, 0), ints.get(1, 0))
+            if 3 in blobs:
+                log.voters = frozenset(
+                    int(id) for number, id in protobuf.fields(blobs[3]) if number == 1
+                )
+                log.changes = {i: change for i, change in log.changes.items() if i > at.index}
+            if at.index > log.last.index:  # it came from the leader
+                _end_at(log, at)
+        case _:
+            pass
+
+
+def _end_at(log: RaftLog, last: Position) -> None:
+    if last.term != log.last.term:
+        log.terms = (*(first for first in log.terms if first.index < last.index), last)
+    log.last = last
+
+
+def _until_torn(file: BinaryIO, seed: int) -> Iterator[_Record]:
+    checked_from = max((end for _, _, end in _frames(file)), default=0) - CHECKED_BYTES
+    for record in _records(file):
+        is_checked = record.kind != _Kind.CRC and record.end > checked_from
+        if is_checked and checksum(seed, record.data) != record.checksum:
+            return
+        seed = record.checksum
+        yield record
+
+
+def _frames(file: BinaryIO) -> Iterator[tuple[int, int, int]]:
+    """Each record's offset, length and padded end. Stops at a length of zero or beyond the file."""
+    size, end = file.seek(0, io.SEEK_END), 0
+    while end + _HEAD.size <= size:
+        file.seek(end)
+        (head,) = _HEAD.unpack(file.read(_HEAD.size))
+        length = head & _LENGTH
+        padding = (head >> 56) & 7 if head >> 63 else 0
+        begin = end + _HEAD.size
+        end = begin + length + padding
+        if not length or end > size:
+            return
+        yield begin, length, end
+
+
+def _records(file: BinaryIO) -> Iterator[_Record]:
+    """Stops at an unreadable record."""
+    for begin, length, end in _frames(file):
+        if length > MAX_RECORD_BYTES:
+            raise ValueError(f"a record of {length} bytes")
+        file.seek(begin)
+        try:
+            outer = dict(protobuf.fields(file.read(length)))
+            data = outer.get(3, b"")
+            if not isinstance(data, bytes):
+                return
+            fields = tuple(protobuf.fields(data))
+        except ValueError:
+            return
+        yield _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, end)
+
+
+def _number(field: int, value: int) -> bytes:
+    return bytes((field << 3,)) + _varint(value)
+
+
+def _varint(value: int) -> bytes:
+    encoded = bytearray()
+    while value > 0x7F:
+        encoded.append(value & 0x7F | 0x80)
+        value >>= 7
+    return bytes((*encoded, value))
+
+
+def _table_entry(crc: int) -> int:
+    for _ in range(8):
+        crc = (crc >> 1) ^ _CASTAGNOLI if crc & 1 else crc >> 1
+    return crc
+
+
+_TABLE = tuple(map(_table_entry, range(256)))

@@ -1,0 +1,54 @@
+"""Remembers the snapshot that undoes a restore, and protects the snapshots that a restore needs.
+
+(R1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
+(R2) Until a restore completes, every further restore in this mesh names that same snapshot.
+(R3) That snapshot is never deleted before a later restore has completed.
+"""
+
+from pathlib import Path
+
+from keel.errors import Refused, StateCorrupt
+from keel.mesh.etcd.backup import snapshots
+from keel.ports import Host
+from keel.record_types import StateRecord
+from keel.types import MeshId
+
+
+class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
+    mesh: MeshId
+    undo: str
+    """The name of the snapshot that has the data from before the first write."""
+
+
+def unfinished(host: Host, mesh: MeshId) -> Path | None:
+    """The snapshot that undoes an interrupted restore; None if there is no such restore (R2)."""
+    path = host.paths.unfinished_restore
+    try:
+        record = host.load(UnfinishedRestore, path)
+    except StateCorrupt as error:
+        raise Refused(
+            "restore-record-damaged",
+            f"a restore was interrupted, and its record {path} is damaged",
+            "the data from before that restore is in one of the snapshots that"
+            f" {host.paths.restoring} lists. Copy those elsewhere, run `mv {path} {path}.damaged`,"
+            " then run this again",
+        ) from error
+    if record is None or record.mesh != mesh:
+        return None
+    undo = host.paths.snapshots / record.undo
+    if not host.files.exists(undo):
+        host.console.say(f"the snapshot from before the interrupted restore is missing: {undo}")
+        return None
+    return undo
+
+
+def begin(host: Host, mesh: MeshId, undo: Path) -> None:
+    """Call this before the first write (R1)."""
+    snapshots.protect(host, {*snapshots.protected(host), undo.name})
+    host.save(host.paths.unfinished_restore, UnfinishedRestore(mesh=mesh, undo=undo.name))
+
+
+def complete(host: Host, *kept: Path) -> None:
+    """Call this after the last write. Only these snapshots stay protected (R3)."""
+    snapshots.protect(host, {snapshot.name for snapshot in kept})
+    host.files.remove(host.paths.unfinished_restore)

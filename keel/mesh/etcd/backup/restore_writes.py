@@ -1,0 +1,81 @@
+"""Groups a restore's changes into transactions, and writes them to etcd.
+
+A transaction sets keys to fixed values, so it may be repeated after any failure.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import Struct
+
+from keel.errors import EtcdError
+from keel.mesh.etcd.backup.compare import Change
+from keel.ports import Deadline, Host
+from keel.ports.etcd import KeyValue, SnapshotContent
+from keel.ports.etcderrors import Cause, GrpcCode, cause_of
+from keel.types import LOCALHOST
+
+BATCH = 100  # etcd takes 128 changes at once
+BATCH_BYTES = 256 << 10  # on a bad link, more would not commit within etcd's timeout
+OPERATION_BYTES = 32
+"""The most that an operation adds to a request, beside its key and value."""
+RETRY_SECONDS = 120.0  # several leader elections
+
+
+class Batch(Struct):
+    """One transaction. Its keys have at most one lease, which is granted just before: a short lease
+    could expire while many others are granted."""
+
+    puts: list[KeyValue] = []
+    deletes: list[bytes] = []
+    size: int = 0
+    lease: int = 0
+
+    def __len__(self) -> int:
+        return len(self.puts) + len(self.deletes)
+
+
+def batches(changes: Iterable[Change]) -> Iterator[Batch]:
+    batch = Batch()
+    for change in changes:
+        put = change.then
+        size = OPERATION_BYTES + len(change.key) + (len(put.value) if put else 0)
+        lease = put.lease if put else 0
+        other_lease = lease and batch.lease and lease != batch.lease
+        if batch and (len(batch) == BATCH or batch.size + size > BATCH_BYTES or other_lease):
+            yield batch
+            batch = Batch()
+        if put:
+            batch.puts.append(put)
+        else:
+            batch.deletes.append(change.key)
+        batch.size += size
+        batch.lease = lease or batch.lease
+    if batch:
+        yield batch
+
+
+def write(host: Host, snapshot: SnapshotContent, batch: Batch) -> None:
+    """Retries during a leader election, and if the lease expired just before the write."""
+    deadline = Deadline.after(host.clock, RETRY_SECONDS)
+    while True:
+        try:
+            if batch.lease:
+                _grant(host, batch.lease, snapshot.lease_seconds(batch.lease))
+            host.etcd_at(LOCALHOST).write_keys(batch.puts, batch.deletes)
+        except EtcdError as error:
+            passing = error.grpc_code in (GrpcCode.UNAVAILABLE, GrpcCode.DEADLINE)
+            if deadline.passed(host.clock) or not (passing or cause_of(error) is Cause.NO_LEASE):
+                raise
+            host.console.waiting(f"retrying: {error.summary()}")
+            host.clock.sleep(1.0)
+        else:
+            return
+
+
+def _grant(host: Host, lease: int, seconds: int) -> None:
+    """Grant the lease with its old ID and TTL, unless it still exists."""
+    try:
+        host.etcd_at(LOCALHOST).grant_lease(lease, seconds)
+    except EtcdError as error:
+        if cause_of(error) is not Cause.ALREADY_THERE:
+            raise

@@ -1,0 +1,1 @@
+"""The certificate authority at work: enrol, sign, renew, revoke."""

@@ -1,0 +1,208 @@
+"""Gets a member's intermediate from the signer: directly, or relayed by its inviter.
+
+Both ways may run at once, because the signer answers the same key with the same grant.
+"""
+
+from collections.abc import Callable
+from datetime import timedelta
+
+from keel.errors import PeerError, Refused
+from keel.mesh import etcdstate
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.ca import signing
+from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, savereceived
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservationfile
+from keel.mesh.etcdstate.signer import candidates, is_published, signer_member, why_no_signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.invite.invite_state import Claim
+from keel.mesh.membership import members
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.trust_store import may_ask
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Host
+from keel.record_types import replace
+from keel.types import SigningKey
+
+ENROLL = "enroll"
+GRANT = "grant"
+
+FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
+
+
+def get_certificate(state: State) -> StepResult:
+    """The tend's step that gets this member's first intermediate."""
+    host, node, what = state.host, state.node, "a certificate"
+    if state.intermediate is not None and state.roots:
+        forget_request(state, Wanted.ENROL, node.key)
+        return nothing("this node has its intermediate")
+    forming = State(host).authority is not None and reservationfile.load(host) is not None
+    if forming and not is_published(host, node):
+        why = "`keel mesh etcd form` was cut off: type it again"
+        return waits(Waiting(what=what, waiting_for="the operator", why=why))
+    pending = enrol(host, node, what)
+    if pending is None:
+        forget_request(State(host), Wanted.ENROL, node.key)
+        return done("the signer granted this node's intermediate certificate")
+    if candidates(State(host, node)):
+        pending = _queue_retry(host, Wanted.ENROL, node.key, pending)
+    return waits(pending, is_open=retries_fast(State(host, node)))
+
+
+def enrol(host: Host, node: Node, what: str) -> Waiting | None:
+    """Get and store an intermediate for this member's newest key."""
+    state = State(host, node)
+    if state.authority is not None:
+        grant_self(host, node)
+        return None
+    if not candidates(state):
+        return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
+
+    def save(signer: Member, grant: Grant) -> None:
+        with store.locked(host):
+            savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, signer.key))
+
+    errors = _ask_candidates(state, node.key, enrolment(host, node), save)
+    return Waiting(what=what, waiting_for=errors[0].member, why=errors[0].text) if errors else None
+
+
+def enrolment(host: Host, node: Node) -> bytes:
+    _, key = files.request_key(host)
+    return savereceived.enrolment(host, node.mesh, node.identity.signing, key)
+
+
+def grant_self(host: Host, node: Node) -> None:
+    with store.locked(host):
+        granted = signing.grant(host, node, enrolment(host, node))
+        savereceived.store_grant(host, node, granted, trusted=True)
+
+
+def relay(state: State) -> StepResult:
+    """Fetch grants for the nodes that this member invited: the signer may not know them yet."""
+    entries = [entry for entry in state.queue.entries if entry.what is Wanted.RELAY]
+    if not entries:
+        return nothing("nobody's request is to be relayed")
+    if not candidates(state):
+        return nothing(why_no_signer(state))
+    results = [_relay_one(state.host, state.node, entry) for entry in entries]
+    if pending := [result for result in results if isinstance(result, Waiting)]:
+        return waits(*pending, is_open=retries_fast(State(state.host, state.node)))
+    return done("; ".join(map(str, results)))
+
+
+def queue_relay(host: Host, claim: Claim) -> None:
+    """Queue a joiner's enrolment, if need be, before its invite is spent. Hold the lock."""
+    if claim.enrolment is None or claim.etcd.grant is not None or State(host).authority:
+        return
+    entry = Queued(
+        what=Wanted.RELAY,
+        subject=claim.ed25519,
+        since=host.clock.now(),
+        why="it was not asked yet",
+        envelope=claim.enrolment,
+    )
+    files.save_queue(host, etcdstate.enqueue(files.load_queue(host), entry))
+
+
+def pending_requests(state: State) -> tuple[Waiting, ...]:
+    """The queued requests for grants. Empty while no signer is known."""
+    entries = [entry for entry in state.queue.entries if entry.what in (Wanted.ENROL, Wanted.RELAY)]
+    signer = signer_member(state) if entries else None
+    pending = []
+    for entry in entries:
+        if signer and (member := state.node.view.by_key(entry.subject)):
+            own = entry.what is Wanted.ENROL
+            what = "a certificate" if own else f"the certificate of {member.display}"
+            item = Waiting(what=what, waiting_for=signer.display, why=entry.why, since=entry.since)
+            pending.append(item)
+    return tuple(pending)
+
+
+def retries_fast(state: State) -> bool:
+    """Whether a queued request is recent enough for fast retries."""
+    now = state.host.clock.now()
+    return any(item.since and now - item.since < FAST_RETRY_FOR for item in pending_requests(state))
+
+
+def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
+    """Store a grant that another member delivers, unless this node has one."""
+    with store.locked(host):
+        if existing := files.load_intermediate(host):
+            return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))
+        reserved = reservationfile.in_force(host)
+        if reserved is not None and reserved.by != sender and not files.load_roots(host):
+            raise Refused(
+                "reserved-for-another",
+                "this member is reserved for another node that is forming the cluster",
+                "nothing: the timer tries again once that is through",
+            )
+        checked = savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))
+    return TakeGrantAnswer(intermediate=certs.serial_of(checked.intermediate))
+
+
+def request_grant(
+    host: Host, node: Node, signer: Member, request: bytes, subject: SigningKey
+) -> Grant:
+    body = Enroll(enrolment=request, admissions=members.chain(node.roster, subject))
+    return rpc.call(host, node, signer, ENROLL, body, EnrollAnswer).body.grant
+
+
+def _queue_retry(host: Host, what: Wanted, subject: SigningKey, pending: Waiting) -> Waiting:
+    now = host.clock.now()
+    with store.locked(host):
+        queue = files.load_queue(host)
+        entry = entry_of(queue, what, subject)
+        if entry is None:
+            entry = Queued(what=what, subject=subject, since=now, why=pending.why)
+            queue = etcdstate.enqueue(queue, entry)
+        files.save_queue(host, etcdstate.tried(queue, entry, now, pending.why))
+    return replace(pending, since=entry.since)
+
+
+def forget_request(state: State, what: Wanted, subject: SigningKey) -> None:
+    if entry_of(state.queue, what, subject) is not None:
+        with state.locked() as current:
+            files.save_queue(state.host, etcdstate.dequeue(current.queue, what, subject))
+
+
+def _ask_candidates(
+    state: State, subject: SigningKey, request: bytes, deliver: Callable[[Member, Grant], None]
+) -> list[PeerError]:
+    """Try each possible signer until a grant is delivered. Returns the errors if none was."""
+    errors, signers = [], candidates(state)
+    for signer in signers:
+        try:
+            deliver(signer, request_grant(state.host, state.node, signer, request, subject))
+            return []
+        except PeerError as error:
+            errors.append(error)
+        except Refused as error:
+            if len(signers) == 1:  # of several, an impostor must not block the real one
+                raise
+            errors.append(PeerError(signer.display, error.rule, error.summary()))
+    return errors
+
+
+def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
+    """Returns what the request still waits for, or a text on how it ended."""
+    joiner = node.view.by_key(entry.subject)
+    if joiner is None:
+        forget_request(State(host), Wanted.RELAY, entry.subject)
+        return "who asked is no member any more"
+
+    def forward(_signer: Member, grant: Grant) -> None:
+        rpc.call(host, node, joiner, GRANT, TakeGrant(grant=grant), TakeGrantAnswer)
+
+    errors = _ask_candidates(State(host, node), joiner.key, entry.envelope or b"", forward)
+    for error in errors:
+        refused = error.reason.startswith(("enrolment-", "grant-"))
+        if not refused or error.reason == "enrolment-not-admitted":  # the admission may yet arrive
+            what = f"the certificate of {joiner.display}"
+            pending = Waiting(what=what, waiting_for=error.member, why=error.text)
+            return _queue_retry(host, Wanted.RELAY, joiner.key, pending)
+    forget_request(State(host), Wanted.RELAY, joiner.key)
+    if errors:
+        return f"{errors[-1].member} refused the request of {joiner.display}: {errors[-1].text}"
+    return f"relayed the request of {joiner.display}"

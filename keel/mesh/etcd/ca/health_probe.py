@@ -1,0 +1,37 @@
+"""Asks members, in parallel, for the state of their etcd."""
+
+from collections.abc import Collection, Iterable, Mapping
+
+from keel.errors import KeelError
+from keel.mesh.channel import rpc
+from keel.mesh.channel.messages import Answered
+from keel.mesh.etcd.ca import stale_signer
+from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
+from keel.mesh.node.store import Node, others
+from keel.ports import Host
+
+Answers = Mapping[Member, ProbeAnswer]
+
+
+def capable_others(node: Node) -> tuple[Member, ...]:
+    return tuple(member for member in others(node) if member.capable)
+
+
+def probe_capable(state: State) -> Answers:
+    return probe(state, capable_others(state.node))
+
+
+def probe(state: State, members: Collection[Member]) -> Answers:
+    """The answers that arrive. The signer also checks them for signs that its disk is stale."""
+    answers = rpc.bodies(ask(state.host, state.node, members))
+    stale_signer.detect(state, answers)
+    return answers
+
+
+def ask(
+    host: Host, node: Node, members: Iterable[Member]
+) -> Mapping[Member, Answered[ProbeAnswer] | KeelError]:
+    probes = dict.fromkeys(members, Probe())
+    return rpc.call_all(host, node, probes, PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS)

@@ -1,0 +1,1 @@
+"""etcd's members: bootstrap, learners, removal, restart, reset, upgrade."""

@@ -1,0 +1,318 @@
+"""The signer's side of a bootstrap: at an admission, at its confirmation, and in the tend.
+
+The bootstrap log is on disk before a record that follows from it is sent. Until the joiner has
+confirmed its join, nobody else gets the record.
+"""
+
+from collections.abc import Iterable, Mapping
+from ipaddress import IPv6Address
+
+from keel import codec
+from keel.mesh.channel import exchange, rpc
+from keel.mesh.etcd.ca import signing
+from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
+from keel.mesh.etcd.cluster import bootstrap_plan, member_list
+from keel.mesh.etcd.cluster.bootstrap_plan import (
+    AbandonBootstrap,
+    BootstrapView,
+    Candidate,
+    NoBootstrap,
+    StartBootstrap,
+)
+from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
+from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, TakeRecordAnswer, savereceived
+from keel.mesh.etcdmsg.signedrecords import KIND_CLUSTER, new_record, seal_by_root
+from keel.mesh.etcdpki import bundle, certs, crls
+from keel.mesh.etcdpki.ledger import first_granted, live_grant
+from keel.mesh.etcdstate import RecordState, Stage, bootstraps, files
+from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapLog, BootstrapMember
+from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, why_no_signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.invite.invite_state import Claim
+from keel.mesh.invite.messages import EtcdPart
+from keel.mesh.invite.token import EtcdHint
+from keel.mesh.membership.members import Member, chain
+from keel.mesh.node import clock_check, self_record, store, units
+from keel.mesh.node.store import Node, others
+from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Host, Meanwhile
+from keel.record_types import replace
+from keel.types import EtcdMemberId, FormationId, SigningKey
+
+CLUSTER = "cluster"
+GIVE_UP = "give-up"
+
+
+def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
+    """The etcd part of an admission: the grant and, for the third member, the first record."""
+    if claim.enrolment is None:
+        return EtcdPart(state=EtcdHint.NONE)
+    state = State(host, node)
+    if state.authority is None:
+        if (signer := signer_member(state)) is not None:
+            note = f"{signer.display} is the signer"
+            return EtcdPart(state=EtcdHint.WAITING, holder=signer.key, note=note)
+        if signer_of(state) is None and lost(state) is None:
+            return EtcdPart(state=EtcdHint.NONE, note="this mesh has no etcd root yet")
+        return EtcdPart(state=EtcdHint.NONE, note=why_no_signer(state))
+    formed = state.bootstrap_log.formed is not None
+    answers = {} if formed else probe_capable(State(host, node))
+    leader = formed or bool(member_list.with_leader(host, node, answers))
+    with store.locked_node(host) as node:
+        grant = codec.dumps(signing.grant(host, node, claim.enrolment))
+        joiner = BootstrapMember(address=claim.address, key=claim.ed25519)
+        view = _view(State(host, node), answers, joiner=joiner, sees_leader=leader)
+        return replace(_bootstrap_at_admission(host, node, view), holder=node.key, grant=grant)
+
+
+def confirm_join(host: Host, key: SigningKey) -> None:
+    """A joiner has confirmed its join: the tend may start the attempt reserved for it."""
+    if State(host).authority is not None:
+        with store.locked(host):
+            host.save(
+                host.paths.bootstrap_log, bootstraps.confirm(files.load_bootstrap_log(host), key)
+            )
+    units.kick_tend(host)
+
+
+def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
+    """Whether this node's etcd is starting, or the signer has a bootstrap to begin."""
+    starts = files.load_cluster(host).stage is Stage.STARTING
+    return starts or _not_begun(host, files.load_bootstrap_log(host), removed) is not None
+
+
+def _not_begun(
+    host: Host, log: BootstrapLog, removed: frozenset[SigningKey]
+) -> BootstrapAttempt | None:
+    """The confirmed attempt of which this node has no record yet."""
+    attempt = bootstraps.under_way(log, removed)
+    if attempt is None:
+        return None
+    record = savereceived.current_record(State(host))
+    return None if record and record.formation == attempt.formation else attempt
+
+
+def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
+    """The tend's step: begin, continue or give up a bootstrap. `start_own` starts etcd here."""
+    host, node = state.host, state.node
+    if state.bootstrap_log.formed is not None:
+        return _result(())
+    if clock_check.clock_is_off(host):
+        return waits(until_clock(bootstrap_plan.BOOTSTRAP), is_open=True)
+    if store.change_is_pending(host):
+        return waits(until_change_confirmed(bootstrap_plan.BOOTSTRAP), is_open=True)
+    with store.locked(host):
+        log = _update_log(host, node)
+        new = None if log.formed else _not_begun(host, log, frozenset(node.view.removed))
+        record = None if new is None else _record_for(host, node, new)
+    if record is not None:
+        # A probe would only cost a round trip. The first election is quick only with all three
+        # running, so this node starts while the record travels.
+        return _result(_announce(host, node, record, others(node), start_own))
+    return _result(()) if log.formed else _advance(host, node)
+
+
+def _advance(host: Host, node: Node) -> StepResult:
+    """Probe the members, and do what the planner decides."""
+    answers = probe_capable(State(host, node))
+    leader = bool(member_list.with_leader(host, node, answers))
+    record = None
+    with store.locked_node(host) as node:
+        view = _view(State(host, node), answers, sees_leader=leader)
+        log, decision = view.log, bootstrap_plan.plan_bootstrap(view, host.clock.now())
+        if isinstance(decision, StartBootstrap):
+            log = _reserve(host, view, decision)
+        attempt = bootstraps.under_way(log, view.removed)
+        if attempt and not isinstance(decision, AbandonBootstrap):
+            record = _record_for(host, node, attempt)
+    if isinstance(decision, AbandonBootstrap):
+        savereceived.give_up(host, node, decision.formation)
+        with store.locked(host):
+            log = files.load_bootstrap_log(host)
+            log = bootstraps.note_given_up(log, decision.formation, node.key)
+            host.save(host.paths.bootstrap_log, log)
+        return done("gave up a formation that could have no leader any more", is_open=True)
+    told: tuple[str, ...] = ()
+    if record is not None:
+        epoch = savereceived.parse_record(record).epoch
+        lacking = [m for m in answers if not answers[m].sees_leader and answers[m].epoch < epoch]
+        told = _announce(host, node, record, lacking)
+    if isinstance(decision, Waiting) and not told:
+        return waits(decision, is_open=True)
+    return _result(told)
+
+
+def _result(names: tuple[str, ...]) -> StepResult:
+    if names:
+        return done(f"told {', '.join(sorted(names))}", is_open=True)
+    return nothing("no bootstrap is due")
+
+
+def candidates(state: State, answers: Answers) -> list[Candidate]:
+    """The members that may be brought into a cluster, the earliest granted first. One whose data
+    has served needs `keel mesh etcd recover --replace` instead."""
+    node, ledger = state.node, state.ledger
+    stages = {member.key: answer.stage for member, answer in answers.items()}
+    stages[node.key] = state.cluster.stage
+    ready = sorted(
+        (granted, member.address, member.key, member.display)
+        for member in node.view.members
+        if (granted := first_granted(ledger, member.key)) is not None
+        and live_grant(ledger, member.key) is not None
+        and member.key not in node.blocked
+        and member.capable
+        and stages.get(member.key) is not Stage.FORMED
+    )
+    return [
+        Candidate(name=name, member=BootstrapMember(address=at, key=key), answers=key in stages)
+        for _, at, key, name in ready
+    ]
+
+
+def _view(
+    state: State, answers: Answers, *, sees_leader: bool, joiner: BootstrapMember | None = None
+) -> BootstrapView:
+    host, node, cluster = state.host, state.node, state.cluster
+    idle = {member.key for member, answer in answers.items() if answer.stage is Stage.IDLE}
+    ready = [c for c in candidates(state, answers) if c.member.key in idle or not c.answers]
+    marker = files.ask_marker(host)
+    started = filter(None, (cluster.formation, marker.formation if marker else None))
+    return BootstrapView(
+        mesh=node.mesh,
+        signer=BootstrapMember(address=node.address, key=node.key),
+        log=_update_log(host, node),
+        candidates=tuple(ready),
+        joiner=joiner,
+        signer_ready=state.intermediate is not None,
+        sees_leader=sees_leader,
+        change_pending=store.change_is_pending(host),
+        removed=frozenset(node.view.removed),
+        started_here=frozenset(started).difference(cluster.given_up),
+    )
+
+
+def _update_log(host: Host, node: Node) -> BootstrapLog:
+    """Note in the log that members of the roster have confirmed their joins, and that an attempt
+    is the cluster once this node's etcd has had a leader in it."""
+    state = State(host)
+    log = bootstraps.confirm(state.bootstrap_log, *(member.key for member in node.view.members))
+    if log != state.bootstrap_log:
+        host.save(host.paths.bootstrap_log, log)
+    cluster, record = state.cluster, savereceived.current_record(state)
+    if log.formed or cluster.stage is not Stage.FORMED or record is None:
+        return log
+    return note_formed(host, node, record) if record.formation == cluster.formation else log
+
+
+def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
+    """Log the record's cluster as formed, also where a restored log names an earlier one."""
+    log = files.load_bootstrap_log(host)
+    if log.formed:
+        known = any(attempt.formation == record.formation for attempt in log.formations)
+        if known or record.issued <= bootstraps.attempt_of(log, log.formed).reserved:
+            return log
+    listed = [member for member in node.view.members if member.address in record.members]
+    formed = BootstrapAttempt(
+        formation=record.formation,
+        nonce=record.nonce,
+        members=tuple(BootstrapMember(address=m.address, key=m.key) for m in listed),
+        cluster_id=record.cluster_id,
+        reserved=record.issued,
+        expires=record.expires,
+        confirmed=True,
+    )
+    log = bootstraps.note_leader(log, formed)
+    host.save(host.paths.bootstrap_log, log)
+    return log
+
+
+def _reserve(host: Host, view: BootstrapView, start: StartBootstrap) -> BootstrapLog:
+    formation, nonce = FormationId(host.random.bytes(8).hex()), host.nonce()
+    log = bootstrap_plan.reserve(
+        view, start, formation=formation, nonce=nonce, now=host.clock.now()
+    )
+    host.save(host.paths.bootstrap_log, log)
+    return log
+
+
+def _bootstrap_at_admission(host: Host, node: Node, view: BootstrapView) -> EtcdPart:
+    match decision := bootstrap_plan.plan_bootstrap(view, host.clock.now()):
+        case StartBootstrap():
+            attempt = _reserve(host, view, decision).formations[-1]
+            if view.joiner in attempt.members:
+                record = sign(host, node, RecordState.NEW, formation=attempt.formation)
+                return EtcdPart(state=EtcdHint.FORMS, cluster_record=record)
+            note = "others were granted earlier and form first"
+        case Waiting():
+            note = f"{decision.what}: {decision.why}"
+        case NoBootstrap():
+            note = decision.why
+        case AbandonBootstrap():
+            note = "an earlier formation has to be given up first"
+    return EtcdPart(state=EtcdHint.RUNNING if view.log.formed else EtcdHint.WAITING, note=note)
+
+
+def sign(
+    host: Host,
+    node: Node,
+    state: RecordState,
+    *,
+    formation: FormationId | None = None,
+    members: tuple[IPv6Address, ...] | None = None,
+    replaces: EtcdMemberId | None = None,
+) -> bytes:
+    """Sign a record under the next epoch; by default of the formed cluster's first members."""
+    log = replace(files.load_bootstrap_log(host), epoch=files.load_bootstrap_log(host).epoch + 1)
+    attempt = bootstraps.attempt_of(log, formation or log.formed)
+    host.save(host.paths.bootstrap_log, log)
+    authority = signing.require_signer(host)
+    roots = bundle.from_der(signing.trusted_ders(host, authority))
+    record = new_record(
+        attempt,
+        mesh=node.mesh,
+        epoch=log.epoch,
+        nonce=attempt.nonce,
+        state=state,
+        members=members or tuple(member.address for member in attempt.members),
+        root=certs.fingerprint(authority.certificate),
+        crl_number=crls.read_crl(files.load_crl(host) or b"", roots).number,
+        holder=files.load_statement_envelope(host) or b"",
+        now=host.clock.now().replace(microsecond=0),
+        replaces=replaces,
+    )
+    return seal_by_root(KIND_CLUSTER, record, authority)
+
+
+def _record_for(host: Host, node: Node, attempt: BootstrapAttempt) -> bytes:
+    """An unexpired record of the attempt, signed now if need be, and stored on the signer first."""
+    state = State(host)
+    record, raw = savereceived.current_record(state), state.raw_record
+    valid = record and record.formation == attempt.formation and record.expires > host.clock.now()
+    if raw is None or not valid:
+        raw = sign(host, node, RecordState.NEW, formation=attempt.formation)
+    # also an unchanged one: a kill may have come between the record and the stage that names it
+    savereceived.store_record(host, node, raw)
+    return raw
+
+
+def send(
+    host: Host, node: Node, records: Mapping[Member, TakeRecord], meanwhile: Meanwhile | None = None
+) -> tuple[str, ...]:
+    """Returns the names of the members that accepted their record."""
+    replies = rpc.call_all(host, node, records, CLUSTER, TakeRecordAnswer, meanwhile=meanwhile)
+    return tuple(member.display for member in rpc.bodies(replies))
+
+
+def _announce(
+    host: Host, node: Node, record: bytes, to: Iterable[Member], meanwhile: Meanwhile | None = None
+) -> tuple[str, ...]:
+    """Send a record to those of `to` that it lists, with the roster records that introduce them."""
+    listed = savereceived.parse_record(record).members
+    introductions: list[bytes] = []
+    for member in node.view.members:
+        if member.address in listed:
+            introductions += chain(node.roster, member.key)
+            if newest := self_record.newest_of(node, member.key):
+                introductions.append(newest)
+    message = TakeRecord(record=record, introductions=exchange.batch(dict.fromkeys(introductions)))
+    return send(host, node, {m: message for m in to if m.address in listed}, meanwhile)

@@ -1,0 +1,90 @@
+"""Signs a cluster record whenever etcd's member list changes, and sends it to who lacks it.
+
+Members that have started share one record. A learner that has not gets its own, with the ID that it
+replaces.
+"""
+
+from keel.mesh.etcd.ca import signing
+from keel.mesh.etcd.ca.health_probe import Answers
+from keel.mesh.etcd.cluster import bootstrap, learner_plan, member_list
+from keel.mesh.etcd.cluster.member_list import Members
+from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, savereceived
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import RecordState, Stage, files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.types import SigningKey
+
+
+def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
+    """Returns the names of the members that got a record. Signs none that nobody lacks."""
+    host, node = state.host, state.node
+    has_started = {member.address: bool(member.client_urls) for member in listed}
+    started = {
+        member: answer
+        for member, answer in answers.items()
+        # an idle one has lost its state: a record would start it over an empty directory
+        if has_started.get(member.address) and answer.stage is not Stage.IDLE
+    }
+    record = savereceived.current_record(state)
+    all_have = record and all(answer.epoch >= record.epoch for answer in started.values())
+    settled = all_have and all(has_started.values())
+    if record and settled and not _is_outdated(state, record, listed):
+        return ()
+    with store.locked(host):
+        shared, lacking = _shared_record(State(host, node), listed, started)
+        epoch = savereceived.parse_record(shared).epoch
+        records = dict.fromkeys(lacking, shared) | {
+            member: sign(host, node, listed, learner=member.key)
+            for member, answer in answers.items()
+            if has_started.get(member.address) is False
+            and answer.epoch <= epoch
+            and not answer.replacing  # it fetches its record, and ends its request with that
+        }
+    messages = {member: TakeRecord(record=raw) for member, raw in records.items()}
+    return bootstrap.send(host, node, messages) if messages else ()
+
+
+def sign(host: Host, node: Node, listed: Members, *, learner: SigningKey | None = None) -> bytes:
+    """Hold the lock."""
+    log = files.load_learner_log(host)
+    replaces = None if learner is None else learner_plan.former_id(log, learner)
+    members = member_list.addresses(listed)
+    return bootstrap.sign(host, node, RecordState.EXISTING, members=members, replaces=replaces)
+
+
+def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[bytes, list[Member]]:
+    """The record for the members that have started, signed again if need be, and who lacks it."""
+    host, node = state.host, state.node
+    record, raw = savereceived.current_record(state), state.raw_record
+    lacking = list(answers)
+    if record and raw and not _is_outdated(state, record, listed):
+        expired = record.expires <= host.clock.now()
+        lost = [member for member, answer in answers.items() if answer.epoch == 0]
+        lacking = [
+            member
+            for member, answer in answers.items()
+            if member in lost
+            or (answer.epoch < record.epoch and not (expired and answer.sees_leader))
+        ]
+        # Who lost a later record, its own as a learner, would refuse this one as not newer.
+        stale = expired or (lost and record.epoch < state.bootstrap_log.epoch)
+        if not lacking or (record.state is RecordState.EXISTING and not stale):
+            return raw, lacking
+    raw = sign(host, node, listed)
+    if node.address in member_list.addresses(listed):
+        savereceived.store_record(host, node, raw)
+    else:
+        host.files.write(host.paths.etcd_record, raw)  # or the next pass would sign again
+    return raw, lacking
+
+
+def _is_outdated(state: State, record: ClusterRecord, listed: Members) -> bool:
+    return (record.formation, record.members, record.root) != (
+        state.bootstrap_log.formed,
+        member_list.addresses(listed),
+        certs.fingerprint((state.authority or signing.require_authority(state.host)).certificate),
+    )

@@ -1,0 +1,124 @@
+"""Which version of Debian's etcd-server runs on this node, is installed, and is available.
+
+etcd reports only its upstream version (3.5.16), and a security update changes only the package's
+revision (3.5.16-4+deb13u1). So a pass records the package's versions in /run. Status and the other
+members read that record, and run neither apt nor dpkg.
+
+(P1) The version that runs is the one that was installed when this start of etcd was first seen.
+     So `refresh` has to be called before a package is installed without a restart.
+(P2) apt is asked only after its indexes, its preferences or the installed packages have changed.
+     keel never downloads an index.
+"""
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+
+from keel.errors import DeadlinePassed, ProcFailed
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.etcdmsg import Ask
+from keel.mesh.etcdstate import Stage
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import PACKAGE
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.outcome import StepResult, nothing
+from keel.ports import Host, UnitState
+from keel.record_types import StateRecord
+from keel.unit_names import ETCD_UNIT
+
+SERVER = "etcd-server"
+
+
+class Versions(Struct, frozen=True, kw_only=True):
+    """Whole package versions. `available` is set only if apt offers a newer version."""
+
+    running: str
+    installed: str
+    available: str | None = None
+
+
+class PackageRecord(StateRecord, frozen=True, kw_only=True):
+    versions: Versions
+    invocation_id: str  # of the start of etcd that `running` describes
+    apt_stamp: str  # empty if apt failed, so that the next pass asks again
+
+
+class PackageAnswer(Struct, frozen=True, kw_only=True):
+    versions: Versions | None = None  # None before the first pass, or if etcd is not from a package
+
+
+def check_for_update(state: State) -> StepResult:
+    """The tend's step. An update is no failure of the step: status reports it as a warning."""
+    record = refresh(state.host) if state.cluster.stage is Stage.FORMED else None
+    if record is None:
+        return nothing(f"no etcd of the package {SERVER} runs here")
+    if not record.apt_stamp:
+        return nothing(f"cannot check for updates: `apt-cache policy {SERVER}` fails")
+    installed, available = record.versions.installed, record.versions.available
+    return nothing(f"{SERVER} {installed} is installed, apt offers {available or 'no update'}")
+
+
+def refresh(host: Host) -> PackageRecord | None:
+    """Bring the record up to date. Hold the tend's lock."""
+    before = _load(host)
+    record = _observe(host, before)
+    if record is not None and record != before:
+        store.save_hint(host, host.paths.etcd_package, record)
+    return record
+
+
+def current(host: Host) -> Versions | None:
+    """The versions as they are now; writes nothing. None if the package is not installed."""
+    record = _observe(host, _load(host))
+    return record.versions if record else None
+
+
+def recorded(host: Host, unit: UnitState) -> Versions | None:
+    """The versions as the last pass saw them. None if etcd was restarted after that pass."""
+    record = _load(host)
+    return record.versions if record and record.invocation_id == unit.invocation_id else None
+
+
+def answer(request: Request) -> PackageAnswer:
+    """Handle `package`."""
+    record = _load(request.host)
+    return PackageAnswer(versions=record.versions if record else None)
+
+
+def ask(host: Host, node: Node, members: Iterable[Member]) -> dict[str, Versions]:
+    """The versions by member name. A member with an older keel is left out."""
+    asked = [member for member in members if member.speaks(PACKAGE)]
+    answers = rpc.poll(host, node, asked, Ask(), PACKAGE, PackageAnswer)
+    return {member.display: reply.versions for member, reply in answers.items() if reply.versions}
+
+
+def _load(host: Host) -> PackageRecord | None:
+    return store.load_hint(host, PackageRecord, host.paths.etcd_package)
+
+
+def _observe(host: Host, before: PackageRecord | None) -> PackageRecord | None:
+    # In this order: apt installs first and restarts then, so a new start never gets an old version.
+    invocation_id = host.units.state(ETCD_UNIT).invocation_id
+    stamp = host.machine.apt_stamp()
+    if before is not None and before.apt_stamp == stamp:  # (P2)
+        installed, available = before.versions.installed, before.versions.available
+    elif installed := host.machine.installed_version(SERVER):
+        try:
+            available = _newer_candidate(host, installed)
+        except (ProcFailed, DeadlinePassed):
+            available, stamp = None, ""
+    else:
+        return None
+    running = installed
+    if before is not None and before.invocation_id == invocation_id:  # (P1)
+        running = before.versions.running
+    versions = Versions(running=running, installed=installed, available=available)
+    return PackageRecord(versions=versions, invocation_id=invocation_id, apt_stamp=stamp)
+
+
+def _newer_candidate(host: Host, installed: str) -> str | None:
+    candidate = host.machine.candidate_version(SERVER)
+    return candidate if host.machine.is_newer(candidate, than=installed) else None

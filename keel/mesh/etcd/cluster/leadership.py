@@ -1,0 +1,36 @@
+"""`keel mesh etcd leader NAME`: hands the lead to another voter, without an election."""
+
+from keel.errors import DeadlinePassed, Refused
+from keel.mesh.etcd.ca.health_probe import probe_capable
+from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import find
+from keel.mesh.node.store import Node
+from keel.ports import Host, attempts
+
+
+def move(host: Host, node: Node, name: str) -> bool:
+    """Returns False if `name` was the leader already."""
+    address = find(node.view, name).address
+    answers = probe_capable(State(host, node))
+    serving = [member.address for member in member_list.with_leader(host, node, answers)]
+    listed = member_list.read_list(host, serving)
+    if isinstance(listed, member_list.NoQuorum):
+        raise Refused("leader-none", f"etcd has no leader: {listed.why}", "`keel mesh etcd status`")
+    target = member_list.by_address(listed.members, address)
+    if target is None or target.learner or address not in serving:
+        raise Refused(
+            "leader-not-able",
+            f"{name} is no voter that serves",
+            "`keel mesh etcd status` names those that are",
+        )
+    leads = listed.leader == target.id
+    host.begin((not leads, "move-leader", name, "it is a voter and hears the leader"))
+    if leads:
+        return False
+    leader = host.etcd_at(listed.leader_at)
+    leader.move_leader(target.id)
+    for _ in attempts(host.clock, 15.0, pause=0.5):
+        if leader.status().leader == target.id:
+            return True
+    raise DeadlinePassed("the change of the leader", name)

@@ -1,0 +1,130 @@
+"""Decides the signer's next change to etcd's members: add, promote or take out a learner. Pure.
+
+A learner that never starts is taken out after an hour, and queues again at the end. One that has
+started is never taken out but by the operator, however slow or silent it is.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime, timedelta
+
+from msgspec import Struct, field
+
+from keel.mesh.etcd.cluster import learner_promotion
+from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, unhealthy_voters
+from keel.mesh.etcdstate import Queue, Queued, Wanted
+from keel.mesh.etcdstate.learnerlog import LearnerLog, PendingLearner, RetiredMember
+from keel.outcome import Waiting
+from keel.record_types import replace
+from keel.types import EtcdMemberId, SigningKey
+
+NEVER_STARTED = timedelta(hours=1)
+SILENT = timedelta(hours=24)
+VOTER_DOWN = "etcd adds no member while a voter is down"
+ONE_AT_A_TIME = "etcd takes one learner at a time"
+
+
+class ScaleView(Struct, frozen=True, kw_only=True):
+    """`line`: the nodes that wait to become learners, the next first. `held_back`: why some of them
+    cannot be added; the nodes behind them pass."""
+
+    members: tuple[ClusterMember, ...]
+    line: tuple[Candidate, ...]
+    log: LearnerLog
+    held_back: Mapping[SigningKey, Waiting] = field(default_factory=dict)
+
+    @property
+    def learner(self) -> ClusterMember | None:
+        return next((m for m in self.members if m.learner), None)
+
+
+class AddLearner(Struct, frozen=True, kw_only=True):
+    node: Candidate
+
+
+class Promote(Struct, frozen=True, kw_only=True):
+    member: ClusterMember
+
+
+class TakeOut(Struct, frozen=True, kw_only=True):
+    member: ClusterMember
+
+
+Change = AddLearner | Promote | TakeOut | Waiting
+
+
+def plan_change(view: ScaleView, now: datetime) -> Change | None:
+    """None when every node that can be in the cluster is a voter."""
+    learner = view.learner
+    if learner is None:
+        return _plan_addition(view) if view.line else None
+    if not learner.started:
+        since = view.log.open.since if view.log.open else now
+        if now - since >= NEVER_STARTED:
+            return TakeOut(member=learner)
+        what, why = f"{learner.name} as a learner", "its etcd has not started yet"
+        return Waiting(what=what, waiting_for=learner.name, why=why, since=since)
+    verdict = learner_promotion.check(learner, view.members)
+    return verdict if isinstance(verdict, Waiting) else Promote(member=learner)
+
+
+def _plan_addition(view: ScaleView) -> AddLearner | Waiting:
+    able = (node for node in view.line if node.member.key not in view.held_back)
+    chosen = next((node for node in able if node.answers), None)
+    if chosen is None and view.held_back:
+        return next(iter(view.held_back.values()))
+    if chosen is None:
+        why = "a place goes to those who answer now"
+        return Waiting(what="a learner", waiting_for=", ".join(n.name for n in view.line), why=why)
+    if down := unhealthy_voters(view.members):
+        return Waiting(what=f"{chosen.name} as a learner", waiting_for=down, why=VOTER_DOWN)
+    return AddLearner(node=chosen)
+
+
+def silent_learner(view: ScaleView, now: datetime) -> ClusterMember | None:
+    """The learner, if it started, is silent a day after it was added, and keeps others waiting."""
+    learner = view.learner
+    if learner is None or not learner.started or not view.line or learner.health:
+        return None
+    return learner if view.log.open and now - view.log.open.since >= SILENT else None
+
+
+def in_order(ready: Iterable[Candidate], log: LearnerLog) -> tuple[Candidate, ...]:
+    """Move the nodes that were taken out to the end of the queue."""
+    rank = {retired.key: number for number, retired in enumerate(log.former, 1)}
+    return tuple(sorted(ready, key=lambda node: rank.get(node.member.key, 0)))
+
+
+def queue_of(queue: Queue, reasons: Mapping[SigningKey, str], now: datetime) -> Queue:
+    """The queue with one learner entry for each of `reasons`, keeping the old entries' times."""
+    since = {entry.subject: entry.since for entry in queue.entries if entry.what is Wanted.LEARNER}
+    others = [entry for entry in queue.entries if entry.what is not Wanted.LEARNER]
+    line = [
+        Queued(what=Wanted.LEARNER, subject=key, since=since.get(key, now), why=why)
+        for key, why in reasons.items()
+    ]
+    return replace(queue, entries=(*others, *line))
+
+
+def update_log(log: LearnerLog, members: Sequence[ClusterMember], now: datetime) -> LearnerLog:
+    """Update the log by etcd's list: note when a learner appeared, and forget voters' old IDs."""
+    voters = {m.key for m in members if not m.learner and m.started}
+    former = tuple(m for m in log.former if m.key not in voters)
+    learner = next((m for m in members if m.learner), None)
+    if learner is None:
+        return replace(log, open=None, former=former)
+    pending = log.open
+    if pending is None or pending.address != learner.address:
+        pending = PendingLearner(address=learner.address, since=now, key=learner.key)
+    # a clock that ran ahead gives no learner more than its hour
+    return replace(log, open=replace(pending, since=min(pending.since, now)), former=former)
+
+
+def retire(log: LearnerLog, key: SigningKey, member_id: EtcdMemberId) -> LearnerLog:
+    """Note that a node loses its member ID, so that its data under that ID is never used again."""
+    kept = tuple(entry for entry in log.former if entry.key != key)
+    return replace(log, former=(*kept, RetiredMember(key=key, id=member_id)))
+
+
+def former_id(log: LearnerLog, key: SigningKey) -> EtcdMemberId | None:
+    return next((entry.id for entry in log.former if entry.key == key), None)

@@ -1,0 +1,232 @@
+"""Reads etcd's member list, and makes every change to it.
+
+A change returns the new list, or why `what` has to wait. It goes to this node's etcd or else to the
+first of `others` that serves.
+"""
+
+import contextlib
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+from ipaddress import IPv6Address
+
+from msgspec import Struct
+
+from keel.errors import EtcdError
+from keel.mesh.etcd.ca.health_probe import Answers
+from keel.mesh.etcd.cluster import learner_plan, quorum_policy
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.local import data_hash, plan as local_plan, status as local_status
+from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdstate import RecordState
+from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
+from keel.mesh.node.store import Node
+from keel.outcome import Waiting
+from keel.ports import Host
+from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
+from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
+from keel.ports.etcdids import id_text, member_id, peer_url
+from keel.types import LOCALHOST, EtcdMemberId
+
+MOST_ASKED = 2  # how many voters `best_known` tries when this node's etcd has no list
+REFUSALS = {
+    Cause.UNHEALTHY: "etcd waits until every voter has been connected for five seconds",
+    Cause.NOT_IN_SYNC: "etcd itself says that it has not caught up",
+    Cause.TOO_MANY_LEARNERS: learner_plan.ONE_AT_A_TIME,
+}
+
+Etcds = Iterable[IPv6Address]
+Members = tuple[EtcdMember, ...]
+Health = dict[IPv6Address, EtcdHealth | None]
+
+
+class Source(StrEnum):
+    """Where a list comes from, the best first."""
+
+    ETCD = "etcd"
+    STALE = "stale"  # this member's own copy, for lack of a leader
+    RECORD = "record"  # the cluster record, which does not tell learners from voters
+    NONE = "none"
+
+
+class MemberList(Struct, frozen=True, kw_only=True):
+    """`at`: the etcd that was asked. `leader` and `corrupt` are member IDs; an unknown ID is 0."""
+
+    members: Members = ()
+    source: Source = Source.NONE
+    at: IPv6Address = LOCALHOST
+    leader: int = 0
+    corrupt: frozenset[int] = frozenset()
+
+    @property
+    def leader_at(self) -> IPv6Address:
+        return next((m.address for m in self.members if m.id == self.leader), None) or self.at
+
+
+class NoQuorum(Struct, frozen=True, kw_only=True):
+    """No etcd that could be asked has a leader."""
+
+    why: str
+
+
+def read_list(host: Host, others: Etcds = ()) -> MemberList | NoQuorum:
+    """Read the list linearizably, here or from the first of `others` that serves."""
+    return _read(host, (LOCALHOST, *others))
+
+
+def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
+    """The best list available, even without a quorum. `own` is this node's status; `voters` are
+    other members known to serve."""
+    if own is not None and own.members is not None:
+        return _from_status(own, own.members, LOCALHOST)
+    listed = _read(host, list(voters)[:MOST_ASKED])
+    if isinstance(listed, MemberList):
+        return listed
+    if own is not None:
+        with contextlib.suppress(EtcdError):  # a learner refuses, as does an etcd that is stopping
+            copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=local_status.LIST_SECONDS)
+            return MemberList(members=copy, source=Source.STALE)
+    record = savereceived.current_record(State(host))
+    if record is None:
+        return MemberList()
+    is_new = record.state is RecordState.NEW
+    ids = {at: member_id(at, record.token) if is_new else 0 for at in record.members}
+    members = tuple(EtcdMember(id=ids[at], peer_urls=(peer_url(at),)) for at in ids)
+    return MemberList(members=members, source=Source.RECORD)
+
+
+def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:
+    why = "no etcd was asked"
+    for at in etcds:
+        try:
+            status = host.etcd_at(at).look(timeout_seconds=local_status.LIST_SECONDS)
+        except EtcdError as error:
+            why = local_plan.BARRED.why if cause_of(error) is Cause.BARRED else error.summary()
+            continue
+        if status.members is not None:
+            return _from_status(status, status.members, at)
+        why = "it is a learner" if status.learner else "it has no leader"
+    return NoQuorum(why=why)
+
+
+def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList:
+    corrupt = corrupt_members(status.errors)
+    return MemberList(
+        members=members, source=Source.ETCD, at=at, leader=status.leader, corrupt=corrupt
+    )
+
+
+def add(host: Host, address: IPv6Address, others: Etcds, what: str) -> Members | Waiting:
+    def is_listed(members: Members) -> bool:
+        return by_address(members, address) is not None
+
+    return _change(host, others, lambda api: api.add_learner(peer_url(address)), is_listed, what)
+
+
+def promote(host: Host, member_id: int, others: Etcds, what: str) -> Members | Waiting:
+    def votes(members: Members) -> bool:
+        return any(m.id == member_id and not m.learner for m in members)
+
+    # a follower would hide the reason for a refusal
+    return _change(host, others, lambda api: api.promote(member_id), votes, what, at_leader=True)
+
+
+def remove(host: Host, member_id: int, others: Etcds, what: str) -> Members | Waiting:
+    def is_gone(members: Members) -> bool:
+        return all(m.id != member_id for m in members)
+
+    return _change(host, others, lambda api: api.remove(member_id), is_gone, what)
+
+
+def endpoints(answers: Answers) -> tuple[IPv6Address, ...]:
+    """The other members' etcds that have a leader."""
+    return tuple(member.address for member, answer in answers.items() if answer.sees_leader)
+
+
+def with_leader(host: Host, node: Node, answers: Answers) -> list[Member]:
+    """The members whose etcd has a leader, this node included."""
+    health = health_of(host, node, answers)
+    return [m for m in node.view.members if (etcd := health.get(m.address)) and etcd.leader]
+
+
+def health_of(host: Host, node: Node, answers: Answers) -> Health:
+    health = {member.address: answer.etcd for member, answer in answers.items()}
+    return {node.address: local_status.health(host), **health}
+
+
+def identify(node: Node, listed: Iterable[EtcdMember], health: Health) -> tuple[ClusterMember, ...]:
+    """Match etcd's members with the nodes of the mesh, and with the health that each reported."""
+    removed = quorum_policy.removed_addresses(node.roster, node.view)
+
+    def identified(member: EtcdMember) -> ClusterMember:
+        address = member.address or IPv6Address(0)
+        live, reported = node.view.by_address(address), health.get(address)
+        name = node.name_of(removed[address]) if address in removed else member.name
+        return ClusterMember(
+            id=EtcdMemberId(member.id),
+            name=live.display if live else name or id_text(EtcdMemberId(member.id)),
+            address=address,
+            learner=member.learner,
+            # a node cannot speak for an ID that etcd lists at another address
+            health=reported if reported and member.id in (0, reported.member_id) else None,
+            removed=address in removed,
+            key=live.key if live else None,
+            started=bool(member.client_urls),
+        )
+
+    return tuple(map(identified, listed))
+
+
+def disarm_gone(host: Host, listed: MemberList) -> tuple[int, ...]:
+    """Disarm the corruption alarms of former members, which would block all writes, and return
+    their IDs. An alarm that names nobody is disarmed once all voters have the same data."""
+    gone = sorted(listed.corrupt - {member.id for member in listed.members})
+    if NAMELESS in gone and not data_hash.agree(data_hash.fetch_hashes(host, listed.members)):
+        gone.remove(NAMELESS)
+    disarmed = []
+    for former in gone:
+        with contextlib.suppress(EtcdError):  # the next pass tries again
+            host.etcd_at(listed.at).disarm(former)
+            disarmed.append(former)
+    return tuple(disarmed)
+
+
+def by_address(members: Members, address: IPv6Address) -> EtcdMember | None:
+    return next((m for m in members if m.address == address), None)
+
+
+def addresses(members: Members) -> tuple[IPv6Address, ...]:
+    """Sorted, as a cluster record lists them."""
+    return tuple(sorted(m.address for m in members if m.address is not None))
+
+
+def _change(
+    host: Host,
+    others: Etcds,
+    request: Callable[[EtcdApi], object],
+    is_done: Callable[[Members], bool],
+    what: str,
+    *,
+    at_leader: bool = False,
+) -> Members | Waiting:
+    """Only the list tells whether a change was made: its answer may have been lost."""
+    before = read_list(host, others)
+    if isinstance(before, NoQuorum):
+        return _later(what, before.why)
+    if is_done(before.members):
+        return before.members
+    why = "the list does not show it"
+    try:
+        request(host.etcd_at(before.leader_at if at_leader else before.at))
+    except EtcdError as error:
+        why = REFUSALS.get(cause_of(error)) or error.summary()
+    # a member that removed itself has to ask the others
+    after = _read(host, dict.fromkeys((LOCALHOST, before.at, *addresses(before.members))))
+    if isinstance(after, NoQuorum):
+        return _later(what, after.why)
+    return after.members if is_done(after.members) else _later(what, why)
+
+
+def _later(what: str, why: str) -> Waiting:
+    return Waiting(what=what, waiting_for="the next pass", why=why)

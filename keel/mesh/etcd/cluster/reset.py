@@ -1,0 +1,355 @@
+"""`keel mesh etcd reset`: after the quorum is lost for good, the survivor with the newest log
+becomes a new cluster. The signer's and the other members' side is in resetrecord.
+
+Until the signer has signed, an interrupted reset leaves only a snapshot behind. After that the
+command or the tend completes it.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused, StateCorrupt
+from keel.mesh import etcdstate
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.backup import salvage
+from keel.mesh.etcd.backup.salvage import REVISION_BUMP
+from keel.mesh.etcd.backup.snapshots import SnapshotNote
+from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
+from keel.mesh.etcd.cluster import member_list, reset_record
+from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
+from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
+from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
+from keel.mesh.etcdmsg.savereceived import without_cluster
+from keel.mesh.etcdstate import Reset, Stage, files
+from keel.mesh.etcdstate.signer import lost_refusal, signer_member
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member, find, list_names
+from keel.mesh.membership.records import RESET
+from keel.mesh.node import clock_check, removed, store
+from keel.mesh.node.store import Node
+from keel.mesh.wireguard import commit_confirm
+from keel.outcome import Plan, StepResult, done
+from keel.ports import Deadline, Host
+from keel.ports.etcderrors import Cause, cause_of
+from keel.ports.etcdids import cluster_token
+from keel.types import LOCALHOST, FormationId
+from keel.unit_names import ETCD_UNIT
+
+ASK_SECONDS = 60.0  # the signer probes every member first
+LOG_SECONDS = 300.0  # a survivor reads all of its data
+SERVE_SECONDS = 120.0
+
+SAVE = Plan.of(
+    (True, "stop-etcd", ETCD_UNIT, "it has no leader, and shall not write meanwhile"),
+    (True, "take-snapshot", "/var/lib/keel/snapshots", "all that this member's log holds"),
+)
+SWITCH = Plan.of(
+    (True, "set-data-aside", "/var/lib/keel-etcd/data", "the new cluster's data is ready"),
+    (True, "start-etcd", ETCD_UNIT, "as the only member"),
+)
+"""What is left once the signer has signed."""
+
+
+class Survey(Struct, frozen=True, kw_only=True):
+    """Each member's state and log, and the plan of the reset or its refusal."""
+
+    states: Mapping[Member, str] = {}
+    logs: Mapping[Member, LogAnswer | None] = {}  # none of a member that is silent or has no data
+    plan: Plan = Plan()
+    refusal: Refused | None = None
+
+
+def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
+    """Ask every member how far its data goes; changes nothing."""
+    removed.refuse_removed(host, node)
+    if _in_progress(host, node) is not None:
+        return Survey(plan=SWITCH)
+    commit_confirm.refuse_pending(host)  # this node accepts no cluster record meanwhile
+    record = savereceived.current_record(State(host))
+    if record is None:
+        raise Refused(
+            "reset-no-cluster",
+            "this node was in no etcd cluster",
+            "type it on a member of the cluster: `keel mesh etcd status` names them",
+        )
+    gone = {find(node.view, name) for name in dead}
+    host.console.waiting("asking the members how they are")
+    answers = probe_capable(State(host, node))
+    leaders = member_list.with_leader(host, node, answers)
+    me = next(m for m in node.view.members if m.key == node.key)
+    listed = [m for m in node.view.members if m.address in record.members or m == me]
+    logs = {} if leaders else _read_logs(host, node, me, [m for m in listed if m in answers])
+    answering = (me, *answers)
+    states = {m: "dead" if m in gone else "answers" if m in answering else "silent" for m in listed}
+    try:
+        reset_record.refuse_living(leaders)
+        _refuse_answers(me, listed, gone, answers, logs)
+        _refuse_logs(me, {m: log for m, log in logs.items() if log is not None})
+        _refuse_without_signer(State(host, node), answers)
+    except Refused as refusal:
+        return Survey(states=states, logs=logs, refusal=refusal)
+    sign = (True, "sign-record", "the signer", "it ends the old cluster for whoever returns")
+    add = ((m != me, "add-learner", m.display, "when it answers; by the tend") for m in listed)
+    return Survey(states=states, logs=logs, plan=Plan.of(SAVE, sign, SWITCH, *add))
+
+
+def _refuse_answers(
+    me: Member,
+    listed: Iterable[Member],
+    gone: Collection[Member],
+    answers: Answers,
+    logs: Collection[Member],
+) -> None:
+    if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
+        raise Refused(
+            "reset-too-old",
+            f"the keel on {old} is too old to take part",
+            "upgrade it there first, then run this again",
+        )
+    if alive := list_names(m for m in gone if m in (me, *answers)):
+        raise Refused("reset-not-dead", f"{alive} answers, so it is not dead", "leave its name out")
+    if unread := list_names(m for m in listed if m in answers and m not in logs):
+        raise Refused(
+            "reset-unread",
+            f"{unread} did not say how far its data goes, which may be the newest",
+            f"run this again; `journalctl -u keel-passes` on {unread} says why it fails. If the"
+            " data there is lost, switch that machine off and call it dead",
+        )
+    if silent := [m for m in listed if m not in (me, *answers, *gone)]:
+        options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
+        raise Refused(
+            "reset-silent",
+            f"{list_names(silent)} did not answer, and may only be off",
+            "bring back whom you can: with most of them etcd serves again by itself. If they are"
+            f" gone for good: `keel mesh etcd reset {options}`",
+        )
+
+
+def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
+    """Only the newest log has every acknowledged write that survived."""
+    if not logs:  # the data of all members was replaced, so this member's is as good as any
+        return
+    newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
+    voters = logs[newest].voters
+    alive = [m for m, log in logs.items() if log.member in voters]
+    if len(alive) * 2 > len(voters):
+        raise Refused(
+            "reset-has-quorum",
+            f"most of the voters are there, and elect a leader by themselves: {list_names(alive)}",
+            "see that etcd runs there: `keel mesh etcd status`, then `keel mesh etcd tend`",
+        )
+    if newest != me:
+        raise Refused(
+            "reset-not-newest",
+            f"{newest.display} has the newest log, and writes that this member lacks",
+            f"type this on {newest.display}",
+        )
+
+
+def reset(host: Host, node: Node, dead: Sequence[str]) -> Reset:
+    """Reset the cluster, and wait until etcd serves here as its only member."""
+    with store.between_passes(host):
+        begun = _in_progress(host, node)
+        if begun is None:
+            begun = _begin(host, node, dead)
+        else:
+            host.console.say("going on with the reset that was begun here")
+        _swap_data(host, begun)
+        deadline = Deadline.after(host.clock, SERVE_SECONDS)
+        while not _serves(host):
+            waiting = local_etcd.reconcile(host, node).waiting
+            if deadline.passed(host.clock):
+                why = waiting[0].text if waiting else "its first leader"
+                raise DeadlinePassed("the new cluster", why)
+            host.console.waiting("starting etcd as the only member")
+            host.clock.sleep(0.5)
+        _finish(host, begun)
+    return begun
+
+
+def resume(state: State) -> StepResult:
+    """The tend's step: complete a reset that was interrupted here, or obey one made elsewhere."""
+    host = state.host
+    begun = _in_progress(host, state.node)
+    if begun is None:
+        paths = host.paths
+        for leftover in (paths.etcd_next_data, paths.etcd_reset, paths.etcd_reset_copy):
+            host.files.remove(leftover)  # of a reset that was never signed, or is superseded
+        return reset_record.follow(state)
+    _swap_data(host, begun)
+    if not _serves(host):
+        return done("the new cluster's data has its place", is_open=True)
+    _finish(host, begun)
+    return done("the cluster was reset to this member")
+
+
+def save_only(host: Host) -> tuple[Path, SnapshotNote]:
+    """Save all of this member's log as a snapshot, and leave etcd as it was."""
+    if local_status.sees_leader(host):
+        raise Refused(
+            "reset-has-leader",
+            "etcd has a leader: the cluster lives",
+            "`keel mesh etcd backup now` takes a snapshot of it",
+        )
+    host.begin(SAVE)
+    with store.between_passes(host):
+        was_active = _stop(host)
+        try:
+            return salvage.salvage(host)
+        finally:
+            if was_active:
+                host.units.start(ETCD_UNIT, block=False)
+
+
+def load_begun(host: Host, path: Path) -> Reset | None:
+    """Read reset.json or its spare copy. Raises StateCorrupt unless a root signed its record."""
+    begun = host.load(Reset, path)
+    if begun is not None:
+        try:
+            verifygrants.read_record(begun.record, files.load_roots(host))
+        except Refused as error:
+            if not savereceived.is_of_old_root(begun.record, files.load_roots(host)):
+                raise StateCorrupt(path, error.summary()) from error
+    return begun
+
+
+def inspect_own_data(host: Host) -> LogAnswer:
+    """The answer to another survivor. Data that was replaced by hand has no log to compare."""
+    if why := _why_foreign(host):
+        raise Refused("reset-no-data", why, data_identity.REPLACED)
+    return salvage.inspect_data(host)
+
+
+def _why_foreign(host: Host) -> str | None:
+    return data_identity.why_foreign(host.overlay.data_identity(), files.load_cluster(host))
+
+
+def _in_progress(host: Host, node: Node) -> Reset | None:
+    """The reset that was signed for this member, unless it is finished or superseded."""
+    begun = load_begun(host, host.paths.etcd_reset)
+    newest = reset_record.newest(State(host, node)) if begun else None
+    if begun and newest and newest.epoch > savereceived.parse_record(begun.record).epoch:
+        return None
+    return begun
+
+
+def _swap_data(host: Host, signed: Reset) -> None:
+    """Move the old data aside and the new data in; idempotent. The guard refuses every start while
+    the marker and cluster.json disagree."""
+    record = savereceived.parse_record(signed.record)
+    with store.locked(host):
+        cluster = files.load_cluster(host)
+        if cluster.formation == record.formation:
+            return
+        new_cluster = savereceived.apply_record(without_cluster(cluster), signed.record)
+        if not etcdstate.matches(files.load_marker(host), new_cluster):
+            host.units.stop(ETCD_UNIT)
+            host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
+            host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
+        if host.files.exists(host.paths.etcd_next_data):
+            host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
+        host.files.write(host.paths.etcd_record, signed.record)
+        host.save(host.paths.etcd_cluster, new_cluster)
+
+
+def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
+    """Prepare the new cluster's data beside the old, and get the signer's record for it."""
+    clock_check.refuse_wrong_clock(host)
+    if (refusal := survey(host, node, dead).refusal) is not None:
+        raise refusal
+    was_active = _stop(host)
+    try:
+        file, note = salvage.salvage(host)
+        host.console.say(f"all that this member holds is in {file}")
+        formation = FormationId(host.random.bytes(8).hex())
+        salvage.make_data(host, file, node.address, cluster_token(node.mesh, formation))
+        raw = _ask_signer(host, node, formation)
+        with store.locked(host):
+            savereceived.verify(State(host, node), without_cluster(files.load_cluster(host)), raw)
+            begun = Reset(record=raw, revision=note.revision + REVISION_BUMP, keys=note.keys)
+            host.files.make_dir(host.paths.copies)
+            host.save(host.paths.etcd_reset_copy, begun)
+            host.save(host.paths.etcd_reset, begun)
+    except KeelError:
+        if was_active:
+            host.units.start(ETCD_UNIT, block=False)
+        host.files.remove(host.paths.etcd_next_data)
+        raise
+    return begun
+
+
+def _stop(host: Host) -> bool:
+    """Stop etcd; returns whether it was running or trying to."""
+    was_active = host.units.state(ETCD_UNIT).active != "inactive"
+    host.units.stop(ETCD_UNIT)
+    return was_active
+
+
+def _ask_signer(host: Host, node: Node, formation: FormationId) -> bytes:
+    signer = signer_member(State(host, node))
+    assert signer is not None  # noqa: S101  # the survey saw it
+    if signer.key == node.key:
+        return reset_record.grant(host, node, signer, formation)
+    host.console.waiting(f"asking {signer.display} to sign")
+    request = AskReset(formation=formation)
+    reply = rpc.call(host, node, signer, RESET, request, ResetAnswer, timeout_seconds=ASK_SECONDS)
+    return reply.body.record
+
+
+def _serves(host: Host) -> bool:
+    return files.load_cluster(host).stage is Stage.FORMED and local_status.serves(host)
+
+
+def _finish(host: Host, begun: Reset) -> None:
+    """Check that the new cluster began with every key, unless etcd has compacted that revision."""
+    count = begun.keys
+    if count is not None:
+        try:
+            count = host.etcd_at(LOCALHOST).count_keys(revision=begun.revision).count
+        except EtcdError as error:
+            if cause_of(error) is not Cause.COMPACTED:
+                raise
+    host.files.remove(host.paths.etcd_reset)
+    host.files.remove(host.paths.etcd_reset_copy)
+    if count != begun.keys:
+        raise Refused(
+            "reset-keys-missing",
+            f"the new cluster began with {count} keys, and the old one's log has {begun.keys}",
+            "stop what writes; the newest snapshot has them all: `keel mesh etcd backup list`, then"
+            " `keel mesh etcd restore`",
+        )
+
+
+def _read_logs(
+    host: Host, node: Node, me: Member, members: Iterable[Member]
+) -> dict[Member, LogAnswer | None]:
+    """How far the log goes here and on each member that answers; None for one without data
+    of its own."""
+    host.console.waiting("comparing what the members hold")
+    requests = {member: Ask() for member in members if member.speaks(RESET)}
+    replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
+    own = None if _why_foreign(host) else salvage.inspect_data(host)
+    logs: dict[Member, LogAnswer | None] = {me: own}
+    for member, reply in replies.items():
+        if not isinstance(reply, KeelError):
+            logs[member] = reply.body
+        elif isinstance(reply, PeerError) and reply.reason == "reset-no-data":
+            logs[member] = None
+    return logs
+
+
+def _refuse_without_signer(state: State, answers: Answers) -> None:
+    signer = signer_member(state)
+    if signer is not None and (signer in answers or signer.key == state.node.key):
+        return
+    lost, name = lost_refusal(state), signer.display if signer else "the signer"
+    silent = f"{name} does not answer, and nobody else can sign a new cluster"
+    raise Refused(
+        "reset-no-signer",
+        lost.summary() if lost else silent,
+        f"bring {name} back. If it is gone for good: `keel mesh etcd reset --only-snapshot` saves"
+        " all that this member holds; make a new mesh, and bring it back there:"
+        " `keel mesh etcd restore`",
+    )

@@ -1,0 +1,111 @@
+"""Makes a root rotation wait until every program uses a certificate of the remaining root.
+
+Installed files count as in use once the program's command has succeeded; exported files, once the
+operator acknowledges them. The member stores both facts, so they survive a lost signer.
+"""
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+
+from keel.errors import Refused
+from keel.mesh.etcd.credentials import programs as credentials
+from keel.mesh.etcdpki import certs, ledger
+from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import Direction, SigningRecord
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.outcome import Waiting
+from keel.ports import Host
+from keel.record_types import replace
+
+COMMAND = "keel mesh etcd credentials"
+
+
+def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
+    root = _remaining_root(record)
+    target = certs.generation_of(root)
+    leaving = set(map(certs.generation_of, signer.roots(record))) - {target}
+    live = ledger.valid_credentials(files.load_ledger(host), host.clock.now())
+    affected = {(line.ed25519, line.name or "") for line in live if line.generation in leaving}
+    reports = credentials.fetch_programs(host, node, {key for key, _ in affected})
+    waiting = []
+    for key, name in sorted(affected):
+        lines = [line for line in live if (line.ed25519, line.name) == (key, name)]
+        # In a rollback, certificates from before the rotation do not count as new.
+        newest = lines[-1].generation
+        newer = {line.credential for line in lines if newest == line.generation == target}
+        program, remedy = reports.get(key, {}).get(name), ""
+        if program is not None and program.in_use and program.certificate in newer:
+            continue
+        if program is not None and program.owner is not None:
+            why = "it is renewed there, and then the program's command has to end well"
+        elif key not in reports:
+            why = (
+                "it does not say which files are in use; of a program elsewhere"
+                f" `{COMMAND} {name} --out DIR` there makes new ones"
+            )
+        elif newer:
+            why = "nobody has said that its new files are in place"
+            shown = root.fingerprint(hashes.SHA256()).hex(":").upper()  # as openssl prints it
+            remedy = f"{COMMAND} {name} --acknowledge {shown}"
+        else:
+            why, remedy = f"it has none of root g{target} yet", f"{COMMAND} {name} --out DIR"
+        what, whom = credentials.describe(name), node.name_of(key)
+        waiting.append(Waiting(what=what, waiting_for=whom, why=why, remedy=remedy))
+    return tuple(waiting)
+
+
+def acknowledge(host: Host, name: str, fingerprint: str) -> None:
+    """Record that exported files are in use. `fingerprint` is of the first root in their ca.pem."""
+    with store.between_passes(host):
+        note = _check_acknowledgement(host, name, fingerprint)
+        why = "its new files are in place"
+        host.begin((not note.acknowledged, "acknowledge", name, why))
+        files.save_credential(host, name, replace(note, acknowledged=True))
+
+
+def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.CredentialNote:
+    note, record = files.load_credential(host, name), files.load_signing_record(host)
+    if note is None or note.revoked:
+        raise unknown_program(name)
+    if note.owner is not None:
+        raise Refused(
+            "credential-here",
+            f"keel keeps the files of {name} on this member, and knows when they are in use",
+            "`keel mesh etcd rotate-ca` on the signer shows what it waits for",
+        )
+    root = None if record is None or len(record.roots) == 1 else _remaining_root(record)
+    if root is None or signer.signing_root(State(host), programs=True) != root:
+        raise Refused(
+            "rotation-none",
+            "no rotation waits for programs' certificates now, as far as this member knows",
+            "`keel mesh etcd rotate-ca` on the signer shows where it stands",
+        )
+    certificate, number = note.leaf, certs.generation_of(root)
+    if certificate is None or not certs.is_issued_by(certificate, root):
+        raise Refused(
+            "credential-old",
+            f"{name} has no certificate of root g{number} yet",
+            f"`{COMMAND} {name} --out DIR` makes one; put its files in place, then this again",
+        )
+    if fingerprint.rpartition("=")[2].replace(":", "").lower() != certs.fingerprint(root):
+        raise Refused(
+            "credential-root",
+            f"that is not the fingerprint of root g{number}",
+            "put the new files in place; `openssl x509 -noout -fingerprint -sha256 -in ca.pem`"
+            " there prints the right one then",
+        )
+    return note
+
+
+def _remaining_root(record: SigningRecord) -> x509.Certificate:
+    return signer.roots(record)[-1 if record.direction is Direction.BACK else 0]
+
+
+def unknown_program(name: str, detail: str = "") -> Refused:
+    return Refused(
+        "credential-unknown",
+        f"this member got no certificate for {name}{detail}",
+        "`keel mesh etcd credentials` lists them, each with the member to type this on",
+    )

@@ -1,0 +1,150 @@
+"""The signer's side of certificates for programs and client ports: sign, revoke, list."""
+
+from collections.abc import Mapping
+from datetime import timedelta
+
+from keel.errors import PkiRejected, Refused
+from keel.mesh import etcdpki
+from keel.mesh.etcd.ca import revocation, signing
+from keel.mesh.etcdmsg import RevokeAnswer, credentialmessages as messages, verifygrants
+from keel.mesh.etcdmsg.credentialmessages import IssuedCredential, Program
+from keel.mesh.etcdpki import certs, chain
+from keel.mesh.etcdpki.crls import Reason
+from keel.mesh.etcdpki.ledger import (
+    Event,
+    line_of,
+    live_grant,
+    unexpired_credentials,
+    valid_credentials,
+)
+from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdstate import files
+from keel.mesh.membership.members import Member
+from keel.mesh.node import store, units
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.types import SigningKey
+
+MAX_NAMES = 8  # programs per member
+MAX_UNEXPIRED = 128  # per member, revoked ones included: the CRL has room for about 1200
+RESEND_FOR = timedelta(days=25)  # less than the month between renewals
+
+
+def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
+    """Sign for a program, or without a name for the member's client port. Hold the lock."""
+    authority, record = signing.require_signer(host), files.load_signing_record(host)
+    if name and record and record.programs:  # a rotation moves programs to the new root first
+        authority = files.load_generation(host, record.programs) or authority
+    generation = certs.generation_of(authority.certificate)
+    ledger, now = files.load_ledger(host), host.clock.now()
+    with verifygrants.rejected_as("credential-request", verifygrants.ASK_AGAIN):
+        key = etcdpki.check_request(request).key
+    if live_grant(ledger, member.key) is None:
+        why = f"{member.display} has no intermediate that counts"
+        raise Refused("credential-not-granted", why, "run `keel mesh etcd tend` there")
+    unexpired = unexpired_credentials(ledger, now, member.address)
+    valid = [line for line in unexpired if line.serial not in ledger.revoked]
+    # A lost answer costs no certificate. Only the newest is resent: a rotation goes by that one.
+    for line in [line for line in valid if line.name == name][-1:]:
+        same = (line.csr_key, line.generation) == (key, generation)
+        if same and line.credential and now - line.time < RESEND_FOR:
+            return line.credential
+    if any(
+        (line.event, line.address, line.name) != (Event.CREDENTIAL, member.address, name)
+        or line.serial in ledger.withdrawn
+        for line in ledger.lines
+        if line.csr_key == key
+    ):
+        raise Refused(
+            "credential-key",
+            "the key of this request was revoked, or is another program's",
+            f"`keel mesh etcd credentials {name} --revoke` there, then make it again with a new key"
+            if name
+            else "nothing: etcd serves with the certificate that it has",
+        )
+    names = {line.name for line in valid if line.name}
+    if (name and len(names | {name}) > MAX_NAMES) or len(unexpired) >= MAX_UNEXPIRED:
+        raise Refused(
+            "credential-too-many",
+            f"{member.display} has certificates for {len(names)} programs, and {len(unexpired)}"
+            " have not ended yet, with those that were replaced or revoked",
+            "let programs of one user share one; `keel mesh etcd credentials` lists them, and"
+            " `--revoke` ends one",
+        )
+    name_is_unique = store.require(host).view.named(member.name) == (member,)
+    certificate = etcdpki.sign_leaf(
+        authority,
+        Kind.PROGRAM if name else Kind.SERVER,
+        request,
+        address=member.address,
+        name=name or (member.name if name_is_unique else ""),
+        serial=host.random.bytes(etcdpki.SERIAL_BYTES),
+        now=now,
+    )
+    line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, now, name)
+    files.append_grant(host, line)
+    return certs.der(certificate)
+
+
+def revoke(host: Host, node: Node, member: Member, name: str, newest: bytes | None = None) -> int:
+    """Revoke a program's certificates, and `newest` even if the ledger lost it. Returns the CRL's
+    number. Hold the lock."""
+    signing.require_signer(host)
+    _recover_line(host, member, name, newest or b"")
+    for line in valid_credentials(files.load_ledger(host), host.clock.now(), member.address):
+        if line.name == name:
+            revocation.append_revocation(
+                host, member.address, member.key, Reason.CESSATION, line.serial
+            )
+    return revocation.publish(host, node)
+
+
+def _list_newest(host: Host) -> tuple[IssuedCredential, ...]:
+    signing.require_authority(host)
+    newest = {
+        (line.address, line.name): IssuedCredential(
+            member=line.ed25519, name=line.name, serial=line.serial, not_after=line.not_after
+        )
+        for line in valid_credentials(files.load_ledger(host), host.clock.now())
+        if line.name and line.serial and line.not_after
+    }
+    return tuple(newest.values())
+
+
+def recover_ledger(
+    host: Host, node: Node, reports: Mapping[SigningKey, Mapping[str, Program]]
+) -> None:
+    """Add the certificates that members report to a ledger that lost them. Takes the lock."""
+    with store.locked(host):
+        for member in node.view.members:
+            for program in reports.get(member.key, {}).values():
+                _recover_line(host, member, program.name, program.certificate)
+
+
+def _recover_line(host: Host, member: Member, name: str, raw: bytes) -> None:
+    try:
+        certificate = certs.parse_certificate(raw)
+        root = chain.issuer_of(certificate, files.load_roots(host))
+        chain.check_program_name(certificate, root, address=member.address, name=name)
+    except PkiRejected:
+        return  # not signed by a trusted root for this program
+    signed_at = certificate.not_valid_before_utc
+    line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, signed_at, name)
+    if line.serial not in {known.serial for known in files.load_ledger(host).lines}:
+        files.append_grant(host, line)
+
+
+def answer(host: Host, member: Member, body: object) -> object:
+    """Handle a member's request about its programs. The member may be the signer itself."""
+    match body:
+        case messages.SignCredential():
+            with store.locked(host):
+                certificate = sign(host, member, body.name, body.request)
+            return messages.SignCredentialAnswer(certificate=certificate)
+        case messages.RevokeCredential():
+            with store.locked(host):
+                number = revoke(host, store.require(host), member, body.name, body.certificate)
+            units.kick_tend(host)  # to distribute the CRL
+            return RevokeAnswer(crl_number=number)
+        case _:
+            return messages.CredentialsAnswer(credentials=_list_newest(host))

@@ -1,0 +1,1 @@
+"""`keel mesh etcd form`, with its preflight checks."""

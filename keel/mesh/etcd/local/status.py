@@ -1,0 +1,106 @@
+"""Asks this node's own etcd for its status, and says what etcdctl needs to reach it."""
+
+from ipaddress import IPv6Address
+
+from msgspec import Struct
+
+from keel.errors import EtcdError, Refused
+from keel.mesh.etcd.local import data_hash
+from keel.mesh.etcdstate import files, numbered
+from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.node import store
+from keel.ports import Host, etcdids
+from keel.ports.etcd import EtcdStatus
+from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
+from keel.types import LOCALHOST, EtcdMemberId
+
+STATUS_SECONDS = 5.0
+LIST_SECONDS = 6.0
+"""The member list takes two more round trips; a member that is cut off never gets it."""
+
+
+class LocalStatus(Struct, frozen=True, kw_only=True):
+    """`status` is None when etcd is silent, or refuses keel because auth is on (`barred`)."""
+
+    status: EtcdStatus | None = None
+    barred: bool = False
+
+
+def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
+    """With `listing`, the status includes the member list, read linearizably."""
+    if not numbered.newest_complete(host, "leaf"):
+        return LocalStatus()
+    etcd = host.etcd_at(LOCALHOST)
+    try:
+        if listing:
+            return LocalStatus(status=etcd.look(timeout_seconds=LIST_SECONDS))
+        return LocalStatus(status=etcd.status(timeout_seconds=STATUS_SECONDS))
+    except EtcdError as error:
+        return LocalStatus(barred=cause_of(error) is Cause.BARRED)
+
+
+def status(host: Host) -> EtcdStatus | None:
+    return ask_local(host).status
+
+
+def health(host: Host) -> EtcdHealth | None:
+    """The status as the signer is told it. A corrupt member reports no leader: it cannot serve."""
+    local = status(host)
+    if local is None:
+        return None
+    corrupt = local.member_id in corrupt_ids(host, local)
+    return EtcdHealth(
+        member_id=EtcdMemberId(local.member_id),
+        leader=EtcdMemberId(0 if corrupt else local.leader),
+        commit=local.raft_index,
+        applied=local.applied_index,
+        learner=local.learner,
+    )
+
+
+def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
+    """The IDs of corrupt members: by etcd's alarms, or by hashes where an alarm names nobody."""
+    named = corrupt_members(local.errors)
+    if NAMELESS not in named:
+        return named
+    return named - {NAMELESS} | data_hash.find_differing(host)
+
+
+def serves(host: Host) -> bool:
+    """Whether etcd has a leader and is not corrupt."""
+    local = health(host)
+    return local is not None and bool(local.leader)
+
+
+def sees_leader(host: Host) -> bool:
+    local = status(host)
+    return local is not None and local.leader != 0
+
+
+def had_leader(host: Host, address: IPv6Address) -> bool:
+    """Whether the etcd at this node's `address` ever had a leader; False if it is silent."""
+    if sees_leader(host):
+        return True
+    try:
+        return host.etcd_at(address).had_leader(timeout_seconds=STATUS_SECONDS)
+    except EtcdError:
+        return False
+
+
+def etcdctl_environment(host: Host) -> dict[str, str]:
+    store.require(host)
+    leaves = files.load_leaves(host)
+    if leaves is None:
+        raise Refused(
+            "no-certificate",
+            "this node has no certificate for etcd yet",
+            "`keel mesh etcd tend` issues it, or says what it waits for; then run this again",
+        )
+    credential = str(host.paths.client_credential(leaves.number))  # certificate and key in one file
+    return {
+        "ETCDCTL_API": "3",
+        "ETCDCTL_ENDPOINTS": etcdids.client_url(LOCALHOST),
+        "ETCDCTL_CACERT": str(host.paths.etcd_trust),
+        "ETCDCTL_CERT": credential,
+        "ETCDCTL_KEY": credential,
+    }

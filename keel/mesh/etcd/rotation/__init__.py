@@ -1,0 +1,1 @@
+"""Replaces etcd's root certificate, phase by phase."""

@@ -1,0 +1,168 @@
+"""A member's part in a rotation: brings its etcd in line with the signing record.
+
+Progress is judged by TLS handshakes with the running etcd, never by files.
+"""
+
+import itertools
+from ipaddress import IPv6Address
+
+from cryptography import x509
+
+from keel.errors import EtcdError, PkiRejected, Refused
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.etcd.ca import renew
+from keel.mesh.etcd.ca.health_probe import capable_others
+from keel.mesh.etcd.cluster import restart
+from keel.mesh.etcd.credentials import programs as credentials
+from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.rotation.phases import RotationSummary
+from keel.mesh.etcdmsg import Ask, RotationAnswer, verifygrants
+from keel.mesh.etcdpki import certs, crls
+from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.signer import numbered_root, roots, signer_member
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
+from keel.mesh.node import store, units
+from keel.mesh.node.store import Node
+from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Deadline, Host
+
+WHAT = "the rotation of etcd's root"
+OTHER_ROOTS = "its running etcd has loaded other roots"
+
+
+def follow(state: State) -> StepResult:
+    host, node, record = state.host, state.node, state.signing_record
+    if record is None or state.cluster.stage is not Stage.FORMED:
+        return nothing("etcd has one root, or does not run here")
+    # etcd may have restarted with older files since. If it is down, another step sees to that.
+    finished = progress(host) == RotationAnswer(epoch=record.epoch)
+    if finished and _root_mismatch(host, node.address, record) != OTHER_ROOTS:
+        return nothing(f"etcd runs by record {record.epoch}")
+    record = files.load_signing_record(host) or record
+    waiting = _step(host, node, record)
+    why = f"it waits for {waiting.waiting_for}: {waiting.why}" if waiting else None
+    report = RotationAnswer(epoch=record.epoch, why=why)
+    store.save_hint(host, host.paths.rotation, report)
+    if waiting:
+        return waits(waiting, is_open=True)
+    signer = signer_member(State(host, node))
+    if signer is not None and signer.key != node.key:
+        rpc.poll(host, node, [signer], Ask(), ROTATION, RotationAnswer)  # wakes its tend
+    return done(f"etcd runs by record {record.epoch}")
+
+
+def _root_mismatch(host: Host, address: IPv6Address, record: SigningRecord) -> str | None:
+    """Why the etcd at that address does not match the record, or None."""
+    try:
+        accepted = host.etcd_at(address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
+    except EtcdError as error:
+        return error.summary()
+    return None if _roots_match(record, accepted) else OTHER_ROOTS
+
+
+def progress(host: Host) -> RotationAnswer:
+    """This member's progress as of its last pass in this boot."""
+    report = store.load_hint(host, RotationAnswer, host.paths.rotation)
+    return report or RotationAnswer(epoch=0, why="it has not looked yet")
+
+
+def load_summary(host: Host) -> RotationSummary | None:
+    return store.load_hint(host, RotationSummary, host.paths.rotation_seen)
+
+
+def answer(request: Request) -> RotationAnswer:
+    """Handle `rotation`."""
+    if load_summary(request.host) is not None:  # on the signer, during a rotation
+        units.kick_tend(request.host)
+    return verify_progress(request.host, request.node)
+
+
+def verify_progress(host: Host, node: Node) -> RotationAnswer:
+    """`progress`, confirmed by a handshake with etcd."""
+    report, record = progress(host), files.load_signing_record(host)
+    if record is None or report != RotationAnswer(epoch=record.epoch):
+        return report
+    return RotationAnswer(epoch=report.epoch, why=_root_mismatch(host, node.address, record))
+
+
+def _roots_match(record: SigningRecord, accepted: frozenset[bytes]) -> bool:
+    if record.direction is Direction.BACK:  # no restart: a loaded root without a key is harmless
+        return numbered_root(record, record.signs).subject.public_bytes() in accepted
+    return accepted == {root.subject.public_bytes() for root in roots(record)}
+
+
+def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
+    etcd = host.etcd_at(node.address)
+    root = numbered_root(record, record.signs)
+    old = _stale_on_disk(State(host), root)
+    try:
+        if not _roots_match(record, etcd.accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)):
+            waiting = None
+            if record.direction is not Direction.NOW:
+                waiting = _await_turn(host, node, record) or restart.restart(host, node)
+            elif old is None:  # replace-ca-now: restart as soon as the certificates are here
+                waiting = restart.restart_now(host)
+            if waiting is not None:
+                return waiting
+        served = etcd.served(timeout_seconds=renew.HANDSHAKE_SECONDS)
+    except EtcdError as error:
+        return Waiting(what=WHAT, waiting_for="etcd", why=error.summary())
+    old = old or _stale_in_use(host, root, served)
+    if old is not None:
+        return Waiting(what=WHAT, waiting_for="the signer", why=f"{old} is of another root")
+    if programs := list(credentials.pending_commands(host)):
+        why = f"its command has yet to succeed: `journalctl -u keel-credential-{programs[0]}` there"
+        return Waiting(what=WHAT, waiting_for=programs[0], why=why)
+    switched = root == roots(record)[0]
+    if len(record.roots) == 1 or not (switched or record.direction is Direction.BACK):
+        return None
+    # A client that lacks the signing root should fail now, while there is a way back.
+    # So end the connections: they are made again with the certificates on disk.
+    others = [member.address for member in capable_others(node)]
+    return restart.in_turn(host, node, lambda: host.overlay.end_connections(others))
+
+
+def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
+    """Members restart in the order of their IDs, the leader last. Wait a while for those ahead."""
+    own = local_status.ask_local(host, listing=True).status
+    if own is None:
+        return None
+    names = {member.address: member.display for member in node.view.members}
+    turn = Deadline.after(host.clock, restart.TURN_SECONDS)
+    ordered = sorted(own.members or (), key=lambda peer: (peer.id == own.leader, peer.id))
+    for peer in itertools.takewhile(lambda peer: peer.id != own.member_id, ordered):
+        while peer.address is not None and _root_mismatch(host, peer.address, record) is not None:
+            whom = names.get(peer.address, peer.name)
+            waiting = Waiting(what=WHAT, waiting_for=whom, why="its etcd restarts first")
+            if turn.passed(host.clock):
+                return waiting
+            host.console.waiting(waiting.text)
+            host.clock.sleep(restart.POLL_SECONDS)
+    return None
+
+
+def _stale_on_disk(state: State, root: x509.Certificate) -> str | None:
+    """Name a stored certificate that is not under this root."""
+    granted, leaves, server = state.intermediate, state.leaves, state.server
+    if granted is None or not certs.is_issued_by(granted[1].certificate, root):
+        return "this member's certificate"
+    if server is not None and not certs.is_issued_by(server[1].leaf, root):
+        return "the certificate of etcd's client port"
+    if leaves is None or leaves.member.chain[0] != granted[1].certificate:
+        return "etcd's certificate"
+    return None
+
+
+def _stale_in_use(host: Host, root: x509.Certificate, served: tuple[bytes, bytes]) -> str | None:
+    """Name what else is outdated: etcd's handshake, the CRL or the cluster record."""
+    leaves = files.load_leaves(host)
+    if leaves is None or served[1] != certs.der(leaves.member.leaf):
+        return "what etcd shows"
+    try:
+        crls.read_crl(files.load_crl(host) or b"", (root,))
+        verifygrants.read_record(files.load_record(host) or b"", (root,))
+    except (PkiRejected, Refused):
+        return "the CRL or the cluster record"
+    return None

@@ -1,0 +1,1 @@
+"""Which member signs: its record, and how it is exported, moved and replaced."""

@@ -1,0 +1,186 @@
+"""A signer that is new, or whose disk was restored, learns from the members what was signed.
+
+keel.mesh.etcd.ca.stale_signer notices that it is behind; it signs nothing until it has caught up.
+That takes answers from more than half of the other capable members, in any number of passes, or
+from the signer that handed over. Only what a trusted root signed is believed.
+"""
+
+from collections.abc import Iterable, Mapping
+
+from keel.errors import EtcdError, PkiRejected, Refused
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
+from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe_capable
+from keel.mesh.etcd.cluster import bootstrap
+from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
+from keel.mesh.etcdmsg import Tell, TellAnswer, verifygrants
+from keel.mesh.etcdpki import certs, chain, crls
+from keel.mesh.etcdpki.ledger import Event, line_of
+from keel.mesh.etcdstate import Restored, Stage, files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member, list_names
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Host
+from keel.record_types import replace
+
+WHAT = "every signature of the signer"
+NEEDS_MAJORITY = (
+    "it is new, or its disk was put back: more than half of the others first say what was signed"
+)
+
+
+def own_evidence(host: Host) -> TellAnswer:
+    """What this member has that the signer signed."""
+    granted = files.load_intermediate(host)
+    return TellAnswer(
+        crl=files.load_crl(host),
+        intermediate=None if granted is None else certs.der(granted[1].certificate),
+        record=files.load_record(host),
+        formed=files.load_cluster(host).stage is Stage.FORMED,
+    )
+
+
+def catch_up(state: State) -> StepResult:
+    """The tend's step. The signer compares itself with the members once after each boot."""
+    host, node = state.host, state.node
+    if not _is_behind(state):
+        _report_unproven(host, node)
+        return nothing("nobody knows more than this signer")
+    others = capable_others(node)
+    evidence = rpc.poll(host, node, others, Tell(), stale_signer.TELL, TellAnswer)
+    # a signer with an imported copy of the CA has itself received things that the copy lacks
+    evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
+    kept = credentials.fetch_programs(host, node, {m.key for m in evidence})
+    credential_signing.recover_ledger(host, node, kept)
+    unready = _until_root_loaded(host, evidence)
+    with store.locked(host):
+        note = _merge_evidence(host, store.require(host), evidence)
+        knows_all = note.giver in {m.key for m in evidence}
+        silent = [] if knows_all else [m for m in others if m.key not in note.heard]
+        if silent and len(silent) * 2 >= len(others):
+            names = list_names(silent)
+            waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
+            return waits(waiting, is_open=True)
+        if unready is not None:
+            return waits(unready, is_open=True)
+        number = _resume_signing(host, node, note)
+    answers = rpc.bodies(ask(host, node, others))
+    stale_signer.ignore_claims(host, stale_signer.claimants(State(host), answers))
+    return done(f"this disk was put back; what was signed since is known again: CRL {number}")
+
+
+def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
+    """A running etcd that has not loaded the signing root would refuse its certificates."""
+    name = signing.require_authority(host).certificate.subject.public_bytes()
+    for member in members:
+        try:
+            accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
+        except EtcdError:  # it loads the root when it starts
+            continue
+        if name not in accepted:
+            why = "its etcd has not loaded the new root yet"
+            return Waiting(what=WHAT, waiting_for=member.display, why=why)
+    return None
+
+
+def _is_behind(state: State) -> bool:
+    host = state.host
+    if files.load_restored(host) is not None:
+        return True
+    # the signer's first grant is its own, so a ledger without that was emptied or is old
+    own, granted = state.intermediate, {line.serial for line in state.ledger.lines}
+    if own is not None and certs.serial_of(own[1].certificate) not in granted:
+        with store.locked(host):
+            stale_signer.suspend_signing(host)
+        return True
+    if host.files.exists(host.paths.signer_compared):
+        return False
+    answers = probe_capable(State(host, state.node))  # which notes if this signer is behind
+    if files.load_restored(host) is not None:
+        return True
+    if state.cluster.stage is Stage.FORMED:  # a probe says nothing of programs' certificates
+        keys = {state.node.key, *(member.key for member in answers)}
+        programs = credentials.fetch_programs(host, state.node, keys)
+        credential_signing.recover_ledger(host, state.node, programs)
+    if len(answers) * 2 > len(capable_others(state.node)):
+        store.save_hint(host, host.paths.signer_compared, b"")
+    return False
+
+
+def _report_unproven(host: Host, node: Node) -> None:
+    """Unproven claims stop no signing, but the operator has to know of them."""
+    names = [m.display for m in map(node.view.by_key, stale_signer.load_claims(host)) if m]
+    if names:
+        raise Refused(
+            "memory-unproven",
+            f"{', '.join(names)} claims to hold more than this signer ever signed, without proof",
+            "look at that node; only if it is in a stranger's hands, `keel mesh remove`",
+        )
+
+
+def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer]) -> Restored:
+    """Merge the members' evidence into ledger, CRL and bootstrap log, and note who has answered."""
+    note = files.load_restored(host)
+    assert note is not None  # noqa: S101  # the caller saw it
+    for member, answer in evidence.items():
+        _merge_grant(host, node, member, answer.intermediate)
+        number = _merge_crl(host, answer.crl)
+        try:
+            record = verifygrants.read_record(answer.record or b"", files.load_roots(host))
+        except Refused:
+            record = None
+        if record is not None and answer.formed:
+            bootstrap.note_formed(host, node, record)
+        note = replace(
+            note,
+            crl_number=max(note.crl_number, number),
+            epoch=max(note.epoch, record.epoch if record is not None else 0),
+            heard=tuple(sorted({*note.heard, member.key} - {node.key})),
+        )
+    host.save(host.paths.signer_restored, note)
+    return note
+
+
+def _merge_grant(host: Host, node: Node, member: Member, raw: bytes | None) -> None:
+    """Add a grant that the ledger lost. Checked as of its issue, so a wrong clock hides none."""
+    try:
+        certificate = certs.parse_certificate(raw or b"")
+        chain.check_grant(
+            certificate,
+            chain.issuer_of(certificate, files.load_roots(host)),
+            mesh=node.mesh,
+            address=member.address,
+            key=certs.public_key_hash(certificate),
+            now=certificate.not_valid_before_utc,
+        )
+    except PkiRejected:
+        return
+    if certs.serial_of(certificate) not in {line.serial for line in files.load_ledger(host).lines}:
+        signed_at = certificate.not_valid_before_utc
+        line = line_of(Event.GRANTED, certificate, member.address, member.key, signed_at)
+        files.append_grant(host, line)
+
+
+def _merge_crl(host: Host, raw: bytes | None) -> int:
+    """Keep the newer CRL, so that no revocation is lost. Returns the received one's number."""
+    roots = files.load_roots(host)
+    try:
+        received = crls.read_crl(raw or b"", roots)
+        own_number = crls.read_crl(files.load_crl(host) or b"", roots).number
+    except PkiRejected:
+        return 0
+    if received.number > own_number:
+        host.files.write(host.paths.etcd_crl, received.der)
+    return received.number
+
+
+def _resume_signing(host: Host, node: Node, note: Restored) -> int:
+    """Raise epoch and CRL number above all evidence. The note goes last, in case of a kill."""
+    log = files.load_bootstrap_log(host)
+    host.save(host.paths.bootstrap_log, replace(log, epoch=max(log.epoch, note.epoch) + 1))
+    revocation.recover_revocations(host, node)
+    number = revocation.issue(host, node, above=note.crl_number, restored=True)
+    host.files.remove(host.paths.signer_restored)
+    return number

@@ -1,0 +1,82 @@
+"""Turns a line that was typed, piped or saved into the passphrase of a signer's export.
+
+(P1) A new export is encrypted with the canonical form of the line: UTF-8 in Unicode's normal form
+     C, with plain spaces, and without a byte order mark, a line ending or blanks at either end.
+     The same words therefore open the export however they are entered.
+(P2) A new passphrase has only characters that can be typed again.
+(P3) Earlier releases encrypted with the line as it was read. To open an export, the forms that they
+     could have used are tried after the canonical one.
+"""
+
+import locale
+import re
+import unicodedata
+
+from keel.errors import Refused, UsageError
+from keel.text_input import decode_text
+from keel.types import Secret
+
+MIN_CHARACTERS = 12
+MAX_CHARACTERS = 64 * 1024  # the rest of a longer line is ignored
+_REPLACEMENT = "\ufffd"  # what a program leaves in place of bytes that it could not decode
+
+
+def for_new_export(entered: Secret) -> Secret:
+    """The canonical passphrase (P1), or an error if it is not fit to encrypt with (P2)."""
+    try:
+        words = _canonical(_first_line(_decode(entered.reveal())))
+    except UnicodeDecodeError:  # the error holds the bytes
+        words = _REPLACEMENT
+    if _REPLACEMENT in words:
+        raise UsageError(
+            "the passphrase is not valid text: save it as UTF-8, or set the terminal to UTF-8"
+        )
+    if any(unicodedata.category(char) in ("Cc", "Cf") for char in words.replace("\t", "")):
+        raise UsageError(
+            "the passphrase contains an invisible character, which could not be typed again; "
+            "an arrow key or text copied from a web page can add one"
+        )
+    if len(words) < MIN_CHARACTERS:
+        raise Refused(
+            "passphrase-short",
+            f"a passphrase needs at least {MIN_CHARACTERS} characters, because anyone who has the"
+            " export can try passphrases without limit",
+            "use four or more random words",
+        )
+    return Secret(words.encode())
+
+
+def candidates(entered: Secret) -> tuple[Secret, ...]:
+    """What an existing export may be encrypted with, the most likely first (P3)."""
+    raw = entered.reveal()
+    try:
+        line = _first_line(_decode(raw))
+    except UnicodeDecodeError:  # a guess does no harm here: only the right one decrypts
+        line = _first_line(raw.decode("cp1252", errors="replace"))
+    words = _canonical(line)
+    typed = (words, line, unicodedata.normalize("NFD", words))
+    forms = (
+        *typed,
+        *(f"{form}\r" for form in typed),  # standard input kept the CR of a CRLF
+        _first_line(raw.decode(errors="replace")),  # as a file was read
+        raw.decode(locale.getpreferredencoding(False), errors="replace").partition("\n")[0],
+    )
+    return tuple(Secret(form.encode()) for form in dict.fromkeys(forms))
+
+
+def _decode(raw: bytes) -> str:
+    """The locale's encoding is for a terminal that does not use UTF-8."""
+    try:
+        return decode_text(raw)
+    except UnicodeDecodeError:
+        return raw.decode(locale.getpreferredencoding(False))
+
+
+def _first_line(text: str) -> str:
+    return re.split("[\r\n]", text[:MAX_CHARACTERS])[0]
+
+
+def _canonical(line: str) -> str:
+    """The mapping of RFC 8265 for passwords, and no blanks at either end."""
+    spaced = "".join(" " if unicodedata.category(char) == "Zs" else char for char in line)
+    return unicodedata.normalize("NFC", spaced).strip()

@@ -1,0 +1,213 @@
+"""The signing record: which node signs, with which root, and which roots are trusted.
+
+There is none until the root is replaced or the signer moves. A record is in force once it is on the
+signer's disk, and then travels in the roster.
+"""
+
+from cryptography import x509
+
+from keel.errors import Internal, PkiRejected, Refused
+from keel.mesh.etcd.ca import signing
+from keel.mesh.etcd.signer import state as signer_state
+from keel.mesh.etcdmsg import seal_by_root, verifygrants
+from keel.mesh.etcdpki import bundle, certs
+from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import dsse, trust_store
+from keel.mesh.membership.records import SIGNING, Direction, SignerRecord, SigningRecord
+from keel.mesh.node import store, units
+from keel.mesh.node.store import Node
+from keel.outcome import StepResult, done, nothing
+from keel.ports import Host
+from keel.types import Fingerprint
+
+
+def decide(
+    host: Host,
+    node: Node,
+    *,
+    signs: int,
+    roots: tuple[x509.Certificate, ...],
+    direction: Direction = Direction.FORWARD,
+    programs: int | None = None,
+) -> None:
+    """Put a record in force by which this node signs. `follow` publishes it. Hold the lock."""
+    authority = files.load_generation(host, signs)
+    if authority is None or authority.certificate not in roots:
+        raise Internal(f"root g{signs} is not to sign here")
+    raw = draft(host, node, authority, roots=roots, direction=direction, programs=programs)
+    host.files.write(host.paths.signing, raw)
+
+
+def draft(
+    host: Host,
+    node: Node,
+    authority: certs.Authority,
+    *,
+    roots: tuple[x509.Certificate, ...],
+    direction: Direction = Direction.FORWARD,
+    programs: int | None = None,
+) -> bytes:
+    """Sign a record that names this node, without putting it in force."""
+    record = SigningRecord(
+        mesh=node.mesh,
+        ed25519=node.key,
+        epoch=next_epoch(host, node),
+        roots=tuple(map(certs.der, roots)),
+        signs=certs.generation_of(authority.certificate),
+        direction=direction,
+        time=host.clock.now(),
+        programs=programs,
+    )
+    return seal_by_root(SIGNING, record, authority, member=node.identity.signing)
+
+
+def next_epoch(host: Host, node: Node) -> int:
+    published = (body.epoch for body, _ in _published(node))
+    return 1 + max([signer.signer_epoch(State(host)), *published])
+
+
+def draft_takeover(host: Host, node: Node, state: signer_state.SignerState) -> bytes:
+    """Draft the record by which this node takes over with another signer's files. An open rotation
+    continues, or rolls back if the files lack the new root's key."""
+    record = files.load_signing_record(host)
+    roots = files.load_roots(host) if record is None else signer.roots(record)
+    for root in roots:
+        number = certs.generation_of(root)
+        if number > (record.signs if record else 1):
+            continue  # not every etcd may trust it yet
+        authority = signer_state.authority_of(state, number)
+        if authority is not None and authority.certificate == root:
+            break
+    else:
+        raise Refused(
+            "signer-state",
+            "these files have the key of no root that is trusted here: they are another mesh's, or"
+            " older than the root",
+            "look for a newer export, or for the signer's disk",
+        )
+    direction, programs = Direction.FORWARD, None
+    if signer_state.authority_of(state, certs.generation_of(roots[0])) is None:
+        direction = Direction.BACK
+    elif record is not None:
+        direction, programs = record.direction, record.programs
+    return draft(host, node, authority, roots=roots, direction=direction, programs=programs)
+
+
+def check(state: State) -> StepResult:
+    """The tend's step: `follow`, unless this node has followed the newest record already."""
+    host, node, record = state.host, state.node, state.signing_record
+    if find_newer(state) is not None or host.files.exists(host.paths.signer_state):
+        return follow(host)
+    if record is None:
+        signing.check_first_key(state)
+        return _unchanged(record)
+    published = [entry.body for entry in node.roster.entries.values()]
+    if record not in published or state.roots != signer.roots(record):
+        return follow(host)
+    if record.ed25519 == node.key:
+        statement = state.statement if state.statement in published else None
+        if state.authority is None or statement is None or statement.epoch < record.epoch:
+            return follow(host)
+    return _unchanged(record)
+
+
+def _unchanged(record: SigningRecord | None) -> StepResult:
+    if record is None:
+        return nothing("the first root signs, where it was made")
+    return nothing(f"root g{record.signs} signs by record {record.epoch}")
+
+
+def follow(host: Host) -> StepResult:
+    """Adopt the newest acceptable record, publish it, and update the trusted roots."""
+    with store.locked_node(host) as node:
+        newer = find_newer(State(host, node))
+        if newer is not None:
+            host.files.write(host.paths.signing, newer)
+        record = files.load_signing_record(host)
+        if record is None or record.ed25519 != node.key:
+            signer_state.discard_expired(host)
+        if record is None:
+            signing.check_first_key(State(host, node))
+            return _unchanged(record)
+        envelopes = [files.load_signing_envelope(host) or b""]  # it may not be in the roster yet
+        if record.ed25519 == node.key:
+            signer_state.install(host)
+            envelopes.append(_update_statement(host, node, record))
+        published = bool(store.merge_locked(host, node, envelopes)[1].added)
+        roots, on_disk = signer.roots(record), files.load_roots(host)
+        if on_disk and on_disk != roots:
+            host.files.write(host.paths.etcd_trust, bundle.encode_bundle(roots))
+    if published:
+        units.kick_sync(host)
+    if published or newer is not None:
+        return done(f"root g{record.signs} signs by record {record.epoch}", is_open=True)
+    return _unchanged(record)
+
+
+def newest_published(host: Host, node: Node) -> bytes | None:
+    """The roster's newest record under a trusted root, to replace a damaged file."""
+    trusted = bundle.fingerprints(files.load_roots(host))
+    signed = [raw for body, raw in _published(node) if _verified_root(body, raw) in trusted]
+    return signed[-1] if signed else None
+
+
+def _published(node: Node) -> list[tuple[SigningRecord, bytes]]:
+    """The signing records of current members, the newest last."""
+    records = [
+        (entry.body, entry.raw)
+        for entry in node.roster.entries.values()
+        if isinstance(entry.body, SigningRecord) and node.view.by_key(entry.signer) is not None
+    ]
+    return sorted(records, key=lambda pair: (pair[0].epoch, pair[0].ed25519))
+
+
+def find_newer(state: State) -> bytes | None:
+    """The newest acceptable record in the roster, unless this node follows it already.
+
+    Each record is judged by the one before. It must come from the current signer, or be signed by
+    a trusted root, or come from a trust root of this node after the signer was removed.
+    """
+    node, record = state.node, state.signing_record
+    epoch, signer_key = signer.signer_epoch(state), signer.verified_signer(state)
+    trusted, newest = bundle.fingerprints(state.roots), None
+    for body, raw in _published(node):
+        # A grant or a cluster record may have brought this epoch's statement ahead of its record.
+        lagging = record is None or record.epoch < epoch
+        catches_up = lagging and (body.epoch, body.ed25519) == (epoch, signer_key)
+        if not catches_up and body.epoch <= epoch:
+            continue
+        root = _verified_root(body, raw)
+        successor = signer_key in node.view.removed and trust_store.may_ask(
+            node.trust, body.ed25519
+        )
+        if root is not None and (body.ed25519 == signer_key or root in trusted or successor):
+            newest, record, epoch, signer_key = raw, body, body.epoch, body.ed25519
+            trusted = bundle.fingerprints(signer.roots(body))
+    return newest
+
+
+def _verified_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
+    """The root that the record names as signing, if that root did sign the record."""
+    try:
+        roots = signer.roots(body)
+    except PkiRejected:
+        return None
+    envelope = dsse.decode(raw, max_bytes=len(raw))
+    for root in roots:
+        named = certs.parse_root_name(root.subject) == (body.mesh, body.signs)
+        if named and verifygrants.is_signed_by(envelope, root):
+            return certs.fingerprint(root)
+    return None
+
+
+def _update_statement(host: Host, node: Node, record: SigningRecord) -> bytes:
+    """The signer's statement for this record. It travels in grants and cluster records."""
+    root = State(host).authority
+    if root is None:
+        raise signing.key_missing(record.signs)
+    statement = files.load_statement_envelope(host)
+    if statement is None or dsse.reopen(SignerRecord, statement).epoch < record.epoch:
+        statement = signing.sign_statement(node, root, record.epoch, signer.generations(record))
+        host.files.write(host.paths.signer_statement, statement)
+    return statement

@@ -1,0 +1,155 @@
+"""What create, invite and join do about etcd. They know no other module of the etcd cluster."""
+
+import contextlib
+from collections.abc import Callable
+
+from keel import codec
+from keel.errors import KeelError, LockHeld
+from keel.mesh.etcd.ca import enrol, signing
+from keel.mesh.etcd.cluster import bootstrap
+from keel.mesh.etcd.local import service as local_etcd
+from keel.mesh.etcdmsg import Grant, savereceived
+from keel.mesh.etcdpki import certs, crls
+from keel.mesh.etcdpki.ledger import live_grant
+from keel.mesh.etcdstate import Stage, files, reservationfile
+from keel.mesh.etcdstate.signer import signer_member, signer_of
+from keel.mesh.etcdstate.state import State
+from keel.mesh.handlers import etcd
+from keel.mesh.handlers.dispatch import Handlers
+from keel.mesh.invite.messages import EtcdPart
+from keel.mesh.invite.token import EtcdHint, Token
+from keel.mesh.lifecycle.inviter import TokenEtcdInfo
+from keel.mesh.lifecycle.joiner import Joined
+from keel.mesh.monitoring import etcd_status
+from keel.mesh.node import self_record, store
+from keel.mesh.node.store import Node
+from keel.mesh.reconcile import tend
+from keel.outcome import Result
+from keel.ports import Host
+from keel.spec.model import Spec
+from keel.types import Capability
+
+JOIN = "join"  # the code under which the previous release kept a join's failures in failures.json
+LoadSpec = Callable[[], Spec]
+
+
+def doors() -> Handlers:
+    """The channel's handlers for messages about etcd."""
+    return Handlers(
+        etcd=etcd.kinds(),
+        give_etcd_part=bootstrap.admit,
+        confirming=enrol.queue_relay,
+        joined=bootstrap.confirm_join,
+        own_role=etcd_status.own_role,
+    )
+
+
+def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
+    """Make the etcd root and this node's own certificate, on a capable founder only."""
+    genesis = node.roster.founding.genesis
+    if not self_record.is_capable(host, spec) or node.key != genesis.ed25519:
+        return ()
+    state = State(host, node)
+    if signer_of(state) not in (None, node.key) or reservationfile.load(host) is not None:
+        return ()
+    if genesis.capability is not Capability.ETCD and len(node.view.members) > 1:
+        return ()  # it became capable later: the others have to agree, by `keel mesh etcd form`
+    before = state.intermediate
+    with store.locked(host):
+        node = signing.publish_first_root(host)
+    enrol.grant_self(host, node)
+    return () if before else ("etcd/root g1 created",)
+
+
+def words(host: Host, node: Node) -> TokenEtcdInfo:
+    """What a new token says about the etcd cluster. Asks no other member."""
+    state = State(host, node)
+    signer = signer_member(state)
+    root = certs.fingerprint(state.roots[0]) if state.roots else None
+    return TokenEtcdInfo(hint=_hint(state), root=root, holder=signer.name if signer else None)
+
+
+def _hint(state: State) -> EtcdHint:
+    if state.authority is None:
+        return EtcdHint.NONE if signer_of(state) is None else EtcdHint.WAITING
+    if state.bootstrap_log.formed is not None:
+        return EtcdHint.RUNNING
+    others = [m for m in state.node.view.members if m.capable and m.key != state.node.key]
+    ledger = state.ledger
+    ready = [member for member in others if live_grant(ledger, member.key)]
+    return EtcdHint.FORMS if len(ready) == 1 else EtcdHint.WAITING
+
+
+def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) -> bytes | None:
+    """The certificate request that a capable node sends with its join. The token's root is kept
+    beside the pending key, because the grant may come from another node than the inviter."""
+    if not self_record.is_capable(host, spec):
+        return None
+    if store.load(host) is None:
+        key = files.make_key(host, host.paths.pending_etcd_key(token.mesh))
+        if token.root is not None:
+            host.files.write(host.paths.pending_etcd_root(token.mesh), token.root.encode())
+    else:
+        _, key = files.request_key(host)
+    return savereceived.enrolment(host, token.mesh, identity.signing, key)
+
+
+def before_confirmation(
+    host: Host,
+    load_spec: LoadSpec,
+    enable_spec: object,  # noqa: ARG001  # other programs pass it
+    node: Node,
+    part: EtcdPart,
+) -> None:
+    """Store the grant and prepare etcd ahead of a bootstrap. Errors are left to after_join."""
+    if part.grant is None or not self_record.is_capable(host, load_spec()):
+        return
+    with contextlib.suppress(KeelError):
+        _store_grant(host, node, part.grant)
+        with host.locks.hold(host.paths.tend_lock, what="the tend"):
+            local_etcd.reconcile(host, node)
+
+
+def after_join(
+    host: Host,
+    load_spec: LoadSpec,
+    enable_spec: object,  # noqa: ARG001  # other programs pass it
+    joined: Joined,
+) -> tuple[str, ...]:
+    """Store the inviter's grant and record, and run a tend. Returns sentences on what waits or
+    failed; never raises, because the timer tries again."""
+    if not self_record.is_capable(host, load_spec()):
+        return ()
+    notes: list[str] = []
+    try:
+        _store_answer(host, joined)
+    except KeelError as error:  # the tend asks again
+        notes.append(error.summary())
+    try:
+        results = tend.tend(host)
+    except LockHeld:
+        return (*notes, tend.ALREADY_RUNNING)
+    except KeelError as error:
+        return (*notes, error.summary())
+    notes += [step.text for step in results if step.result in (Result.WAITING, Result.FAILED)]
+    if not notes and joined.etcd.note is not None:
+        return (joined.etcd.note,)
+    return tuple(notes)
+
+
+def _store_answer(host: Host, joined: Joined) -> None:
+    part = joined.etcd
+    if part.grant is None:
+        return
+    _store_grant(host, joined.node, part.grant)
+    with store.locked(host):
+        # The signer may have sent a newer record of the same bootstrap meanwhile.
+        idle = files.load_cluster(host).stage is Stage.IDLE
+        if part.cluster_record is not None and idle:
+            savereceived.store_record(host, joined.node, part.cluster_record)
+
+
+def _store_grant(host: Host, node: Node, raw: bytes) -> None:
+    grant = codec.loads(Grant, raw, max_bytes=crls.MAX_CRL_BYTES)
+    with store.locked(host):
+        savereceived.store_grant(host, node, grant, trusted=True)

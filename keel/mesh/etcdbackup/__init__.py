@@ -1,1 +1,0 @@
-"""Snapshots of etcd's data: taking, keeping, copying and restoring them."""

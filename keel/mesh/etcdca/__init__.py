@@ -1,1 +1,0 @@
-"""etcd's certificate authority: enrolment, renewal, revocation, and moving the signer."""

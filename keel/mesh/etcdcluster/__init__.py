@@ -1,1 +1,0 @@
-"""The etcd cluster's membership: bootstrap, learners, replacements and removals."""

@@ -1,0 +1,58 @@
+"""trust.json: this node's trust roots, which may ask it to act, and the members that it blocks.
+
+A joiner's first root is its inviter. Only roots that the operator added are published in the self
+record, so only those can be mutual and give the right to remove. A block is local: the member is no
+peer of this node, and nobody else is told.
+"""
+
+from datetime import datetime
+from enum import StrEnum
+
+from keel.record_types import StateRecord, replace
+from keel.types import SigningKey
+
+
+class Origin(StrEnum):
+    JOINED = "joined"
+    OPERATOR = "operator"
+
+
+class TrustRoot(StateRecord, frozen=True, kw_only=True):
+    key: SigningKey
+    origin: Origin
+    since: datetime
+
+
+class Block(StateRecord, frozen=True, kw_only=True):
+    key: SigningKey
+    since: datetime
+    why: str
+
+
+class TrustStore(StateRecord, frozen=True, kw_only=True):
+    roots: tuple[TrustRoot, ...] = ()
+    blocks: tuple[Block, ...] = ()
+
+
+def is_blocked(store: TrustStore, key: SigningKey) -> bool:
+    return any(block.key == key for block in store.blocks)
+
+
+def may_ask(store: TrustStore, key: SigningKey) -> bool:
+    return any(root.key == key for root in store.roots) and not is_blocked(store, key)
+
+
+def operator_roots(store: TrustStore) -> tuple[SigningKey, ...]:
+    return tuple(sorted(root.key for root in store.roots if root.origin is Origin.OPERATOR))
+
+
+def with_block(store: TrustStore, key: SigningKey, *, why: str, now: datetime) -> TrustStore:
+    if is_blocked(store, key):
+        return store
+    return replace(store, blocks=(*store.blocks, Block(key=key, since=now, why=why)))
+
+
+def without(store: TrustStore, key: SigningKey) -> TrustStore:
+    roots = tuple(root for root in store.roots if root.key != key)
+    blocks = tuple(block for block in store.blocks if block.key != key)
+    return replace(store, roots=roots, blocks=blocks)

@@ -1,0 +1,142 @@
+"""The content of alerts.json, and what is due to each alert channel. Pure.
+
+An alert is identified by code and subject; its text may change. It is raised after five minutes, so
+that a restart alarms nobody, or at once if no restart can cause it. Each channel gets it once, then
+daily, and once more when it is over. An alert that no channel accepted ends silently.
+"""
+
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
+from enum import StrEnum
+
+from msgspec import Struct, field
+
+from keel.mesh.monitoring.warning_catalog import Severity, Warning
+from keel.record_types import StateRecord, fields_of, replace
+
+REMIND = timedelta(days=1)
+HOLD = timedelta(minutes=5)
+AT_ONCE = frozenset(
+    {
+        "etcd-failed",
+        "etcd-full",
+        "etcd-corrupt",
+        "certificate-ends",
+        "root-not-valid",
+        "crl-old",
+        "clone",
+        "state-damaged",
+        "tend-silent",
+    }
+)
+JOURNAL = "journal"  # the channel that is always there
+MAX_OPEN = 256
+
+
+class Event(StrEnum):
+    RAISED = "raised"
+    REMINDER = "reminder"
+    CLOSED = "closed"
+
+
+class Alert(StateRecord, frozen=True, kw_only=True):
+    """`told`: when each channel last accepted it. `over`: when the warning ended; the alert stays
+    until those channels know."""
+
+    code: str
+    subject: str
+    severity: Severity
+    text: str
+    remedy: str
+    since: datetime
+    over: datetime | None = None
+    told: Mapping[str, datetime] = field(default_factory=dict)
+
+
+class Failing(StateRecord, frozen=True, kw_only=True):
+    """A channel that did not accept its last message."""
+
+    channel: str
+    text: str
+    since: datetime
+
+
+class Alerts(StateRecord, frozen=True, kw_only=True):
+    open: tuple[Alert, ...] = ()
+    failing: tuple[Failing, ...] = ()
+
+
+class Notice(Struct, frozen=True):
+    event: Event
+    alert: Alert
+
+    @property
+    def text(self) -> str:
+        alert = self.alert
+        prefixes = {Event.REMINDER: f"still {alert.severity}", Event.CLOSED: "over"}
+        return f"{prefixes.get(self.event, alert.severity)}: {alert.text} ({alert.code})"
+
+
+def new_alert(warning: Warning, now: datetime) -> Alert:
+    return Alert(**{**fields_of(warning), "since": warning.since or now})
+
+
+def update(alerts: Alerts, warnings: Iterable[Warning], now: datetime) -> Alerts:
+    """Open and end alerts to match the current warnings. One that comes back starts again."""
+    new = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
+    kept = []
+    for old in alerts.open:
+        key = old.code, old.subject
+        if key in new and old.over is None:
+            kept.append(replace(new.pop(key), since=old.since, told=old.told, extra=old.extra))
+        elif key not in new and old.told:
+            kept.append(replace(old, over=old.over or now))
+    return replace(alerts, open=(*kept, *new.values())[:MAX_OPEN])
+
+
+def due(alerts: Alerts, channel: str, now: datetime) -> tuple[Notice, ...]:
+    events = ((_event(alert, alert.told.get(channel), now), alert) for alert in alerts.open)
+    return tuple(Notice(event, alert) for event, alert in events if event is not None)
+
+
+def _event(alert: Alert, sent: datetime | None, now: datetime) -> Event | None:
+    if alert.over is not None:
+        return Event.CLOSED if sent is not None else None
+    # abs: a time that was recorded while the clock ran ahead must hold no alert back
+    if sent is not None:
+        return Event.REMINDER if abs(now - sent) >= REMIND else None
+    return Event.RAISED if alert.code in AT_ONCE or abs(now - alert.since) >= HOLD else None
+
+
+def mark_sent(alerts: Alerts, channel: str, notices: Iterable[Notice], now: datetime) -> Alerts:
+    """Record that the channel accepted these, and drop the alerts whose end all channels know."""
+    events = {(notice.alert.code, notice.alert.subject): notice.event for notice in notices}
+    kept = []
+    for alert in alerts.open:
+        event, told = events.get((alert.code, alert.subject)), dict(alert.told)
+        if event is Event.CLOSED:
+            told.pop(channel, None)
+        elif event is not None:
+            told[channel] = now
+        if told or alert.over is None:
+            kept.append(replace(alert, told=told))
+    failing = tuple(entry for entry in alerts.failing if entry.channel != channel)
+    return replace(alerts, open=tuple(kept), failing=failing)
+
+
+def mark_failed(alerts: Alerts, channel: str, text: str, now: datetime) -> Alerts:
+    since = next((entry.since for entry in alerts.failing if entry.channel == channel), now)
+    others = (entry for entry in alerts.failing if entry.channel != channel)
+    return replace(alerts, failing=(*others, Failing(channel=channel, text=text, since=since)))
+
+
+def keep_channels(alerts: Alerts, channels: Iterable[str]) -> Alerts:
+    """Forget all other channels: one that left the spec must keep no alert open."""
+    known = {JOURNAL, *channels}
+    kept = []
+    for alert in alerts.open:
+        told = {channel: when for channel, when in alert.told.items() if channel in known}
+        if told or alert.over is None:
+            kept.append(replace(alert, told=told))
+    failing = tuple(entry for entry in alerts.failing if entry.channel in known)
+    return replace(alerts, open=tuple(kept), failing=failing)

@@ -1,0 +1,286 @@
+"""Collects the etcd cluster's status from the local etcd and the members' replies. Read-only."""
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+from enum import StrEnum
+
+from cryptography import x509
+from msgspec import Struct
+
+from keel.errors import KeelError, Refused, StateCorrupt
+from keel.mesh.etcd.ca import enrol
+from keel.mesh.etcd.cluster import etcd_package, member_list, member_place, version_policy
+from keel.mesh.etcd.cluster.member_list import MemberList, Source
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.credentials import programs as credentials
+from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, status as local_status
+from keel.mesh.etcd.local.status import LocalStatus
+from keel.mesh.etcd.rotation.member import load_summary
+from keel.mesh.etcd.rotation.phases import RotationSummary
+from keel.mesh.etcd.signer import export as signer_export
+from keel.mesh.etcdmsg.credentialmessages import Program
+from keel.mesh.etcdstate import Failure, Failures, Stage, files
+from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
+from keel.mesh.etcdstate.signer import lost, signer_member, signer_of
+from keel.mesh.etcdstate.state import State
+from keel.mesh.monitoring import signer_view
+from keel.mesh.node import self_record
+from keel.mesh.node.store import Node, others
+from keel.outcome import Waiting
+from keel.ports import Host, UnitState
+from keel.ports.etcd import EtcdStatus
+from keel.record_types import replace
+from keel.types import EtcdClusterId, FormationId, SigningKey
+
+OPERATOR = "the operator"
+ROOT, INTERMEDIATE = "root", "intermediate"
+
+
+class Phase(StrEnum):
+    """How far this node is with etcd, as `status --json` names it."""
+
+    NONE = "none"
+    WAITING = "waiting"
+    READY = "ready"
+    FORMING = "forming"
+    LEARNER = "learner"
+    VOTER = "voter"
+    REMOVED = "removed"
+
+
+class Role(StrEnum):
+    """What a member reports of its etcd in reply to a ping."""
+
+    NONE = "none"
+    STARTING = "starting"
+    LEARNER = "learner"
+    VOTER = "voter"
+    SILENT = "silent"  # in the cluster, but its etcd does not answer or has no leader
+
+
+Roles = Mapping[SigningKey, Role]
+
+
+class EtcdReport(Struct, frozen=True, kw_only=True):
+    phase: Phase
+    roles: Roles
+    waiting: tuple[Waiting, ...]
+    failures: tuple[Failure, ...]
+    known: MemberList = MemberList()
+    members: tuple[ClusterMember, ...] = ()  # without `health`: status goes by `roles`
+    cluster_id: EtcdClusterId | None = None
+    formation: FormationId | None = None
+    signer: str | None = None
+    lost_signer: str | None = None  # removed, and without a successor
+    first_expiry: tuple[datetime, str] | None = None  # asked for only when the signer is lost
+    successor: str | None = None
+    """The signer's name, on a former signer that still has the root's key."""
+    root_unexported: bool = False
+    rotation: RotationSummary | None = None
+    certificates: tuple[tuple[str, x509.Certificate], ...] = ()
+    programs: tuple[Program, ...] = ()
+    crl_number: int = 0
+    crl_next_update: datetime | None = None
+    status: EtcdStatus | None = None  # the local etcd's; None when it does not answer
+    refuses_keel: bool = False
+    starting: bool = False
+    disk_restored: bool = False  # the roster knows a higher age of this disk
+    corrupt_ids: frozenset[int] = frozenset()
+    ignored_settings: tuple[str, ...] = ()
+    package: etcd_package.Versions | None = None
+
+    def role_of(self, member: ClusterMember) -> Role | None:
+        """None when it did not answer the ping."""
+        return self.roles.get(member.key) if member.key else None
+
+    @property
+    def in_cluster(self) -> bool:
+        return self.phase in (Phase.VOTER, Phase.LEARNER)
+
+    @property
+    def voters(self) -> int:
+        return sum(not member.learner for member in self.members)
+
+    @property
+    def quorum(self) -> int:
+        return self.voters // 2 + 1
+
+    @property
+    def silent_voters(self) -> list[ClusterMember]:
+        return [m for m in self.members if not m.learner and self.role_of(m) is not Role.VOTER]
+
+    @property
+    def spare_voters(self) -> int:
+        """How many more may fail before writes stop; negative once they have stopped."""
+        return self.voters - len(self.silent_voters) - self.quorum
+
+
+def own_role(host: Host) -> Role:
+    try:
+        stage = files.load_cluster(host).stage
+        return _role(stage, local_status.status(host) if stage is not Stage.IDLE else None)
+    except StateCorrupt:
+        return Role.SILENT
+
+
+def _role(stage: Stage, status: EtcdStatus | None) -> Role:
+    if stage is Stage.IDLE:
+        return Role.NONE
+    if status is None or status.leader == 0:
+        return Role.STARTING if stage is Stage.STARTING else Role.SILENT
+    return Role.LEARNER if status.learner else Role.VOTER
+
+
+def ask_local(host: Host) -> LocalStatus:
+    """Ask the local etcd for its status and member list, if keel runs one here."""
+    try:
+        idle = files.load_cluster(host).stage is Stage.IDLE
+        return LocalStatus() if idle else local_status.ask_local(host, listing=True)
+    except StateCorrupt:
+        return LocalStatus()
+
+
+def collect(
+    state: State,
+    replies: Mapping[SigningKey, str],
+    local: LocalStatus,
+    unit: UnitState,
+    failures: Failures | None,
+) -> EtcdReport:
+    """A damaged state file is reported as a failure, not raised: status is there to show it.
+    `failures`: those of the tend, if the caller has loaded them."""
+    roles = {key: Role(reply) for key, reply in replies.items() if reply in set(Role)}
+    try:
+        failures = failures or files.load_failures(state.host)
+        return _collect(state, roles, local, unit, failures)
+    except StateCorrupt as error:
+        now, wait = state.host.clock.now(), _wait_for_operator(error)
+        text, remedy = wait.why, wait.remedy
+        damage = Failure(
+            code=error.code, subject="status", text=text, remedy=remedy, since=now, last=now
+        )
+        entries = (*failures.entries, damage) if failures else (damage,)
+        return EtcdReport(phase=Phase.WAITING, roles=roles, waiting=(wait,), failures=entries)
+
+
+def _collect(
+    state: State, roles: Roles, local: LocalStatus, unit: UnitState, failures: Failures
+) -> EtcdReport:
+    host, node, stage, crl = state.host, state.node, state.cluster.stage, state.crl
+    if crl is None:
+        files.load_crl(host)  # raises if it is damaged; one without a trusted root counts as none
+    voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
+    in_cluster = stage is not Stage.IDLE
+    known = member_list.best_known(host, local.status, voters) if in_cluster else MemberList()
+    roles = {**roles, node.key: _role(stage, local.status)}
+    capable = self_record.is_capable(host, state.spec)
+    phase = _phase(state, local.status, known, capable)
+    signer = signer_member(state)
+    signer_name = signer.display if signer else "a signer of the etcd root"
+    with_etcd = [key for key in roles if roles[key] is not Role.NONE]
+    gone = lost(state) if with_etcd else None  # without a cluster, a new root will do
+    waiting = [*_local_waits(state, local, unit)] if capable else []
+    waiting += enrol.pending_requests(state)
+    if not (waiting or gone) and (wait := _admission_wait(state, phase, roles, signer_name)):
+        waiting = [wait]
+    if known.leader:  # that a learner waits for its vote shows in its role
+        over = (local_plan.A_LEADER, local_plan.A_VOTE)
+        waiting = [wait for wait in waiting if wait.what not in over]
+    moved = state.signing_record is not None and state.signing_record.ed25519 != node.key
+    return EtcdReport(
+        phase=phase,
+        roles=roles,
+        waiting=() if phase is Phase.REMOVED else tuple(waiting),
+        failures=failures.entries,
+        known=known,
+        members=_identify(node, known),
+        cluster_id=state.cluster.cluster_id,
+        formation=state.cluster.formation,
+        signer=signer.display if signer else None,
+        lost_signer=node.name_of(gone) if gone else None,
+        first_expiry=signer_view.first_expiry(state, with_etcd) if gone else None,
+        successor=signer_name if moved and host.files.names(host.paths.roots) else None,
+        root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
+        rotation=load_summary(host),
+        certificates=tuple(certificates(state)),
+        programs=credentials.report_programs(host).programs,
+        crl_number=crl.number if crl else 0,
+        crl_next_update=crl.next_update if crl else None,
+        status=local.status,
+        refuses_keel=local.barred,
+        starting=stage is Stage.FORMED and unit.comes_up,
+        disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
+        corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
+        ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
+        package=etcd_package.recorded(host, unit) if stage is Stage.FORMED else None,
+    )
+
+
+def _identify(node: Node, known: MemberList) -> tuple[ClusterMember, ...]:
+    """Sorted by name. A stranger that never started has none, and is shown by its address."""
+    named = (replace(entry, name=entry.name or str(entry.address or "")) for entry in known.members)
+    return tuple(sorted(member_list.identify(node, named, {}), key=lambda member: member.name))
+
+
+def _phase(state: State, status: EtcdStatus | None, known: MemberList, capable: bool) -> Phase:
+    node = state.node
+    own_entry = next((entry for entry in known.members if entry.address == node.address), None)
+    match state.cluster.stage:
+        case Stage.IDLE if not capable:
+            return Phase.NONE
+        case Stage.IDLE if state.intermediate is not None:
+            return Phase.READY
+        case Stage.IDLE:
+            count = sum(member.capable for member in node.view.members)
+            return Phase.WAITING if signer_of(state) or count >= BOOTSTRAP_SIZE else Phase.NONE
+        case Stage.STARTING if own_entry and own_entry.learner:
+            return Phase.LEARNER
+        case Stage.STARTING if status is None or status.leader == 0:
+            return Phase.FORMING
+        case Stage.FORMED if node.is_removed or (known.source is Source.ETCD and not own_entry):
+            return Phase.REMOVED
+        case _:  # also STARTING with a leader, which the next pass records
+            return Phase.LEARNER if status and status.learner else Phase.VOTER
+
+
+def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
+    try:
+        return local_etcd.plan(state, local, unit).waiting
+    except Refused as error:
+        return (_wait_for_operator(error),)
+
+
+def _wait_for_operator(error: KeelError) -> Waiting:
+    why, remedy = error.summary(), error.remedy()
+    return Waiting(what="etcd here", waiting_for=OPERATOR, why=why, remedy=remedy)
+
+
+def _admission_wait(state: State, phase: Phase, roles: Roles, signer: str) -> Waiting | None:
+    """What a capable node outside the cluster waits for; None while there are too few for one."""
+    if phase is Phase.WAITING and signer_of(state) is None:
+        why = "this mesh has no etcd root: `keel mesh etcd form` makes one"
+        return Waiting(what="the cluster", waiting_for=OPERATOR, why=why)
+    if phase is Phase.WAITING:
+        why = "it has not granted this node's certificate yet"
+        return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
+    if phase is not Phase.READY:
+        return None
+    wait = member_place.queue_wait(state.host, state.node.key, signer)
+    if wait is not None and version_policy.MISMATCH in wait.why:
+        return replace(wait, waiting_for=OPERATOR)
+    if wait is None and any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
+        why = "others formed the cluster; this node is in the queue"
+        return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
+    return wait
+
+
+def certificates(state: State) -> Iterator[tuple[str, x509.Certificate]]:
+    for root in state.roots:
+        yield ROOT, root
+    if state.intermediate is not None:
+        yield INTERMEDIATE, state.intermediate[1].certificate
+    if state.leaves is not None:
+        yield "member", state.leaves.member.leaf
+        yield "client", state.leaves.client.leaf
+    if state.server is not None:
+        yield "server", state.server[1].leaf

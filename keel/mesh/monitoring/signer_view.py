@@ -1,0 +1,73 @@
+"""Who the signer is, whether it answers, and how long the cluster works without it."""
+
+import contextlib
+from collections.abc import Collection
+from datetime import datetime
+
+from msgspec import Struct
+
+from keel.errors import PkiRejected, Refused
+from keel.mesh.channel import broadcast, rpc
+from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
+from keel.mesh.etcd.signer import export as signer_export
+from keel.mesh.etcdmsg import Tell, TellAnswer
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.node.store import Node, others
+from keel.ports import Host
+from keel.types import SigningKey
+
+
+class SignerView(Struct, frozen=True, kw_only=True):
+    """keel.signer/1. `member`: False once the signer was removed. `ends`, `ends_of`: when the first
+    intermediate expires, and whose it is. `exported`: when this node last exported its keys."""
+
+    signer: str
+    here: bool
+    member: bool
+    answers: bool
+    generation: int
+    since: datetime | None
+    ends: datetime | None
+    ends_of: str | None
+    exported: datetime | None
+
+
+def describe_signer(host: Host, node: Node) -> SignerView:
+    state = State(host, node)
+    key = signer.signer_of(state)
+    if key is None:
+        raise Refused(
+            "no-signer", "this mesh has no etcd root, and no signer", "`keel mesh etcd form`"
+        )
+    member, record = node.view.by_key(key), state.signing_record
+    here = key == node.key
+    answers = broadcast.ping(host, node, (member,)) if member is not None and not here else {}
+    capable = [other.key for other in others(node) if other.capable]
+    export = signer_export.last_export(host)
+    ends, ends_of = first_expiry(state, capable) or (None, None)
+    return SignerView(
+        signer=node.name_of(key),
+        here=here,
+        member=member is not None,
+        answers=here or bool(broadcast.answered(answers)),
+        generation=1 if record is None else record.signs,
+        since=None if record is None else record.time,
+        ends=ends,
+        ends_of=ends_of,
+        exported=None if export is None else export.time,
+    )
+
+
+def first_expiry(state: State, keys: Collection[SigningKey]) -> tuple[datetime, str] | None:
+    """When the first intermediate expires, and whose. Each member reports only its own."""
+    host, node, own = state.host, state.node, state.intermediate
+    expiries = [(own[1].certificate.not_valid_after_utc, node.name)] if own else []
+    asked = [member for member in others(node) if member.key in keys]
+    replies = rpc.poll(host, node, asked, Tell(), TELL, TellAnswer, timeout_seconds=TELL_SECONDS)
+    for member, reply in replies.items():
+        with contextlib.suppress(PkiRejected):
+            certificate = certs.parse_certificate(reply.intermediate or b"")
+            expiries.append((certificate.not_valid_after_utc, member.display))
+    return min(expiries, default=None)

@@ -1,0 +1,281 @@
+"""The document `keel.status/1`, which may gain fields but never changes one, and the warnings
+about the mesh. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from keel import codec
+from keel.mesh.etcdpki import certs
+from keel.mesh.lifecycle import removal_policy
+from keel.mesh.membership import roster
+from keel.mesh.monitoring import etcd_warnings
+from keel.mesh.monitoring.etcd_status import ROOT, EtcdReport, Role
+from keel.mesh.monitoring.liveness import Liveness
+from keel.mesh.monitoring.status import MemberReport, MeshReport
+from keel.mesh.monitoring.warning_catalog import Warning, warn
+from keel.mesh.node import units
+from keel.mesh.node.pending_change import PendingChange
+from keel.ports import CHANNEL_PORT, etcdids
+from keel.record_types import fields_of, replace
+from keel.spec.model import Spec
+from keel.types import Capability
+
+CLOCK_LIMIT = timedelta(seconds=60)
+"""The channel refuses at 300 s; the operator should know long before."""
+RECENT_SECONDS = 25.0  # two and a half keepalives: one lost packet is no news on a lossy link
+ALL_SILENT_SECONDS = 600.0
+"""Links usually come back sooner, and the sync has tried ten times by then."""
+HANDSHAKE_LIFE = timedelta(seconds=180)
+"""WireGuard makes a new handshake every two minutes and trusts none for longer than three."""
+
+_UNBLOCK = (
+    "`keel mesh remove {name}` on {by}, which admitted it, or `keel mesh remove --vote"
+    " {name}` on more than half of the members removes it for all; `keel mesh trust add --root"
+    " {name}` lets it in again"
+)
+COPIED_KEY = (
+    "restore this node's own /var/lib/keel/mesh/wireguard.key, then `keel mesh up`. If that key is"
+    " lost: `keel mesh remove {name}` on another member, `keel mesh leave` here, then join again"
+)
+Document = dict[str, object]
+
+
+def document(
+    spec: Spec, mesh: MeshReport, etcd: EtcdReport, capability: Capability, now: datetime
+) -> Document:
+    node = mesh.node
+    digest, prefix = roster.digest(node.roster), node.prefix.compressed
+    fields: Document = {
+        "schema": "keel.status/1",
+        "mesh": {"id": node.mesh, "prefix": prefix, "digest": digest},
+        "self": {
+            "name": node.me.display if node.me else None,
+            "address": node.address,
+            "mode": spec.installation.mode,
+            "capable": capability is Capability.ETCD,
+            "backend": mesh.device.backend if mesh.device else None,
+            "mtu": mesh.device.mtu if mesh.device else None,
+            "tcp_bound": mesh.tcp_bound,
+        },
+        "members": [_member(report, now) for report in mesh.members],
+        "window": _pending_change(mesh.pending_change) if mesh.pending_change else None,
+        "etcd": _etcd(mesh, etcd),
+        "rotation": etcd.rotation,
+        "warnings": [
+            {"code": w.code, "severity": w.severity, "text": w.text, "remedy": w.remedy}
+            for w in _without_implied(warnings(spec, mesh, etcd, now))
+        ],
+    }
+    plain: Document = codec.to_json(fields)
+    return plain
+
+
+def _member(report: MemberReport, now: datetime) -> Document:
+    handshake = report.peer.latest_handshake if report.peer else None
+    endpoint = report.peer.endpoint if report.peer else None
+    return {
+        "name": report.member.display,
+        "address": report.member.address,
+        "state": report.state,
+        "endpoint": endpoint,
+        "endpoint_source": "static" if endpoint in report.member.endpoints else "learned",
+        "rx_age_seconds": _seconds(report.silent_seconds),
+        "rx_age_at_most_seconds": _seconds(report.silent_at_most),
+        "handshake_age_seconds": _seconds(None if handshake is None else now - handshake),
+        "clock_offset_seconds": _seconds(report.clock_offset, 3),
+        "capable": report.member.capable,
+    }
+
+
+def _seconds(duration: timedelta | float | None, digits: int = 1) -> float | None:
+    if isinstance(duration, timedelta):
+        duration = duration.total_seconds()
+    return None if duration is None else round(duration, digits)
+
+
+def _pending_change(change: PendingChange) -> Document:
+    return {
+        "change": "settings" if change.removing is None else "removal",
+        "member": None if change.removing is None else change.removing.name,
+        "stage": "armed",
+        "opened": change.opened,
+        "undone_at": change.ends,
+        "confirmed_by": "operator" if change.why else "members",
+        "why": change.why or None,
+    }
+
+
+def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
+    listed = etcd.members
+    return {
+        "phase": etcd.phase,
+        "cluster_id": None if etcd.cluster_id is None else etcdids.id_text(etcd.cluster_id),
+        "formation": etcd.formation,
+        "source": etcd.known.source,
+        "leader": etcdids.id_text(etcd.known.leader) if etcd.known.leader else None,
+        "voters": etcd.voters if listed else None,
+        "learners": len(listed) - etcd.voters if listed else None,
+        "quorum": etcd.quorum if listed else None,
+        "fault_tolerance": max(0, etcd.spare_voters) if listed else None,
+        "holder": etcd.signer,
+        "holder_removed": etcd.lost_signer,
+        "members": [
+            {
+                "name": m.name,
+                "id": etcdids.id_text(m.id) if m.id else None,
+                "role": "learner" if m.learner else "voter",
+                "healthy": role in (Role.VOTER, Role.LEARNER) and m.id not in etcd.corrupt_ids,
+                "answers": role is not None,
+                "address": None if m.address.is_unspecified else m.address,
+            }
+            for m, role in zip(listed, map(etcd.role_of, listed), strict=True)
+        ],
+        "certificates": [
+            {
+                "kind": kind,
+                "member": mesh.node.address if kind != ROOT else None,
+                "serial": certs.serial_of(certificate),
+                "not_after": certificate.not_valid_after_utc,
+            }
+            for kind, certificate in etcd.certificates
+        ],
+        "package": fields_of(etcd.package) if etcd.package else None,
+        "crl": {"number": etcd.crl_number, "next_update": etcd.crl_next_update},
+        "waiting": [
+            {"what": wait.what, "for": wait.waiting_for, "since": wait.since, "why": wait.why}
+            for wait in etcd.waiting
+        ],
+        "failures": [{"code": f.code, "text": f.text, "since": f.since} for f in etcd.failures],
+    }
+
+
+def _without_implied(warnings: tuple[Warning, ...]) -> list[Warning]:
+    """Drop what another warning implies. Alerts keep those, or they would be reported as over."""
+    codes = {w.code for w in warnings}
+    if "node-removed" in codes:
+        return [w for w in warnings if w.code == "node-removed"]
+    return [w for w in warnings if not (w.code == "member-down" and "all-silent" in codes)]
+
+
+def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Warning, ...]:
+    """All current warnings, for status, alerts and metrics alike."""
+    return etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+
+
+def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
+    """Faults of this node's network come first: they make every other member look silent."""
+    warnings, name = _interface(spec, mesh), mesh.node.name_of
+    remedy = ""
+    if owner := mesh.node.wireguard_key_owner:
+        remedy = COPIED_KEY.format(name=mesh.node.name)
+        detail = f"this node has the key of {owner.display}, so it connects to no member"
+        warnings.append(
+            warn("wireguard-key-twice", subject=mesh.node.name, detail=detail, remedy=remedy)
+        )
+    elif warnings:
+        remedy = "mend this node's own WireGuard interface first: `keel mesh up`; then look again"
+    elif mesh.cut_off:
+        remedy = (
+            "no member answers: see this node's own network first; then whether they run and their"
+            " UDP ports can be reached"
+        )
+    if mesh.device is not None and not mesh.units.listens:
+        warnings.append(warn("channel-down"))
+    if removed := mesh.removed:
+        warnings.append(warn("node-removed", detail=removed.summary(), remedy=removed.remedy()))
+    warnings += _all_silent(mesh)
+    for report in mesh.members:
+        warnings += _member_warnings(report, now, remedy)
+    warnings += _blocks(mesh)
+    for clash in mesh.node.view.warnings:
+        warnings.append(warn(clash.code, subject=name(clash.subject), detail=clash.text))
+    for key, time in mesh.tend_silent_since.items():
+        warnings.append(warn("tend-silent", subject=name(key), detail=codec.time_text(time)))
+    for unit, why in mesh.units.wrong.items():
+        unmask = units.unmask_hint(unit, mesh.units.states[unit]) if why == units.MASKED else ""
+        warnings.append(warn("unit-idle", subject=unit, detail=why, remedy=unmask))
+    return [*warnings, *mesh.local_warnings]
+
+
+def _interface(spec: Spec, mesh: MeshReport) -> list[Warning]:
+    wanted, device, node = spec.network.wireguard, mesh.device, mesh.node
+    if device is None:
+        return [warn("interface-missing", subject=wanted.interface)]
+    changes = []
+    if node.address not in device.addresses:
+        changes.append(f"its address {node.address} is gone")
+    if device.key != node.identity.wireguard.public:
+        changes.append("its key is not this node's")
+    if device.port != wanted.port:
+        changes.append(f"it listens on UDP port {device.port}, not on {wanted.port}")
+    detail = ", ".join(changes)
+    return [warn("interface-changed", subject=wanted.interface, detail=detail)] if changes else []
+
+
+def _all_silent(mesh: MeshReport) -> Iterator[Warning]:
+    """This is all that a node notices if it was removed while it was away."""
+    if mesh.device is None or {report.state for report in mesh.members} != {Liveness.DOWN}:
+        return
+    ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
+    if all(age >= ALL_SILENT_SECONDS for age in ages):
+        detail = f"{min(ages) / 60:.0f} minutes" if ages else "as long as it runs"
+        yield warn("all-silent", subject=mesh.node.name, detail=detail)
+
+
+def _member_warnings(report: MemberReport, now: datetime, remedy: str) -> Iterator[Warning]:
+    """`remedy` is given where the fault is probably this node's."""
+    name, silence, offset = report.member.display, report.silent_seconds, report.clock_offset
+    if report.state is Liveness.DOWN:
+        down = warn("member-down", subject=name, detail=_describe_silence(report), remedy=remedy)
+        yield replace(down, since=None if silence is None else now - timedelta(seconds=silence))
+    elif report.small_packets_only:
+        yield warn("path-mtu", subject=name)
+    elif report.state is Liveness.SUSPECT:
+        remedy = remedy or (_remedy_for_no_answer(report, now) if report.heard else "")
+        yield warn("member-suspect", subject=name, detail=_describe_silence(report), remedy=remedy)
+    if offset is not None and abs(offset) >= CLOCK_LIMIT:
+        yield warn("clock-off", subject=name, detail=f"{abs(offset).total_seconds():.0f} s")
+
+
+def _describe_silence(report: MemberReport) -> str:
+    at_least, at_most = report.silent_seconds, report.silent_at_most
+    if at_least is None:
+        return "nothing was ever received from it"
+    if at_least >= RECENT_SECONDS:
+        return f"no answer, and nothing received for {at_least:.0f} s"
+    if at_most is None:
+        when = "at a time that is not known"
+    elif round(at_most) == round(at_least):
+        when = f"{at_least:.0f} s ago"
+    else:
+        when = f"between {at_least:.0f} and {at_most:.0f} s ago"
+    return f"no answer, though something was received {when}"
+
+
+def _remedy_for_no_answer(report: MemberReport, now: datetime) -> str:
+    """The member's packets arrive. Without a recent handshake they are only attempts at one."""
+    handshake = report.peer.latest_handshake if report.peer else None
+    if handshake is None or abs(now - handshake) >= HANDSHAKE_LIFE:
+        return (
+            "its packets arrive here, and none of this node's there: see whether its UDP port can"
+            " be reached from here, and what its firewall and the one before it let in"
+        )
+    if report.shut:
+        return (
+            f"a firewall on {report.member.display} drops what comes in through WireGuard: `ufw"
+            " allow in on keel0` there lets it in, and docs/install.md has the lines for others"
+        )
+    return (
+        "look again in half a minute: `keel mesh status`, also there; if it stays so, a firewall on"
+        f" one of the two shuts TCP port {CHANNEL_PORT} on the overlay"
+    )
+
+
+def _blocks(mesh: MeshReport) -> Iterator[Warning]:
+    view = mesh.node.view
+    for block in mesh.node.trust.blocks:
+        if blocked := view.by_key(block.key):
+            remover = view.by_key(blocked.remover) if blocked.remover else None
+            remedy = _UNBLOCK.format(name=blocked.display, by=remover.display) if remover else ""
+            votes = removal_policy.count_text(view.tallies.get(block.key))
+            yield warn("member-blocked", subject=blocked.display, detail=votes, remedy=remedy)

@@ -1,0 +1,55 @@
+"""Time stamps in /run, such as that of the last tend, and why the last sync failed."""
+
+import math
+from pathlib import Path
+
+from keel.errors import KeelError, LockHeld
+from keel.mesh.node import store
+from keel.ports import Host
+from keel.record_types import StateRecord
+
+SILENT_SECONDS = 900.0  # three periods of the tend's timer
+
+
+class Stamp(StateRecord, frozen=True, kw_only=True):
+    monotonic: float
+
+
+def note_tend(host: Host) -> None:
+    """Record a tend, or a moment from which the next is awaited."""
+    stamp(host, host.paths.tended)
+
+
+def silent_seconds(host: Host) -> int | None:
+    """The time since the last tend, if the next is overdue."""
+    seconds = seconds_since_tend(host)
+    return int(seconds) if seconds >= SILENT_SECONDS else None
+
+
+def seconds_since_tend(host: Host) -> float:
+    return min(age(host, host.paths.tended), host.clock.monotonic())
+
+
+def stamp(host: Host, path: Path) -> None:
+    store.save_hint(host, path, Stamp(monotonic=host.clock.monotonic()))
+
+
+def age(host: Host, path: Path) -> float:
+    """A stamp's age in seconds; infinite if it is missing, damaged or of another boot."""
+    last, now = store.load_hint(host, Stamp, path), host.clock.monotonic()
+    return math.inf if last is None or last.monotonic > now else now - last.monotonic
+
+
+def note_failed_sync(host: Host, error: KeelError) -> None:
+    if not (host.dry_run or isinstance(error, LockHeld)):  # another command at work is no failure
+        text = f"{error.summary()}\n{error.remedy()}"
+        store.save_hint(host, host.paths.sync_failed, text.encode())
+
+
+def failed_sync(host: Host) -> tuple[str, str] | None:
+    """The error and its remedy."""
+    raw = host.files.read(host.paths.sync_failed)
+    if raw is None:
+        return None
+    text, _, remedy = raw.decode(errors="replace").partition("\n")
+    return text, remedy

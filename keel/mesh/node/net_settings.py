@@ -1,0 +1,38 @@
+"""network.json: the port, MTU and endpoints that were last applied.
+
+An edit of the spec takes effect only as a confirmed change. Until then the timers go by this file.
+"""
+
+from keel.mesh.node import store
+from keel.mesh.node.pending_change import Settings, settings_of
+from keel.ports import Host
+from keel.record_types import replace
+from keel.spec.model import Spec
+
+
+def load(host: Host) -> Settings | None:
+    """None before the interface was first brought up."""
+    return host.load(Settings, host.paths.settings)
+
+
+def save(host: Host, settings: Settings) -> None:
+    if load(host) != settings:
+        host.save(host.paths.settings, settings)
+
+
+def in_force(host: Host, spec: Spec) -> Spec:
+    """The spec with the settings of a pending change, or else with those last applied."""
+    pending = store.load_pending_change(host)
+    on_trial = pending.resetting.after if pending and pending.resetting else None
+    return with_settings(spec, on_trial or load(host) or settings_of(spec))
+
+
+def with_settings(spec: Spec, settings: Settings) -> Spec:
+    wireguard = replace(
+        spec.network.wireguard,
+        port=settings.port,
+        mtu=settings.mtu,
+        endpoints=settings.endpoints,
+        interface=settings.interface or spec.network.wireguard.interface,
+    )
+    return replace(spec, network=replace(spec.network, wireguard=wireguard))

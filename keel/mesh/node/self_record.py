@@ -1,0 +1,87 @@
+"""Keeps this node's self record in line with its spec, its keys and its trust roots."""
+
+from datetime import timedelta
+
+from keel.errors import BadSignature, BadValue
+from keel.mesh.membership import dsse, trust_store
+from keel.mesh.membership.records import KINDS, MAX_ENDPOINTS, SELF, VERSIONS, SelfRecord
+from keel.mesh.node import clone_watch, store
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.record_types import replace
+from keel.spec.model import Spec, capability
+from keel.types import Capability, Endpoint, SigningKey
+
+
+def own_capability(host: Host, spec: Spec) -> Capability:
+    return capability(spec, overlay_installed=host.overlay.installed())
+
+
+def is_capable(host: Host, spec: Spec) -> bool:
+    return own_capability(host, spec) is Capability.ETCD
+
+
+def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
+    """Those in the spec, or else the machine's global addresses."""
+    wanted = spec.network.wireguard
+    return (wanted.endpoints or host.machine.underlay_endpoints(wanted.port))[:MAX_ENDPOINTS]
+
+
+def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:
+    """The next self record, if one is needed. None while this node is catching up: its disk may be
+    from a backup, and its next counter used already. A node with a clone answers that all the same,
+    because the clone may be what keeps it from catching up."""
+    me, signed = node.me, clone_watch.load(host, node)
+    is_behind = host.files.exists(host.paths.catching_up)
+    if me is None or (is_behind and not clone_watch.has_foreign_record(signed, node)):
+        return None
+    if node.wireguard_key_owner is not None:
+        return None  # the other members would drop this node's peer for good
+    wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
+    body = SelfRecord(
+        mesh=node.mesh,
+        ed25519=node.key,
+        wireguard=wireguard,
+        wireguard_since=last.wireguard_since if last and last.wireguard == wireguard else now,
+        endpoints=own_endpoints(host, spec),
+        capability=own_capability(host, spec),
+        roots=trust_store.operator_roots(node.trust),
+        versions=VERSIONS,
+        lived=max(lived, me.lived),
+        counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
+        time=now,
+    )
+    if last is None or replace(body, counter=last.counter, time=last.time) != last:
+        return body
+    return body if clone_watch.needs_record(host, node, signed, last) else None
+
+
+def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
+    """Sign and store a new self record if one is due. Hold the lock."""
+    body = due(host, spec, node, lived=lived)
+    if body is None:
+        return node
+    records = [node.seal(SELF, body)]
+    if clone_watch.is_cloned(host, node):  # two records of one counter are the proof
+        records.append(node.seal(SELF, replace(body, time=body.time + timedelta(seconds=1))))
+    clone_watch.note(host, node, body, records)
+    return store.merge_into(host, node, records)[0]
+
+
+def disk_age_in(node: Node, raw: bytes | None) -> int:
+    """The disk age in a self record that another member returns; 0 unless this node signed it."""
+    try:
+        envelope = dsse.decode(raw or b"", max_bytes=KINDS[SELF].max_bytes)
+        record = dsse.open_as(SelfRecord, envelope, SELF, node.key)
+    except (BadValue, BadSignature):
+        return 0
+    return record.lived if (record.mesh, record.ed25519) == (node.mesh, node.key) else 0
+
+
+def newest(node: Node) -> bytes | None:
+    return newest_of(node, node.key)
+
+
+def newest_of(node: Node, key: SigningKey) -> bytes | None:
+    member = node.view.by_key(key)
+    return node.roster.entries[member.self_hashes[0]].raw if member and member.self_record else None

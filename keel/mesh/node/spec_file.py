@@ -1,0 +1,151 @@
+"""Reads /etc/keel/spec.yaml, and enables or disables etcd in it.
+
+Loading YAML takes longer than the rest of a short pass, so the values are cached as JSON. The cache
+is in /etc/keel, where the channel cannot write: the spec names programs that root runs.
+"""
+
+import contextlib
+import errno
+import hashlib
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.errors import SpecError, StateCorrupt
+from keel.mesh.node import net_settings, store
+from keel.ports import Host
+from keel.spec import model, parse
+from keel.spec.model import Installation, Monitor, Network, Overlay, Overlays, Spec, TcpBound
+from keel.text_input import UnreadableFile, read_file
+from keel.types import Mode
+
+MAX_FILE_BYTES = 1 << 20
+NEW_SPEC = b"# This node's spec; keel.spec(5) describes it. Check it with `keel spec check`.\n"
+
+
+class CachedSpec(Struct, frozen=True, kw_only=True):
+    hash: str
+    values: object = None
+
+
+def load(host: Host) -> Spec:
+    """The spec in force: the operator's, with the network settings that were last applied."""
+    return net_settings.in_force(host, read_or_recover(host))
+
+
+def read_or_recover(host: Host) -> Spec:
+    """Like `read_strict`, but a member keeps running on a broken spec; `unread` has the error."""
+    try:
+        return read_strict(host)
+    except SpecError as error:
+        return _from_state(host, error)
+
+
+def _from_state(host: Host, error: SpecError) -> Spec:
+    """Rebuild a member's spec from its state. On any other node, raise the error."""
+    node = store.load(host)
+    me = node.me if node else None
+    settings = net_settings.load(host)
+    if me is None or settings is None:
+        raise error
+    capable = me.capable
+    spec = Spec(
+        installation=Installation(mode=Mode.CLOUD_ADVANCED if capable else Mode.CLOUD),
+        node=model.Node(name=me.name),
+        network=Network(tcp_bound=TcpBound.OFF),  # leaves the host as it is
+        overlays=Overlays(etcd=Overlay.ENABLED if capable else Overlay.DISABLED),
+        monitor=cached_monitor(host),  # so that the error is alerted
+        unread=error.summary(),
+    )
+    return net_settings.with_settings(spec, settings)
+
+
+def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -> Spec:
+    """The operator's spec. A missing file means the defaults, unless it is `needed`."""
+    file = path or host.paths.spec
+    raw = _read(host, file) if file == host.paths.spec else _read_named(file)
+    if raw is None and needed:
+        raise SpecError("", "no such file", file=file)
+    cached = _load_cached(host, raw) if path is None and raw else None
+    spec = cached or parse.parse_spec(raw or b"", file=file)
+    if path is None:
+        _refuse_emptied(host, spec)
+    return spec
+
+
+def update_cache(host: Host) -> None:
+    """Update the cache. A broken spec leaves the last good one in it."""
+    host.files.remove(host.paths.mesh / "channels.json")  # the last release's, with webhooks' URLs
+    with contextlib.suppress(SpecError):
+        raw = _read(host, host.paths.spec)
+        if raw is not None and _load_cached(host, raw) is not None:
+            return
+        read_strict(host)
+        if raw is None:
+            return host.files.remove(host.paths.spec_cache)  # it may have a secret
+        from keel.spec import yaml_text  # slow to load
+
+        cached = CachedSpec(hash=hashlib.sha256(raw).hexdigest(), values=yaml_text.load(raw))
+        store.save_hint(host, host.paths.spec_cache, cached)
+
+
+def cached_monitor(host: Host) -> Monitor:
+    return (_load_cached(host) or Spec()).monitor
+
+
+def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
+    """The cached spec, if it is still valid, and is that of `raw` where that is given."""
+    with contextlib.suppress(SpecError):
+        cached = store.load_hint(host, CachedSpec, host.paths.spec_cache)
+        if cached is not None and (raw is None or cached.hash == hashlib.sha256(raw).hexdigest()):
+            return parse.spec_of(cached.values)
+    return None
+
+
+def set_etcd(host: Host, state: Overlay) -> bool:
+    """Set overlays.etcd and keep the rest of the text. Return whether anything changed."""
+    from keel.spec import edit  # slow to load
+
+    raw = _read(host, host.paths.spec)
+    before = NEW_SPEC if raw is None else raw
+    spec = parse.parse_spec(before)
+    _refuse_emptied(host, spec)
+    if spec.overlays.etcd is state:
+        return False
+    after = edit.set_etcd_overlay(before, state)
+    host.files.make_dir(host.paths.spec.parent, mode=0o755)
+    host.files.write(host.paths.spec, after, mode=0o640)  # a webhook's URL may be a secret
+    return True
+
+
+def _refuse_emptied(host: Host, spec: Spec) -> None:
+    """A capable member's spec without a mode was emptied or lost, not meant to turn etcd off."""
+    if spec.installation.stated:
+        return
+    node = store.load(host)
+    me = node.me if node else None
+    if me is not None and me.capable:
+        raise SpecError(
+            "installation.mode",
+            "it is not there any more, though this node is a capable member by it: put the spec"
+            " back, or set the mode that you want",
+            file=host.paths.spec,
+        )
+
+
+def _read(host: Host, file: Path) -> bytes | None:
+    """A directory or an oversized file is an error of the spec, not of keel's state."""
+    try:
+        return host.files.read(file, max_bytes=MAX_FILE_BYTES)
+    except StateCorrupt as error:
+        raise SpecError("", error.problem, file=file) from error
+
+
+def _read_named(file: Path) -> bytes | None:
+    """The FILE of `keel spec check`, which may be a link or a pipe."""
+    try:
+        return read_file(file, max_bytes=MAX_FILE_BYTES)
+    except UnreadableFile as error:
+        if error.error_number == errno.ENOENT:
+            return None
+        raise SpecError("", error.problem, file=file) from error

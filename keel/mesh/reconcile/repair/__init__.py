@@ -1,0 +1,1 @@
+"""Repairs damaged state files."""

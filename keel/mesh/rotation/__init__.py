@@ -1,1 +1,0 @@
-"""Replacing the root of etcd's certificates without an outage, phase by phase."""

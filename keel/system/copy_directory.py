@@ -1,0 +1,128 @@
+"""A program that copies a snapshot into a directory, and prunes the older copies there.
+
+It runs in a transient unit, because keel's own sandbox cannot write to a share.
+
+(D1) Nothing is written below a mount point that is configured but not mounted. The directory is
+     never created.
+(D2) A copy has mode 0600, and gets its name only when it is complete and durable.
+(D3) A partial file is deleted after a failure, or after a crash by the next run.
+(D4) Older copies are deleted only after the new one is durable.
+"""
+
+import errno
+import json
+import os
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from keel import codec
+from keel.errors import Exit
+from keel.mesh.etcd.backup.copy_names import PARTIAL, DirectoryRequest, DirectoryResult
+from keel.ports import Processes
+from keel.system import disk
+from keel.system.processes import Programs
+
+MAX_REQUEST_BYTES = 1 << 16
+PIECE = 1 << 20
+ABANDONED_SECONDS = 24 * 3600.0  # a copy may take an hour, and the share's clock may differ
+OWN_UNITS = "/etc/"  # not the mount units that come with systemd, such as tmp.mount
+
+
+def run() -> int:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that D3 holds at a timeout
+    raw = sys.stdin.buffer.read(MAX_REQUEST_BYTES)
+    request = codec.loads(DirectoryRequest, raw, max_bytes=MAX_REQUEST_BYTES)
+    sys.stdout.buffer.write(codec.dumps(store(request, Programs())))
+    return Exit.DONE
+
+
+def store(request: DirectoryRequest, proc: Processes) -> DirectoryResult:
+    directory, source = Path(request.directory), Path(request.source)
+    if mount_point := _missing_mount(directory, proc):
+        return DirectoryResult(problem=f"{mount_point} is not mounted")
+    try:
+        _delete_partial_files(directory, request)
+        _write(source, directory / request.name)
+        names = os.listdir(directory)
+        is_local = directory.stat().st_dev == source.stat().st_dev
+    except OSError as error:
+        return DirectoryResult(problem=_reason(error))
+    notes = []
+    if is_local:
+        notes.append(f"{directory} is on the same file system as this node's own snapshots")
+    for name in request.series.surplus(names, request.name, request.keep):
+        try:
+            (directory / name).unlink(missing_ok=True)
+        except OSError as error:
+            notes.append(f"cannot delete the old copy {directory / name}: {_reason(error)}")
+        else:
+            names.remove(name)
+    return DirectoryResult(notes=tuple(notes), unencrypted=request.series.unencrypted(names))
+
+
+def _missing_mount(directory: Path, proc: Processes) -> Path | None:
+    """The mount point above the directory that fstab or a mount unit has, and the kernel lacks."""
+    with suppress(OSError):
+        os.listdir(directory)  # triggers an automount
+    ends = (Path(os.path.normpath(directory)), Path(os.path.realpath(directory)))
+    above = sorted({path for end in ends for path in (end, *end.parents)} - {Path("/")})
+    in_fstab, mounted = _mount_points(proc, "--fstab"), _mount_points(proc, "--kernel")
+    for path in above:
+        if Path(os.path.realpath(path)) in mounted:
+            continue
+        if path in in_fstab or _has_mount_unit(path, proc):
+            return path
+    return None
+
+
+def _mount_points(proc: Processes, table: str) -> Sequence[Path]:
+    argv = ("findmnt", table, "--list", "--json", "--output=TARGET,FSTYPE")
+    output = proc.run(argv, check=False).stdout  # an empty table is status 1, without output
+    entries = json.loads(os.fsdecode(output))["filesystems"] if output.strip() else ()
+    return [Path(entry["target"] or "") for entry in entries if entry["fstype"] != "autofs"]
+
+
+def _has_mount_unit(path: Path, proc: Processes) -> bool:
+    argv = ("systemctl", "show", "--value", "--property=FragmentPath", "--", str(path))
+    return os.fsdecode(proc.run(argv, check=False).stdout).startswith(OWN_UNITS)
+
+
+def _delete_partial_files(directory: Path, request: DirectoryRequest) -> None:
+    for name in os.listdir(directory):
+        file = directory / name
+        with suppress(OSError):  # a file that cannot be deleted must not stop the copy
+            if request.series.is_partial(name) or (
+                request.series.is_earlier_partial(name)
+                and time.time() - file.lstat().st_mtime > ABANDONED_SECONDS
+            ):
+                file.unlink()
+
+
+def _write(source: Path, target: Path) -> None:
+    partial = target.with_name(target.name + PARTIAL)
+    try:
+        with (
+            source.open("rb") as original,
+            disk.open_descriptor(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor,
+        ):
+            with open(descriptor, "wb", closefd=False) as out:
+                shutil.copyfileobj(original, out, PIECE)
+            os.fsync(descriptor)
+        partial.replace(target)
+    finally:
+        with suppress(OSError):
+            partial.unlink()
+    try:
+        disk.Disk().sync_dir(target.parent.resolve())
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP):  # some shares sync no directory
+            raise
+
+
+def _reason(error: OSError) -> str:
+    return os.strerror(error.errno or errno.EIO).lower()

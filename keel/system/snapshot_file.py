@@ -1,0 +1,236 @@
+"""Reads the keys and leases out of a snapshot of etcd, plain or gzipped.
+
+No etcd runs for this. An etcd would let the snapshot's leases expire, and with its users enabled
+it would refuse keel.
+(S1) The checksum is verified before the database is parsed, and every record is parsed before the
+     first key is handed out. A bad file is Refused with its cause.
+(S2) An unpacked snapshot is in a file without a name, so it disappears with the process. It leaves
+     RESERVE_BYTES of the disk free.
+(S3) Only the keys' names are in memory. Values are read when they are needed.
+"""
+
+import fcntl
+import gzip
+import hashlib
+import os
+import stat
+import tempfile
+import zlib
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import IO
+
+from msgspec import Struct
+
+from keel.errors import Refused
+from keel.mesh.etcd.backup import protobuf
+from keel.paths import Paths
+from keel.ports import Clock, Console, Files
+from keel.ports.etcd import KeyValue
+from keel.ports.pace import Pace
+from keel.system import boltdb
+from keel.system.files import disk_errors
+from keel.system.machine import LinuxMachine
+
+PIECE = 1 << 20
+DIGEST_BYTES = hashlib.sha256().digest_size
+GZIP_MAGIC = b"\x1f\x8b"
+MAX_UNPACKED_BYTES = 16 << 30  # twice etcd's largest quota
+RESERVE_BYTES = 512 << 20
+REVISION_BYTES = 17
+"""The size of an entry's key in etcd's bucket `key`. A deletion's key has one more byte."""
+KEY, VALUE, LEASE = 1, 5, 6  # the fields of mvccpb.KeyValue
+LEASE_ID, LEASE_TTL = 1, 2  # the fields of leasepb.Lease
+OTHERS = "`keel mesh etcd backup list` shows this member's snapshots"
+
+
+class SnapshotKeys:
+    """A keel.ports.etcd.SnapshotContent. `name` is the file's name for messages."""
+
+    def __init__(self, database: boltdb.Database, name: Path, *, verified: bool) -> None:
+        self.verified = verified
+        self._database = database
+        self._name = name
+        self._places: dict[bytes, tuple[int, int]] = {}
+        self._leases: dict[int, int] = {}
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    def __iter__(self) -> Iterator[KeyValue]:
+        """Every key, in order."""
+        with _errors(self._name):
+            for key in sorted(self._places):
+                yield _key_value(self._database.read(*self._places[key]))
+
+    def lease_seconds(self, lease: int) -> int:
+        """The TTL that the lease was granted with; 0 if the snapshot lacks the lease."""
+        return self._leases.get(lease, 0)
+
+    def load(self) -> Iterator[int]:
+        """Replay the history as etcd does at its start. Yields the number of records so far."""
+        for number, entry in enumerate(self._database.bucket(b"key"), 1):
+            key = _key_value(self._database.read(entry.offset, entry.size)).key
+            if len(entry.key) > REVISION_BYTES:
+                self._places.pop(key, None)
+            else:
+                self._places[key] = (entry.offset, entry.size)
+            yield number
+        for entry in self._database.bucket(b"lease"):
+            fields = dict(protobuf.fields(self._database.read(entry.offset, entry.size)))
+            lease, seconds = fields.get(LEASE_ID), fields.get(LEASE_TTL, 0)
+            if not isinstance(lease, int) or not isinstance(seconds, int):
+                raise ValueError("a lease's record is invalid")
+            self._leases[_signed(lease)] = seconds
+
+
+class SnapshotReader(Struct, frozen=True):
+    paths: Paths
+    files: Files
+    machine: LinuxMachine
+    clock: Clock
+    console: Console
+
+    @contextmanager
+    def open_snapshot(self, file: Path, name: Path) -> Iterator[SnapshotKeys]:
+        """Messages call the file `name`: `file` may be a decrypted copy."""
+        with ExitStack() as stack:
+            with _errors(name):
+                source: IO[bytes] = stack.enter_context(_open(file, name))
+                if os.pread(source.fileno(), len(GZIP_MAGIC), 0) == GZIP_MAGIC:
+                    source = stack.enter_context(self._unpacked(source, name))
+                header = _header(source, name)
+                verified = self._verify(source, header, name)
+                keys = SnapshotKeys(
+                    boltdb.Database(source.fileno(), header), name, verified=verified
+                )
+                pace = Pace(self.clock)
+                for number in keys.load():
+                    if pace.due():
+                        self.console.waiting(f"reading {name}: {number} records")
+            yield keys
+
+    @contextmanager
+    def _unpacked(self, source: IO[bytes], name: Path) -> Iterator[IO[bytes]]:
+        """The content of a gzipped file (S2)."""
+        directory, pace = self.paths.snapshots, Pace(self.clock)
+        self.files.make_dir(directory)
+        room = min(MAX_UNPACKED_BYTES, self.machine.free_bytes(directory) - RESERVE_BYTES)
+        with ExitStack() as stack:
+            with disk_errors(directory):
+                target = stack.enter_context(tempfile.TemporaryFile(dir=directory))
+            packed = stack.enter_context(gzip.GzipFile(fileobj=source))
+            while piece := packed.read(PIECE):
+                if not target.tell() and not boltdb.is_database(piece):
+                    raise _no_snapshot(name)
+                if target.tell() + len(piece) > room:
+                    raise Refused(
+                        "snapshot-no-room",
+                        f"{name} unpacks to more than the {max(0, room) >> 20} MB available",
+                        f"free some space (`df -h {directory}`), or unpack the file elsewhere",
+                    )
+                with disk_errors(directory):
+                    target.write(piece)
+                    target.flush()
+                if pace.due():
+                    self.console.waiting(f"unpacking {name}: {target.tell() >> 20} MB")
+            yield target
+
+    def _verify(self, source: IO[bytes], header: boltdb.Header, name: Path) -> bool:
+        """Whether the file has a checksum. A snapshot is a database followed by its SHA-256."""
+        size = _size(source)
+        if size % header.page_bytes == 0:
+            return False
+        digest, end, pace = hashlib.sha256(), size - DIGEST_BYTES, Pace(self.clock)
+        for offset in range(0, end, PIECE):
+            digest.update(os.pread(source.fileno(), min(PIECE, end - offset), offset))
+            if pace.due():
+                self.console.waiting(f"verifying {name}: {offset >> 20} of {size >> 20} MB")
+        if os.pread(source.fileno(), DIGEST_BYTES, end) != digest.digest():
+            raise ValueError("its checksum does not match its content")
+        return True
+
+
+def _open(file: Path, name: Path) -> IO[bytes]:
+    mode = file.stat().st_mode
+    if stat.S_ISDIR(mode):
+        remedy = f"name a snapshot; in a data directory of etcd, name member/snap/db. {OTHERS}"
+        raise _unreadable(f"{name} is a directory", remedy)
+    if not stat.S_ISREG(mode):
+        raise _unreadable(f"{name} is not a regular file", "save the snapshot to a file first")
+    source = file.open("rb")
+    try:
+        fcntl.flock(source, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        source.close()
+        raise _unreadable(
+            f"{name} is the database of a running etcd",
+            "stop that etcd first, or take a snapshot of it with `etcdctl snapshot save FILE`",
+        ) from error
+    except OSError:
+        pass  # a network file system without locks
+    return source
+
+
+def _header(source: IO[bytes], name: Path) -> boltdb.Header:
+    header, size = boltdb.read_header(source.fileno()), _size(source)
+    if not size:
+        raise _unreadable(f"{name} is empty", f"copy the file again, or use another. {OTHERS}")
+    if header is None and not boltdb.is_database(
+        os.pread(source.fileno(), boltdb.PAGE_SIZES[0], 0)
+    ):
+        raise _no_snapshot(name)
+    if header is None and size < boltdb.PAGE_SIZES[0]:
+        raise _truncated(name, f"it has only {size} bytes")
+    if header is None:
+        raise ValueError("the database has no valid header")
+    if size < header.size_bytes or 0 < size % header.page_bytes < DIGEST_BYTES:
+        raise _truncated(name, f"it has {size} of {header.size_bytes + DIGEST_BYTES} bytes")
+    return header
+
+
+def _size(source: IO[bytes]) -> int:
+    return os.fstat(source.fileno()).st_size
+
+
+def _key_value(raw: bytes) -> KeyValue:
+    fields = dict(protobuf.fields(raw))
+    key, value, lease = fields.get(KEY), fields.get(VALUE, b""), fields.get(LEASE, 0)
+    if not (key and isinstance(key, bytes) and isinstance(value, bytes) and isinstance(lease, int)):
+        raise ValueError("a key's record is invalid")
+    return KeyValue(key=key, value=value, lease=_signed(lease))
+
+
+def _signed(number: int) -> int:
+    """A lease's ID is an int64, and a client may choose a negative one."""
+    return (number + (1 << 63)) % (1 << 64) - (1 << 63)
+
+
+@contextmanager
+def _errors(name: Path) -> Iterator[None]:
+    try:
+        yield
+    except EOFError as error:
+        raise _truncated(name, "the gzip stream ends early") from error
+    except (ValueError, gzip.BadGzipFile, zlib.error) as error:
+        remedy = f"copy the file again, or use another. {OTHERS}"
+        raise _unreadable(f"{name} is damaged: {error}", remedy) from error
+    except OSError as error:
+        raise _unreadable(f"cannot read {name}: {error.strerror}", OTHERS) from error
+
+
+def _truncated(name: Path, detail: str) -> Refused:
+    remedy = f"copy the file again, or use another. {OTHERS}"
+    return _unreadable(f"{name} is truncated: {detail}", remedy)
+
+
+def _no_snapshot(name: Path) -> Refused:
+    return _unreadable(
+        f"{name} is not a snapshot of etcd",
+        f"unpack archives and compressed files other than gzip first. {OTHERS}",
+    )
+
+
+def _unreadable(text: str, remedy: str) -> Refused:
+    return Refused("snapshot-unreadable", text, remedy)

@@ -1,0 +1,147 @@
+"""Both ends of the socket from the channel to the worker (keel.mesh.channel.worker_api).
+
+(P1) A request that has no answer is not waited for. If it is lost, the timer's pass does the work.
+(P2) The channel has no other way to systemd.
+(C1) A connection sends one valid request at once, or is closed.
+(C2) A request that has an answer gets a thread; beyond MAX_ANSWERING it is dropped.
+(C3) The worker exits after IDLE_SECONDS unless it is needed; systemd starts it again on demand.
+"""
+
+import contextlib
+import logging
+import socket
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import NoReturn
+
+from keel.errors import DeadlinePassed, Internal, KeelError, ProcFailed, UsageError
+from keel.mesh.channel import refusals, worker_api
+from keel.ports import Clock
+from keel.unit_names import PASSES_SOCKET
+
+IDLE_SECONDS = 300.0
+POLL_SECONDS = 1.0
+REQUEST_SECONDS = 1.0
+"""From connection to request: on a busy machine the client may be preempted in between."""
+MAX_ANSWERING = 4
+SEND_SECONDS = 1.0
+ANSWER_SECONDS = 300.0  # reading all of etcd's data, the slowest request, can take minutes
+
+
+log = logging.getLogger(__name__)
+
+
+class WorkerServer:
+    """`run` blocks until another thread calls `stop`, or the worker is idle (C3)."""
+
+    def __init__(
+        self,
+        sockets: Sequence[socket.socket],
+        answer: Callable[[worker_api.WorkerRequest], bytes],
+        *,
+        clock: Clock,
+        needed: Callable[[], bool],
+        poll_seconds: float = POLL_SECONDS,
+    ) -> None:
+        if not sockets:
+            raise UsageError("no socket was passed; the passes are started by keel-passes.socket")
+        self._listening = sockets[0]
+        self._answer = answer
+        self._clock = clock
+        self._needed = needed
+        self._poll_seconds = poll_seconds
+        self._stopped = threading.Event()
+        self._slots = threading.BoundedSemaphore(MAX_ANSWERING)
+
+    def run(self) -> None:
+        self._listening.settimeout(self._poll_seconds)
+        since = self._clock.monotonic()
+        while not self._stopped.is_set():
+            now = self._clock.monotonic()
+            with contextlib.suppress(OSError):  # a timeout, or the client is gone
+                sock, _ = self._listening.accept()
+                since = now
+                self._handle(sock)
+            if now - since >= IDLE_SECONDS:
+                if not self._needed():
+                    return
+                since = now
+
+    def stop(self) -> None:
+        self._stopped.set()
+
+    def _handle(self, sock: socket.socket) -> None:
+        sock.settimeout(REQUEST_SECONDS)
+        try:
+            request = worker_api.WorkerRequest(sock.recv(worker_api.MAX_REQUEST_BYTES + 1).decode())
+        except (OSError, ValueError):
+            request = None
+        if request in worker_api.ANSWERED and self._slots.acquire(blocking=False):
+            threading.Thread(target=self._reply, args=(request, sock), daemon=True).start()
+            return
+        sock.close()
+        if request is None:
+            log.warning("what is no word was dropped")
+        elif request not in worker_api.ANSWERED:
+            try:
+                self._answer(request)
+            except KeelError as error:
+                log.warning("%s: %s", request, error.summary())
+
+    def _reply(self, request: worker_api.WorkerRequest, sock: socket.socket) -> None:
+        with sock, contextlib.suppress(OSError):  # the client may have given up
+            try:
+                raw = worker_api.done(self._answer(request))
+            except KeelError as error:
+                raw = worker_api.refused(refusals.refusal_of(error))
+            finally:
+                self._slots.release()
+            sock.settimeout(REQUEST_SECONDS)
+            sock.send(raw)
+
+
+class WorkerClient:
+    def __init__(self, path: Path, *, answer_seconds: float = ANSWER_SECONDS) -> None:
+        self._path = path
+        self._answer_seconds = answer_seconds
+
+    def __call__(self, request: str) -> bytes:
+        """The raw answer. A request that has none never fails (P1)."""
+        try:
+            return self._send(request)
+        except OSError as error:
+            why = error.strerror or "nobody answers"
+            if request not in worker_api.ANSWERED:
+                log.warning("%s: %s; the timer's pass comes", request, why)
+                return b""
+            if isinstance(error, TimeoutError):
+                raise DeadlinePassed(f"{request} at keel-passes.service", "its answer") from error
+            raise ProcFailed(["systemctl", "status", PASSES_SOCKET], 1, why) from error
+
+    def _send(self, request: str) -> bytes:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:
+            sock.settimeout(SEND_SECONDS)
+            sock.connect(str(self._path))
+            sock.send(request.encode())
+            if request not in worker_api.ANSWERED:
+                return b""
+            sock.settimeout(self._answer_seconds)
+            return sock.recv(worker_api.MAX_ANSWER_BYTES)
+
+
+class WorkerUnits:
+    """The channel's stand-in for systemd: it starts some units through the worker (P2)."""
+
+    def __init__(self, send: Callable[[str], object], requests: Mapping[str, str]) -> None:
+        self._send = send
+        self._requests = requests
+
+    def start(self, *units: str, block: bool = True) -> None:
+        if block or not set(units) <= self._requests.keys():
+            raise Internal(f"the channel asks systemd for the start of {', '.join(units)}")
+        for unit in units:
+            self._send(self._requests[unit])
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise Internal(f"the channel asks systemd for `{name}`")
