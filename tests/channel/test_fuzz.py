@@ -19,7 +19,7 @@ from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse
 from keel.types import Nonce
 from tests.channelkit import JOINER, request, sealed
-from tests.flow.test_refusals import disk
+from tests.flow.lifecycle.join_refusals_kit import disk
 from tests.flow.world import World
 
 SEED = 20260504

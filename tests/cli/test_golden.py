@@ -15,39 +15,15 @@ tests/cli/test_golden.py` writes what comes out into the scripts, to be read bef
 import io
 import os
 import shlex
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 
 from keel.entrypoints.command import main
+from tests.cli.golden_kit import Part, parse
 from tests.fakes.net import FakeNet
 
 SCRIPTS = sorted((Path(__file__).parent.parent / "golden").glob("*.txt"))
-
-
-@dataclass
-class Part:
-    head: str
-    body: list[str] = field(default_factory=list)
-
-    @property
-    def text(self):
-        return "".join(f"{line}\n" for line in self.body)
-
-
-def parse(text):
-    """The comment at the top, and the parts."""
-    comment: list[str] = []
-    parts: list[Part] = []
-    for line in text.splitlines():
-        if line.startswith("--- "):
-            parts.append(Part(line.removeprefix("--- ")))
-        elif parts:
-            parts[-1].body.append(line)
-        else:
-            comment.append(line)
-    return comment, parts
 
 
 def steps(parts):

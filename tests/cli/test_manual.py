@@ -7,9 +7,8 @@ import pytest
 
 from keel.cli import completion, manual, parser
 from keel.cli.command_tree import TREE
-from keel.cli.command_types import Entry
+from tests.cli.manual_kit import VERBS
 
-VERBS = [(path, node.load()) for path, node in TREE.paths().items() if isinstance(node, Entry)]
 MADE = manual.everything()
 PAGES = {name: text for name, text in MADE.items() if name.endswith(".8")}
 

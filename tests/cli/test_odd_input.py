@@ -18,7 +18,7 @@ from keel.cli.command_tree import TREE
 from keel.cli.parser import build
 from keel.entrypoints.command import main
 from keel.errors import Exit
-from tests.cli.test_manual import VERBS
+from tests.cli.manual_kit import VERBS
 from tests.cli.typed import piped, streams
 from tests.flow.arranged import arranged
 from tests.flow.growing import three_voters

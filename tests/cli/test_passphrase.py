@@ -11,7 +11,7 @@ import pytest
 from keel.entrypoints.command import main
 from tests.cases import cases
 from tests.cli.oldexports import ARCHIVE, DECOMPOSED, ENTERED, WORDS
-from tests.cli.test_token_prompt import terminal
+from tests.cli.token_prompt_kit import terminal
 from tests.cli.typed import piped, streams
 from tests.flow.arranged import given
 from tests.flow.world import World

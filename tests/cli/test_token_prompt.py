@@ -1,13 +1,8 @@
 """Where a token may come from."""
 
 import os
-import pty
 import select
 import threading
-from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
-from typing import TextIO
 
 import pytest
 
@@ -15,41 +10,9 @@ from keel.cli import prompt
 from keel.cli.invite import parse_life
 from keel.errors import Refused, UsageError
 from tests.cases import cases
-from tests.cli.test_golden import parse
+from tests.cli.token_prompt_kit import TOKEN, terminal
 from tests.cli.typed import piped, streams
 from tests.raises import raises
-
-GOLDEN = Path(__file__).parent.parent / "golden" / "invite.txt"
-TOKEN = next(
-    line for part in parse(GOLDEN.read_text())[1] for line in part.body if line.startswith("keel1.")
-)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Terminal:
-    """Both ends of one; the program's are its own streams."""
-
-    operator: int
-    stdin: TextIO
-
-    def shown(self):
-        """What the operator sees by now."""
-        seen = b""
-        while select.select([self.operator], [], [], 0)[0]:
-            seen += os.read(self.operator, 4096)
-        return seen
-
-
-@contextmanager
-def terminal():
-    operator, program = pty.openpty()
-    with (
-        open(program, encoding="utf-8", errors="replace", closefd=False) as stdin,
-        open(program, "w", encoding="utf-8") as stderr,
-        streams(stdin, stderr),
-    ):
-        yield Terminal(operator=operator, stdin=stdin)
-    os.close(operator)
 
 
 def read_from(stdin):

@@ -14,8 +14,8 @@ from keel.cli.prompt import ask_name
 from keel.entrypoints.command import main
 from keel.errors import UsageError
 from tests.cases import cases
-from tests.cli.test_manual import VERBS
-from tests.cli.test_token_prompt import TOKEN
+from tests.cli.manual_kit import VERBS
+from tests.cli.token_prompt_kit import TOKEN
 from tests.cli.typed import Typed, streams
 from tests.flow.arranged import given
 from tests.flow.growing import three_voters

@@ -3,33 +3,20 @@
 import ast
 import functools
 import re
-from pathlib import Path
 
 import pytest
 
-import keel
 from keel import errors
 from keel.mesh.monitoring import alert_state
 from keel.mesh.monitoring.warning_catalog import KINDS
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
+from tests.house.docs_kit import DOCS, REASONS, REPOSITORY
 
-REPOSITORY = Path(keel.__file__).parent.parent
-DOCS = REPOSITORY / "docs"
 TROUBLE = DOCS / "trouble.md"
 MONITORING = DOCS / "monitoring.md"
 REFERENCE = DOCS / "reference.md"
 REASON = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
-
-# Where a reason stands in a call of that name: its position among the arguments.
-REASONS = {
-    "Refused": 0,
-    "PeerError": 1,
-    "_plain": 0,
-    "_proven": 0,
-    "_bad": 0,
-    "Rules": 0,
-}
 
 
 def error_classes(root):

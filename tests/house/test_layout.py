@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import keel
-from tests.cli.test_manual import VERBS
+from tests.cli.manual_kit import VERBS
 
 REPOSITORY = Path(keel.__file__).parent.parent
 TOOLS = Path(sys.executable).parent

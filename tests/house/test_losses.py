@@ -6,7 +6,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
-from tests.house.test_docs import DOCS, REASONS, REPOSITORY
+from tests.house.docs_kit import DOCS, REASONS, REPOSITORY
 
 LIST = Path(__file__).with_name("losses.txt")
 LOSSES = {

@@ -16,7 +16,7 @@ from keel.mesh.monitoring.liveness import (
 )
 from keel.types import Endpoint
 from tests.cases import cases
-from tests.wireguard.test_wgconf import PUBLIC, make_device, make_key, make_state
+from tests.wireguard.wgconf_kit import PUBLIC, make_device, make_key, make_state
 
 KEY = make_key(1)
 

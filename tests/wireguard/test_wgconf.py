@@ -1,59 +1,25 @@
 """The output of wg and ip, and the plan for an interface's peers."""
 
-import base64
 import json
 from datetime import UTC, datetime
-from ipaddress import IPv6Address, IPv6Interface
+from ipaddress import IPv6Interface
 
 import pytest
 from hypothesis import given, strategies as st
 
 from keel.errors import BadValue
 from keel.mesh.wireguard.wgconf import LinkFacts, parse_dump, parse_link, plan_peers
-from keel.ports import WgBackend, WgDevice, WgPeer, WgPeerState
-from keel.types import Endpoint, Secret, WgKey
+from keel.ports import WgPeer
+from keel.types import Endpoint, Secret
 from tests.cases import cases
+from tests.wireguard.wgconf_kit import PUBLIC, make_address, make_device, make_key, make_state
 
-PUBLIC = Endpoint.parse("203.0.113.1:51820")
 ROAMED = Endpoint.parse("198.51.100.9:4000")
-
-
-def make_key(number):
-    return WgKey(base64.b64encode(bytes([number]) * 32).decode())
-
-
-def make_address(number):
-    return IPv6Address(f"fd00:1:2::{number:x}")
 
 
 def make_peer(number, **over):
     fields: dict[str, object] = {"key": make_key(number), "allowed": make_address(number)}
     return WgPeer(**(fields | over))  # type: ignore[arg-type]
-
-
-def make_state(number, **over):
-    fields: dict[str, object] = {
-        "key": make_key(number),
-        "endpoint": PUBLIC,
-        "allowed": (f"{make_address(number)}/128",),
-        "latest_handshake": None,
-        "received_bytes": 0,
-        "keepalive_seconds": 10,
-        "has_preshared": False,
-    }
-    return WgPeerState(**(fields | over))  # type: ignore[arg-type]
-
-
-def make_device(*peers):
-    return WgDevice(
-        name="keel0",
-        key=make_key(200),
-        port=51820,
-        backend=WgBackend.KERNEL,
-        mtu=1280,
-        addresses=(make_address(200),),
-        peers=peers,
-    )
 
 
 # what wg and ip print

@@ -1,0 +1,263 @@
+"""What commands say to whom does not know what to type next."""
+
+import errno
+
+import pytest
+
+from keel.cli import status, sync as cli_sync
+from keel.errors import StateCorrupt
+from keel.mesh import etcd
+from keel.mesh.etcdstate import files
+from tests.flow.commands import typed
+from tests.flow.held import warned
+from tests.flow.monitoring.status_kit import formed
+from tests.flow.world import World
+
+
+@pytest.fixture
+def world(tmp_path):
+    return World(tmp_path / "world")
+
+
+def test_env_says_that_no_etcd_runs_yet(world):
+    world.mesh("ab")
+    world.timers()
+    status, out, err = typed(world, "a", "mesh etcd env")
+    assert (status, out.count("export ")) == (0, 5)
+    assert err[0] == "keel: no etcd of keel's runs on this node yet"
+
+
+def test_env_of_a_member_of_the_cluster_says_nothing_else(world):
+    formed(world)
+    assert typed(world, "a", "mesh etcd env")[2] == []
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["mesh etcd form --dry-run", "mesh etcd form", "mesh sync", "mesh leave --dry-run"],
+)
+def test_a_node_without_company_asks_nobody(world, command):
+    world.mesh("a")
+    typed(world, "a", command)
+    told = [text for text in world.net.nodes["a"].console.waited if text.endswith((" ", " on"))]
+    assert told == []
+
+
+def test_a_change_to_the_network_of_a_node_without_company_asks_nobody(world):
+    world.mesh("a")
+    path = world.net.nodes["a"].paths.spec
+    path.write_text(path.read_text().replace("port: 51820", "port: 51820, mtu: 1300"))
+    assert typed(world, "a", "spec apply")[0] == 0
+    assert world.net.nodes["a"].console.waited == []
+
+
+def test_there_is_no_place_to_replace_where_no_cluster_is(world):
+    world.mesh("ab")
+    world.timers()
+    for name in "ab":
+        status, _, err = typed(world, name, "mesh etcd recover --replace --dry-run")
+        assert status == 3
+        assert "no cluster was formed yet" in err[0]
+
+
+@pytest.mark.lives
+def test_members_are_named_in_the_order_in_which_a_person_looks_for_them(world):
+    world.mesh("abcdef")
+    world.timers()
+    typed(world, "c", "mesh etcd form --dry-run")
+    waited = world.net.nodes["c"].console.waited
+    assert "asking a, b, d, e, f" in waited
+    assert "measuring on a, b, d, e, f" in waited
+    status, out, _ = typed(world, "c", "mesh trust list")
+    assert (status, [line.split()[0] for line in out.splitlines()[1:]]) == (0, [*"abdef"])
+
+
+def test_a_trust_list_without_company_says_so(world):
+    world.mesh("a")
+    assert typed(world, "a", "mesh trust list")[2] == ["keel: this node has no other members"]
+
+
+def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
+    for name in "abc":
+        world.node(name)
+    world.create("a")
+    lines = {}
+    for name in "bc":
+        token = tmp_path / name
+        token.write_bytes(world.make_invite("a").token.reveal())
+        token.chmod(0o600)
+        _, _, err = typed(world, name, f"mesh join --token-file {token}")
+        lines[name] = (*world.net.nodes[name].console.said, *err[:-1])
+        world.settle()
+    assert lines["b"] == ("keel: etcd: 2 of 3 members are ready for a cluster",)
+    assert lines["c"] == (
+        "etcd: set overlays.etcd: enabled in the spec",
+        "etcd: started etcd",
+        "keel: etcd: the election of a leader waits for a, b: etcd serves once most of its members"
+        " run",
+    )
+
+
+def test_serials_are_shown_where_etcd_alone_is(world):
+    formed(world)
+    serial = status.collect_document(world.host("a"))["etcd"]["certificates"][0]["serial"]
+    assert serial not in typed(world, "a", "mesh status")[1]
+    assert serial in typed(world, "a", "mesh etcd status")[1]
+
+
+def test_a_join_beside_a_pass_of_the_timer_says_so_in_no_jargon(world):
+    world.mesh("a")
+    world.node("b")
+    joined = world.join("b", world.invite("a"))
+    host = world.host("b")
+    with host.locks.hold(host.paths.tend_lock, what="the tend"):
+        lines = etcd.after_join(host, lambda: world.spec("b"), lambda _: None, joined)
+    assert lines[-1] == "a pass of the timer is at work just now and goes on with it"
+
+
+def test_a_join_whose_first_pass_meets_a_full_disk_is_a_join_and_says_so(world):
+    world.mesh("a")
+    world.node("b")
+    joined = world.join("b", world.invite("a"))
+    world.net.nodes["b"].disk.refuse = lambda _: errno.ENOSPC
+    lines = etcd.after_join(world.host("b"), lambda: world.spec("b"), lambda _: None, joined)
+    assert "no space left on device" in lines[-1]
+
+
+def test_env_without_a_certificate_names_what_issues_it(world):
+    world.mesh("a")
+    world.timers()
+    host = world.host("a")
+    host.files.remove(host.paths.etcd / "leaf")
+    status, _, err = typed(world, "a", "mesh etcd env")
+    assert (status, "`keel mesh etcd tend`" in err[1]) == (3, True)
+    typed(world, "a", "mesh etcd tend")
+    assert typed(world, "a", "mesh etcd env")[0] == 0
+
+
+def test_who_does_not_hear_a_voter_says_that_and_why(world):
+    formed(world)
+    world.sync("a")
+    typed(world, "b", "mesh remove c")
+    _, out, _ = typed(world, "b", "mesh status")
+    assert "whether its etcd serves cannot be seen from here (member-blocked)" in out
+    assert "etcd-voter-silent" not in out
+    world.off("c", seconds=90)
+    _, out, _ = typed(world, "a", "mesh status")
+    assert "; without it the cluster has no fault tolerance (member-down)" in out
+    assert "etcd-voter-silent" not in out
+
+
+@pytest.mark.parametrize("entry", ["51820", "7000"], ids=["old port", "a NAT's"])
+def test_an_endpoint_that_keeps_the_old_port_is_named(world, entry):
+    world.mesh("ab")
+    path = world.net.nodes["a"].paths.spec
+    changed = f'port: 51999, endpoints: ["198.51.100.1:{entry}"]'
+    path.write_text(path.read_text().replace("port: 51820", changed))
+    _, _, err = typed(world, "a", "spec apply")
+    named = [line for line in err if line.startswith("keel: network.wireguard.endpoints still")]
+    assert bool(named) is (entry == "51820")
+
+
+def test_a_trial_of_no_channels_says_where_they_belong(world):
+    world.node("a")
+    status, out, err = typed(world, "a", "mesh etcd alert --test")
+    assert (status, out) == (0, "nobody was told anything")
+    assert "monitor.channels in the spec is empty" in err[0]
+    assert typed(world, "a", "mesh etcd alert")[2] == []
+
+
+def test_a_member_whose_mode_was_taken_back_is_still_called_a_voter(world):
+    formed(world)
+    path = world.net.nodes["b"].paths.spec
+    path.write_text(path.read_text().replace("cloud_advanced", "cloud"))
+    assert typed(world, "b", "mesh etcd status")[1].startswith("etcd: voter")
+    status, out, err = typed(world, "b", "diff")
+    assert status == 1
+    assert "installation.mode" in out
+    assert "stays cloud_advanced" in "\n".join(err)
+
+
+@pytest.mark.parametrize("command", ["mesh create", "mesh join --token-file {token}"])
+def test_a_member_is_told_in_which_mesh_it_is_already(world, tmp_path, command):
+    world.mesh("ab")
+    token = tmp_path / "token"
+    token.write_text(world.make_invite("a").token.reveal().decode())
+    status, out, err = typed(world, "b", command.format(token=token))
+    assert (status, out) == (0, "already so")
+    assert err[0] == f"keel: this node is in mesh {world.loaded('b').mesh} already"
+
+
+def test_who_wants_to_go_without_a_quorum_is_given_the_whole_command(world):
+    formed(world)
+    for name in "ac":
+        world.net.nodes[name].power_off()
+    status, _, err = typed(world, "b", "mesh leave --yes")
+    assert status == 3
+    assert "`keel mesh leave --without-quorum --confirm b`" in err[-1]
+    status, _, err = typed(world, "b", "mesh leave --without-quorum --yes")
+    assert (status, err[-1]) == (3, "keel: hint: type the same command with `--confirm b`")
+    assert typed(world, "b", "mesh leave --without-quorum --confirm b")[0] == 0
+
+
+def test_a_node_does_not_leave_by_a_slip(world):
+    world.mesh("ab")
+    status, _, err = typed(world, "b", "mesh leave")
+    assert status == 3
+    assert err[0].startswith("keel: error: this takes b out of its mesh for good, and there is no")
+    assert err[1].endswith("`keel mesh leave --yes` in a script, or `keel mesh leave --confirm b`")
+    status, _, err = typed(world, "b", "mesh leave --yes --confirm a")
+    assert (status, err[0]) == (3, "keel: error: this node is b, not a")
+    assert world.member("b", "b")
+    status, out, _ = typed(world, "b", "mesh leave --confirm b")
+    assert (status, out.endswith(" left")) == (0, True)
+
+
+def test_a_node_whose_leave_was_cut_off_is_asked_for_the_name_it_had(world):
+    world.mesh("ab")
+    victim = world.net.nodes["b"]
+    victim.effects.crash_on = lambda text: text.startswith("wg drop")
+    assert victim.dies(lambda: typed(world, "b", "mesh leave --yes"))
+    victim.new_life()
+    assert typed(world, "b", "mesh leave")[2][0].startswith("keel: error: this takes b out")
+    assert typed(world, "b", "mesh leave --confirm b")[0] == 0
+
+
+def test_a_sync_says_whom_it_reached_by_name(world):
+    world.mesh("a", mode="cloud")
+    alone = cli_sync.sync.run(world.host("a")).text
+    assert alone == "there is no other member to be asked; 0 new records"
+    for name in "bcde":
+        world.admit(name, mode="cloud")
+    assert cli_sync.sync.run(world.host("a")).text.startswith("reached b, c, d, e; ")
+    world.net.nodes["e"].power_off()
+    world.net.nodes["b"].power_off()
+    report = cli_sync.sync.run(world.host("a"))
+    assert report.text.startswith("reached c, d; ")
+    assert [line.partition(":")[0] for line in report.notes[:2]] == ["b", "e"]
+    for name in "cd":
+        world.net.nodes[name].power_off()
+    report = cli_sync.sync.run(world.host("a"))
+    assert report.text.startswith("reached nobody; ")
+
+
+def test_warnings_about_members_stand_in_their_names_order(fresh):
+    fresh.mesh("abcde")
+    for name in "bcde":
+        fresh.net.nodes[name].power_off()
+    fresh.net.clock.sleep(120)
+    found = warned(fresh)
+    quiet = [one["text"].split()[0] for one in found if one["code"].startswith("member-")]
+    assert quiet == ["b", "c", "d", "e"]
+
+
+@pytest.mark.parametrize("size", [4000, 2 << 20])
+def test_a_marker_that_is_far_too_large_is_told_as_a_damaged_file(fresh, size):
+    fresh.mesh("a")
+    host = fresh.host("a")
+    host.paths.etcd_marker.parent.mkdir(parents=True)
+    host.paths.etcd_marker.write_bytes(b"x" * size)
+    for load in (files.ask_marker, files.load_marker):
+        with pytest.raises(StateCorrupt) as caught:
+            load(host)
+        assert "marker.json" in caught.value.summary()

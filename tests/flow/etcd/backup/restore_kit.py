@@ -1,0 +1,51 @@
+"""Helpers that test_restore.py shares with other tests."""
+
+from keel.mesh.etcd.backup import restore, snapshots
+from keel.ports.etcd import KeyValue
+from keel.types import LOCALHOST
+from tests.flow.commands import typed
+
+
+def etcd(world, name="a"):
+    return world.host(name).etcd_at(LOCALHOST)
+
+
+def cluster(world):
+    return world.etcd.processes["a"].cluster
+
+
+def restored(host, file, **options):
+    return restore.restore(host, restore.Request(file=file, **options), lambda survey: None)
+
+
+def fill(world, count=300):
+    api = etcd(world)
+    keys = [b"key-%04d" % number for number in range(count)]
+    api.write_keys([KeyValue(key=one, value=b"old " + one) for one in keys], ())
+    return dict(cluster(world).data)
+
+
+def snapshot(world):
+    host = world.host("a")
+    return snapshots.path(host, snapshots.take(host))
+
+
+def live_on(world):
+    """What clients do after it: 150 keys go, 100 change, two come."""
+    api = etcd(world)
+    api.write_keys(
+        [KeyValue(key=b"key-%04d" % number, value=b"new") for number in range(200, 300)],
+        [b"key-%04d" % number for number in range(150)],
+    )
+    api.write_keys([KeyValue(key=one, value=b"new") for one in (b"a", b"z\xff")], ())
+
+
+def refusal(world, file):
+    """The error that the dry run and the restore both end with, before any change."""
+    host = world.host("a")
+    before = dict(cluster(world).data), host.files.names(host.paths.snapshots)
+    planned = typed(world, "a", f"mesh etcd restore {file} --dry-run")
+    said = typed(world, "a", f"mesh etcd restore {file}")
+    assert (said[0], said) == (3, planned)
+    assert (cluster(world).data, host.files.names(host.paths.snapshots)) == before
+    return "\n".join(said[2])

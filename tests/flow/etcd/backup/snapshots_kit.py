@@ -1,0 +1,44 @@
+"""Helpers that test_snapshots.py shares with other tests."""
+
+import contextlib
+
+from keel.errors import (
+    Refused,
+)
+from keel.mesh.etcd.backup import daily, snapshots
+from keel.mesh.etcdstate.state import State
+from keel.mesh.node import store
+
+
+def taken(world, name="a"):
+    return [one.taken for one in snapshots.stored(world.host(name))]
+
+
+def step(world, name="a"):
+    """The tend's part alone, and what it starts."""
+    host = world.host(name)
+    try:
+        return daily.snapshot_daily(State(host, store.require(host)))
+    finally:
+        world.settle()
+
+
+def pass_day(world, *, hours=24):
+    for _ in range(hours):
+        world.net.clock.sleep(3600)
+        for name in "abc":
+            with contextlib.suppress(Refused):
+                step(world, name)
+
+
+SPEC = """\
+installation: {{mode: cloud_advanced}}
+node: {{name: a}}
+backup: {backup}
+"""
+
+
+def wants(world, backup):
+    """The operator's word on a."""
+    world.net.nodes["a"].paths.spec.write_text(SPEC.format(backup=backup))
+    return world.spec("a").backup

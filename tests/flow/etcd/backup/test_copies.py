@@ -1,0 +1,391 @@
+"""Copies of snapshots on whole nodes, into real directories. What systemd, mounts and age do is
+shown by the scenario etcd_copies."""
+
+import shutil
+import subprocess
+import tarfile
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from keel import codec
+from keel.cli.etcd import backup as cli_backup
+from keel.entrypoints.command import plan_command
+from keel.errors import BadSignature, BadValue, DeadlinePassed, Exit, Refused
+from keel.mesh.etcd.backup import copies, daily, snapshots
+from keel.mesh.etcd.backup.copy_names import DirectoryRequest
+from keel.outcome import Result
+from keel.ports import Completed
+from keel.system import copy_directory
+from tests.fakes.machine import FakeProc
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.backup.snapshots_kit import pass_day, step, taken, wants
+from tests.flow.etcd.signer.move_and_replace_kit import exported, offline
+from tests.flow.faults import stories_reset
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.node.kept_state_kit import STATE
+from tests.raises import raises
+
+COMMAND = "{type: command, argv: [/bin/far]}"
+AGE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+
+world = given(three_in_a_cluster)
+
+
+@dataclass
+class Far:
+    """Stands in for systemd-run. A command stores its input in `took`; a directory is written by
+    keel's own program."""
+
+    directory: Path
+    took: dict[str, bytes] = field(default_factory=dict)
+    status: int = 0
+
+    def run(self, call):
+        if self.status:
+            return Completed(returncode=self.status, stdout=b"", stderr=b"no such host")
+        if call.stdin:
+            request = codec.loads(DirectoryRequest, call.stdin, max_bytes=1 << 16)
+            return codec.dumps(copy_directory.store(request, FakeProc()))
+        name, file = (
+            next(word.removeprefix(start) for word in call.argv if word.startswith(start))
+            for start in ("--setenv=KEEL_SNAPSHOT=", "--property=StandardInput=file:")
+        )
+        self.took[name] = Path(file).read_bytes()
+        return b""
+
+    @property
+    def spec(self):
+        return f"{{type: directory, path: '{self.directory}'}}"
+
+    def files(self):
+        return {file.name: file.read_bytes() for file in sorted(self.directory.iterdir())}
+
+
+@pytest.fixture
+def far(world, tmp_path_factory):
+    made = Far(tmp_path_factory.mktemp("far") / "my share")
+    made.directory.mkdir()
+    world.net.nodes["a"].proc.answers["systemd-run",] = made.run
+    return made
+
+
+@pytest.fixture
+def key(world):
+    """A private key's file, and its recipient."""
+    file = world.net.nodes["a"].root / "home" / "key"
+    file.parent.mkdir()
+    return file, cli_backup.key.run(world.host("a"), file=file).text
+
+
+def now(world):
+    return cli_backup.now.run(world.host("a"), if_due=False)
+
+
+def newest(world):
+    return snapshots.path(world.host("a"), taken(world)[0])
+
+
+def series(world):
+    cluster = snapshots.load_note(world.host("a"), taken(world)[0]).cluster_id
+    return f"a-{world.loaded('a').mesh[:8]}-{f'{cluster:x}'[:8]}"
+
+
+def warnings(world):
+    world.tend("a")
+    return {one["code"]: one for one in document(world, "a", "mesh status")[1]["warnings"]}
+
+
+def test_each_new_one_is_copied_and_none_twice(world, far):
+    wants(world, f"{{copies: [{far.spec}]}}")
+    assert step(world).result is Result.DONE
+    assert far.files() == {f"{series(world)}-{newest(world).name}": newest(world).read_bytes()}
+    assert step(world).result is Result.NOTHING
+    assert not plan_command(world.host("a"), cli_backup.copy.run)
+    assert cli_backup.copy.run(world.host("a")).text == ""
+    report = now(world)
+    assert report.text.endswith(f"copied to {far.directory}")
+    assert "on the same file system" in report.notes[0]
+    assert len(far.files()) == 2
+    assert not plan_command(world.host("a"), partial(cli_backup.now.run, if_due=True))
+    assert cli_backup.now.run(world.host("a"), if_due=True).text == ""
+
+
+def test_backup_now_leaves_the_copies_of_the_day_and_of_earlier_days(world, far):
+    wants(world, f"{{keep: 4, copies: [{far.spec}]}}")
+    step(world)
+    pass_day(world, hours=5 * 24 + 20)
+    days = list(far.files())
+    assert len(days) == 4
+    for _ in range(5):
+        now(world)
+    assert list(far.files()) == [*days[1:], f"{series(world)}-{newest(world).name}"]
+
+
+def test_behind_a_command_only_the_daily_snapshot_reuses_a_name(world, far):
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    for _ in range(9):
+        world.net.clock.sleep(24 * 3600)
+        cli_backup.now.run(world.host("a"), if_due=True)
+    week = dict(far.took)
+    assert len(week) == 7
+    assert f"{series(world)}-saturday.db" in week
+    now(world)
+    assert f"{series(world)}-{newest(world).name}" in far.took
+    daily.before_change(world.host("a"))
+    step(world)
+    assert len(far.took) == 9
+    assert week.items() < far.took.items()
+
+
+def test_a_new_cluster_in_the_same_mesh_leaves_the_old_cluster_s_copies(world, far):
+    wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
+    now(world)
+    old, name = far.files(), series(world)
+    world.etcd.write_logs()
+    stories_reset.die(world, *"bc")
+    stories_reset.reset("a", "b", "c", world=world)
+    now(world)
+    now(world)
+    assert series(world) != name
+    assert old.items() < far.files().items()
+    assert len(far.files()) == 2
+
+
+def test_a_snapshot_without_its_note_is_copied_and_prunes_no_cluster_s_copies(world, far):
+    wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
+    step(world)
+    note = snapshots.path(world.host("a"), daily.take(world.host("a"), world.spec("a")), ".json")
+    note.unlink()
+    step(world)
+    assert len(far.files()) == 2
+
+
+def test_a_dollar_sign_that_was_doubled_for_systemd_still_arrives_as_one(world, far):
+    wants(world, '{copies: [{type: command, argv: [/bin/far, "$${d}/$${KEEL_SNAPSHOT}"]}]}')
+    step(world)
+    call = [one for one in world.net.nodes["a"].proc.calls if one.argv[0] == "systemd-run"][-1]
+    assert call.argv[-1] == "$${d}/$${KEEL_SNAPSHOT}"  # which systemd halves
+
+
+def test_keel_substitutes_the_name_and_systemd_nothing(world, far):
+    words = '"in/${KEEL_SNAPSHOT}", "$KEEL_SNAPSHOT", "${d}/$KEEL_SNAPSHOT"'
+    wants(world, f"{{copies: [{{type: command, argv: [/bin/far, {words}]}}]}}")
+    step(world)
+    (name,) = far.took
+    call = [one for one in world.net.nodes["a"].proc.calls if one.argv[0] == "systemd-run"][-1]
+    assert call.argv[-3:] == (f"in/{name}", name, "$${d}/$$KEEL_SNAPSHOT")
+
+
+def test_a_snapshot_dated_ahead_keeps_no_later_one_from_being_copied(world, far):
+    wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
+    node = world.net.nodes["a"]
+    node.clock.wrong_by = timedelta(days=3)
+    now(world)
+    node.clock.wrong_by = timedelta()
+    file = Path(now(world).document["path"])
+    assert list(far.files()) == [f"{series(world)}-{file.name}"]
+
+
+def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, far):
+    wants(world, f"{{copies: [{COMMAND}, {far.spec}]}}")
+    far.status = 1
+    step(world)
+    with pytest.raises(Refused, match="ended with status 1") as caught:
+        step(world)
+    assert caught.value.rule == "snapshot-not-copied"
+    tried = copies.load(world.host("a")).places
+    far.status = 0
+    with pytest.raises(Refused):
+        step(world)
+    assert copies.load(world.host("a")).places == tried
+    world.net.clock.sleep(3600)
+    with pytest.raises(Refused):
+        step(world)
+    assert step(world).result is Result.NOTHING
+    assert len(far.took) == len(far.files()) == 1
+
+
+def test_the_command_says_where_the_words_of_a_place_are_and_when_there_is_none(world, far):
+    host = world.host("a")
+    assert "backup.copies" in cli_backup.copy.run(host).notes[0]
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    far.status = 203
+    cause, hint = cli_backup.copy.run(host).notes
+    assert "is missing or cannot be run" in cause
+    assert "`journalctl -t keel-copy`" in hint
+    far.status = 0
+    assert cli_backup.copy.run(host).notes == ()
+
+
+def test_a_copy_that_hangs_is_given_up(world, far):
+    def hangs(call):
+        raise DeadlinePassed("far", "its end")
+
+    world.net.nodes["a"].proc.answers["systemd-run",] = hangs
+    wants(world, f"{{copies: [{{type: command, argv: [/bin/far, secret]}}, {far.spec}]}}")
+    report = cli_backup.copy.run(world.host("a"))
+    assert report.exit is Exit.INCOMPLETE
+    assert ["not done in 60 minutes" in note for note in report.notes] == [True, True, False]
+    assert "secret" not in report.notes[0]
+
+
+@pytest.mark.parametrize("recipient", ["", f", recipient: 'CQ{41 * 'A'}='"])
+def test_a_copy_that_takes_long_holds_no_snapshot_up(world, far, recipient):
+    """A removal takes one first, and may be urgent."""
+    node = world.net.nodes["a"]
+    wants(world, f"{{copies: [{COMMAND}, {far.spec}]{recipient}}}")
+
+    def slow(call):
+        snapshots.take(node.host, timeout_seconds=1.0)
+        return far.run(call)
+
+    node.proc.answers["systemd-run",] = slow
+    assert cli_backup.copy.run(node.host).text.count("copied to ") == 2
+    assert not list(node.paths.snapshots.glob("*.sealed"))
+
+
+def test_two_at_once_copy_one_after_the_other(world, far):
+    """The day's own run, and an operator's beside it."""
+    wants(world, f"{{copies: [{far.spec}]}}")
+    host, at_work = world.host("a"), ExitStack()
+    at_work.enter_context(host.locks.hold(host.paths.copy_lock, what="copying"))
+    world.net.clock.after(60.0, at_work.close)
+    assert now(world).text.endswith(f"copied to {far.directory}")
+    assert far.files()
+
+
+def test_without_a_snapshot_there_is_nothing_to_copy(world):
+    host = world.host("a")
+    host.files.remove(host.paths.snapshots)
+    with raises(Refused, "snapshot-none"):
+        copies.copy(host, wants(world, f"{{copies: [{COMMAND}]}}"), world.loaded("a"))
+
+
+def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, far, key):
+    host, (file, public) = world.host("a"), key
+    home = file.parent
+    plan = plan_command(host, partial(cli_backup.key.run, file=home / "other"))
+    assert plan.steps[0].action == "write"
+    wants(world, f"{{copies: [{far.spec}], recipient: '{public}'}}")
+    cli_backup.copy.run(host)
+    (sealed,) = far.directory.glob("*.sealed")
+    assert newest(world).read_bytes() not in sealed.read_bytes()
+    opened = home / "opened.db"
+    decrypt = partial(cli_backup.decrypt.run, file=sealed, key=file, to=opened)
+    assert plan_command(host, decrypt).steps[0].subject == str(opened)
+    decrypt(host)
+    assert opened.read_bytes() == newest(world).read_bytes()
+    with pytest.raises(Refused, match="there already"):
+        decrypt(host)
+    cli_backup.key.run(host, file=home / "other")
+    before = set(home.iterdir())
+    with pytest.raises(BadSignature, match="not encrypted for the key in"):
+        decrypt(host, key=home / "other", to=home / "no.db")
+    for none in (home / "none", opened, sealed, home):
+        with pytest.raises(BadValue, match="not a key") as caught:
+            decrypt(host, key=none, to=home / "no.db")
+        assert "--key" in caught.value.remedy()
+    whole = sealed.read_bytes()
+    for damaged, cause in (
+        (whole[:-1], "truncated or damaged"),
+        (whole[:30], "truncated or damaged"),
+        (whole.replace(b"sealed 1", b"sealed 2"), "is not an encrypted copy"),
+    ):
+        sealed.write_bytes(damaged)
+        with pytest.raises(BadSignature, match=cause):
+            decrypt(host, to=home / "no.db")
+    assert set(home.iterdir()) == before
+    assert not list(host.paths.snapshots.glob("*.sealed"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_key_may_be_saved_by_any_editor_and_named_by_a_link(world, far, key, encoding):
+    file, public = key
+    wants(world, f"{{copies: [{far.spec}], recipient: '{public}'}}")
+    step(world)
+    file.write_bytes(f"# backups\r\n {file.read_text().strip()}\r\n\r\n".encode(encoding))
+    link, opened = file.with_name("link"), file.with_name("opened")
+    link.symlink_to(file)
+    (sealed,) = far.directory.iterdir()
+    cli_backup.decrypt.run(world.host("a"), file=sealed, key=link, to=opened)
+    assert opened.read_bytes() == newest(world).read_bytes()
+
+
+def test_unencrypted_copies_are_a_warning_until_its_hint_is_followed(world, far, key):
+    others = {"b-saturday.db": b"b", "a-b-saturday.db": b"a-b"}
+    for name, data in (others | {"a-saturday.db": b"old"}).items():
+        (far.directory / name).write_bytes(data)
+    wants(world, f"{{copies: [{far.spec}]}}")
+    step(world)
+    assert "snapshot-copy-unencrypted" not in warnings(world)
+    wants(world, f"{{copies: [{far.spec}], recipient: '{key[1]}'}}")
+    assert step(world).result is Result.DONE  # at once, not with tomorrow's snapshot
+    assert "still has unencrypted copies" in "".join(cli_backup.copy.run(world.host("a")).notes)
+    remove, copy = warnings(world)["snapshot-copy-unencrypted"]["remedy"].split("`")[1::2]
+    subprocess.run(["/bin/sh", "-c", remove], check=True)
+    assert typed(world, "a", copy.removeprefix("keel "))[0] == 0
+    assert "snapshot-copy-unencrypted" not in warnings(world)
+    assert far.files().keys() - others.keys() == {f"{series(world)}-{newest(world).stem}.sealed"}
+    assert others.items() < far.files().items()
+
+
+def test_unencrypted_copies_behind_a_command_are_mentioned_for_a_week(world, far, key):
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    assert now(world).notes == ()
+    wants(world, f"{{copies: [{COMMAND}], recipient: '{key[1]}'}}")
+    step(world)
+    assert "got unencrypted copies" in now(world).notes[0]
+    world.net.clock.sleep(7 * 24 * 3600)
+    assert now(world).notes == ()
+
+
+def test_without_age_nothing_leaves_and_the_warning_names_the_package(world, far):
+    not_found = Completed(returncode=127, stdout=b"", stderr=b"not found")
+    world.net.nodes["a"].proc.answers["age",] = not_found
+    wants(world, f"{{copies: [{COMMAND}, {far.spec}], recipient: {AGE_RECIPIENT}}}")
+    assert now(world).exit is Exit.INCOMPLETE
+    assert "`apt install age`" in warnings(world)["snapshot-not-copied"]["text"]
+    assert not far.took
+    assert not far.files()
+
+
+def test_the_record_of_the_last_release_opens_and_its_copies_stay(world, far, tmp_path_factory):
+    """That release may have written to a share that was not mounted, so the copy is made again."""
+    host, kept = world.host("a"), tmp_path_factory.mktemp("kept")
+    with tarfile.open(STATE / "keel-324e4f8.tar.gz") as archive:
+        for path in ("var/lib/keel/snapshots/copies.json", "srv/copies/a-saturday.sealed"):
+            with (kept / Path(path).name).open("wb") as out:
+                shutil.copyfileobj(archive.extractfile(f"state-324e4f8/a/{path}"), out)
+    shutil.copy(kept / "a-saturday.sealed", far.directory)
+    record = (kept / "copies.json").read_text().replace("/srv/copies", str(far.directory))
+    host.paths.snapshot_copies.write_text(record)
+    (last,) = copies.load(host).places
+    backup = wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
+    assert copies.is_due(host, backup, copies.load(host), last.taken)
+    step(world)
+    assert far.files().keys() == {"a-saturday.sealed", f"{series(world)}-{newest(world).name}"}
+
+
+def test_a_user_s_own_files_need_no_root(world, far, key):
+    file, public = key
+    wants(world, f"{{copies: [{COMMAND}], recipient: '{public}'}}")
+    step(world)
+    exported(world)
+    home, node = file.parent, world.net.nodes["a"]
+    (home / "copy").write_bytes(*far.took.values())
+    node.machine.root = False
+    node.proc.calls.clear()
+    assert typed(world, "a", f"mesh etcd backup key {home}/new")[0] == 0
+    assert (
+        typed(world, "a", f"mesh etcd backup open {home}/copy --key {file} --to {home}/db")[0] == 0
+    )
+    assert offline(world, "a")[0] == 0
+    assert not node.proc.calls  # nothing is logged as a change of this node
+    for line in ("backup now", "credentials", f"credentials x --out {home}/x"):
+        assert typed(world, "a", f"mesh etcd {line}")[0] == Exit.NOT_ROOT

@@ -1,0 +1,385 @@
+"""`keel mesh etcd restore`: the cluster's keys as a snapshot has them, on the mesh that it is of
+and on a new one."""
+
+import io
+import itertools
+import re
+from pathlib import Path
+
+import pytest
+
+from keel.cli.etcd import restore as cli_restore
+from keel.errors import EtcdError, LockHeld, Refused
+from keel.mesh.etcd.backup import retention, snapshots
+from keel.ports.etcd import KeyValue
+from keel.spec.model import Backup
+from tests.cli.typed import Typed, streams
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.backup.restore_kit import (
+    cluster,
+    etcd,
+    fill,
+    live_on,
+    refusal,
+    restored,
+    snapshot,
+)
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.world import World
+from tests.raises import raises
+
+world = given(three_in_a_cluster)
+
+
+def interrupt(world, file, *, after):
+    """The restore dies once this many transactions are written."""
+    node, seen = world.net.nodes["a"], itertools.count(1)
+    node.effects.crash_on = lambda text: text.startswith("etcd txn") and next(seen) > after
+    assert node.dies(lambda: restored(node.host, file))
+    node.new_life()
+
+
+def test_every_key_is_as_it_was(world):
+    held = fill(world)
+    file = snapshot(world)
+    live_on(world)
+    report = cli_restore.restore.run(world.host("a"), file=file, dry_run=False)
+    assert report.text == "keys restored: 150 deleted since, 100 changed since; keys deleted: 2"
+    assert cluster(world).data == held
+    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=False).text == "already so"
+
+
+def test_the_one_that_is_restored_makes_no_room_for_the_snapshot_before_it(world):
+    """A restore that is cut off needs it again."""
+    host = world.host("a")
+    host.files.remove(host.paths.snapshots)
+    fill(world)
+    file = snapshot(world)
+    snapshot(world)
+    needed = retention.ETCD_BYTES + 2 * etcd(world).status().db_size_bytes
+    world.net.nodes["a"].machine.free = needed - 1
+    with raises(Refused, "snapshot-no-room"):
+        restored(host, file)
+    assert file.exists()
+
+
+def test_one_whose_restore_was_cut_off_outlives_the_days_after(world):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    node = world.net.nodes["a"]
+    node.effects.crash_on = lambda text: text.startswith("etcd txn")
+    assert node.dies(lambda: restored(node.host, file))
+    node.new_life()
+    wanted = Backup(keep=2)
+    for _ in range(3):
+        world.net.clock.sleep(86400)
+        snapshots.take(node.host, wanted)
+    assert file.exists()
+    restored(node.host, file)
+    snapshots.take(node.host, wanted)
+    assert not file.exists()
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_of_two_at_once_on_a_node_the_second_is_refused(world, dry_run):
+    """The etcd over the snapshot has one port and one place: it would end under the first."""
+    fill(world)
+    file, host = snapshot(world), world.host("a")
+    refused = []
+
+    def in_between(text):
+        if text.startswith("run etcdctl"):
+            with pytest.raises(LockHeld):
+                cli_restore.restore.run(host, file=file, dry_run=dry_run)
+            refused.append(text)
+        return False
+
+    world.net.nodes["a"].effects.crash_on = in_between
+    restored(host, file)
+    assert refused
+
+
+def test_the_dry_run_names_what_is_newer_and_changes_nothing(world):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    before = dict(cluster(world).data)
+    lines = cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text.splitlines()
+    assert lines[:2] == ["delete a: written since", "delete z\\xff: written since"]
+    assert lines[2] == "set-back key-0200: changed since"
+    assert lines[-2] == "set-back 80 more keys: changed since"
+    assert lines[-1] == "write-back 150 keys: deleted since"
+    assert cluster(world).data == before
+    restored(world.host("a"), file)
+    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text == "nothing to do"
+
+
+def test_a_new_mesh_gets_the_old_data(world, tmp_path):
+    held = fill(world)
+    file = snapshot(world)
+    other = World(tmp_path / "new")
+    other.cluster("abc")
+    restored(other.host("b"), file)
+    assert cluster(other).data == held
+
+
+def test_killed_anywhere_it_goes_on(world):
+    held = fill(world)
+    file = snapshot(world)
+    live_on(world)
+    node = world.net.nodes["a"]
+    for number in range(1, 4):
+        seen = 0
+
+        def dies(text, last=number):
+            nonlocal seen
+            seen += text.startswith("etcd ")
+            return seen == last
+
+        node.effects.crash_on = dies
+        assert node.dies(lambda: restored(node.host, file))
+        node.new_life()
+    restored(node.host, file)
+    assert cluster(world).data == held
+
+
+def test_large_values_are_read_and_written_a_few_at_a_time(world):
+    api = etcd(world)
+    for number in range(4):
+        api.put(b"large %d" % number, bytes(900_000))
+    held = dict(cluster(world).data)
+    file = snapshot(world)
+    for key in held:
+        api.put(key, b"x" * 900_000)
+    restored(world.host("a"), file)
+    assert cluster(world).data == held
+
+
+def test_writes_are_retried_during_an_election_but_not_for_ever(world):
+    held = fill(world)
+    file = snapshot(world)
+    live_on(world)
+    world.etcd.refusals["txn"] = 1000
+    with pytest.raises(EtcdError, match="unhealthy"):
+        restored(world.host("a"), file)
+    world.etcd.refusals["txn"], world.etcd.lost_answers["txn"] = 3, 1
+    restored(world.host("a"), file)
+    assert cluster(world).data == held
+
+
+def test_it_can_be_taken_back(world):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    before = dict(cluster(world).data)
+    aside = restored(world.host("a"), file).undo
+    restored(world.host("a"), aside)
+    assert cluster(world).data == before
+
+
+def test_the_snapshot_that_undoes_a_restore_outlasts_later_ones(world):
+    fill(world)
+    host, file = world.host("a"), snapshot(world)
+    live_on(world)
+    undo = restored(host, file).undo
+    restored(host, file)  # changes nothing
+    (host.paths.snapshots / "20261232T010000Z.db").touch()  # no date
+    snapshots.take(host, Backup(keep=1))
+    assert (undo.exists(), file.exists()) == (True, False)
+
+
+@pytest.mark.parametrize("written", [0, 1, 2])
+def test_after_an_interruption_the_first_snapshot_still_undoes_the_restore(world, written):
+    held = fill(world)
+    host, file = world.host("a"), snapshot(world)
+    live_on(world)
+    before = dict(cluster(world).data)
+    interrupt(world, file, after=written)
+    named = Path(host.console.said[-1].split()[-1])
+    interrupt(world, file, after=0)
+    for _ in range(3):
+        world.net.clock.sleep(86400)
+        snapshots.take(host, Backup(keep=1))
+    etcd(world).put(b"days later", b"x")
+    result = restored(host, file)
+    assert (result.undo, cluster(world).data) == (named, held)
+    snapshots.take(host, Backup(keep=1))
+    with host.open_snapshot(result.interrupted, result.interrupted) as keys:
+        assert b"days later" in {found.key for found in keys}
+    assert restored(host, named).undo != named
+    assert cluster(world).data == before
+
+
+def test_a_restore_that_dies_after_its_last_write_is_undone_by_the_first_snapshot(world):
+    fill(world)
+    node, file = world.net.nodes["a"], snapshot(world)
+    etcd(world).put(b"new", b"x")
+    node.effects.crash_on = lambda text: text.startswith("etcd answer txn")
+    assert node.dies(lambda: restored(node.host, file))
+    node.new_life()
+    _, out, err = typed(world, "a", f"mesh etcd restore {file}")
+    assert out == "already so"
+    assert typed(world, "a", re.search("`keel (.*)`", err[-1])[1])[0] == 0
+    assert cluster(world).data[b"new"] == b"x"
+
+
+def test_a_damaged_record_of_an_interrupted_restore_is_refused(world):
+    fill(world)
+    host, file = world.host("a"), snapshot(world)
+    live_on(world)
+    interrupt(world, file, after=1)
+    host.paths.unfinished_restore.write_text("{")
+    source, target = re.search(r"`mv (\S+) (\S+)`", refusal(world, file)).groups()
+    Path(source).rename(target)
+    restored(host, file)
+
+
+def test_a_value_that_etcd_would_reject_is_found_before_the_first_write(world):
+    fill(world)
+    cluster(world).data[b"zz large"] = bytes(1_800_000)
+    file = snapshot(world)
+    live_on(world)
+    del cluster(world).data[b"zz large"]
+    said = refusal(world, file)
+    assert "the key zz large" in said
+    assert "ETCD_MAX_REQUEST_BYTES=2097152" in said
+
+
+def test_a_lowered_limit_of_operations_is_found_before_the_first_write(world):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    world.etcd.max_operations = 10
+    assert "ETCD_MAX_TXN_OPS=128" in refusal(world, file)
+
+
+@pytest.mark.parametrize(
+    ("used", "free", "hint"), [(63, 0, "etcd.quota_mb to 8"), (1, 62, "keel mesh etcd defrag")]
+)
+def test_a_quota_without_room_on_any_member_is_found_first(world, used, free, hint):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    world.etcd.quotas["c"], world.etcd.used, world.etcd.free["c"] = 64 << 20, used << 20, free << 20
+    said = refusal(world, file)
+    assert "MB on c, and the quota is 64 MB" in said
+    assert hint in said
+
+
+@pytest.mark.parametrize(("name", "problem"), [("a", "a snapshot of etcd"), ("b", "of disk on b")])
+def test_a_full_disk_on_any_member_is_found_first(world, name, problem):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    world.net.nodes[name].machine.free = 1 << 20
+    assert problem in refusal(world, file)
+
+
+@pytest.mark.parametrize(("alarm", "hint"), [("full", "etcd defrag"), ("corrupt", "etcd status")])
+def test_an_alarm_is_found_first(world, alarm, hint):
+    fill(world)
+    file = snapshot(world)
+    live_on(world)
+    getattr(world.etcd, alarm).add("b")
+    assert hint in refusal(world, file)
+
+
+def test_a_member_that_is_down_does_not_prevent_a_restore(world):
+    held = fill(world)
+    file = snapshot(world)
+    live_on(world)
+    world.net.nodes["c"].power_off()
+    restored(world.host("a"), file)
+    assert cluster(world).data == held
+    assert "c does not answer; its quota is not checked" in world.host("a").console.said
+
+
+def change_of_leader(world):
+    """A snapshot with an old leader's key. Since then its lease ended, and another one leads."""
+    api = etcd(world)
+    api.grant_lease(7, 20)
+    api.write_keys([KeyValue(key=key, value=b"old", lease=7) for key in (b"lead/7", b"lock")], ())
+    api.write_keys([KeyValue(key=b"plain"), KeyValue(key=b"taken")], ())
+    file = snapshot(world)
+    del cluster(world).leases[7]
+    api.grant_lease(9, 20)
+    keys = [KeyValue(key=key, value=b"new", lease=9) for key in (b"lead/9", b"lock", b"taken")]
+    api.write_keys(keys, (b"lead/7", b"plain"))
+    return file
+
+
+def test_leased_keys_are_left_alone_and_the_plan_says_so(world):
+    file = change_of_leader(world)
+    plan = typed(world, "a", f"mesh etcd restore {file} --dry-run")[1].splitlines()
+    assert plan == [
+        "write-back 1 key: deleted since",
+        "skip 4 leased keys: --leased-keys includes them",
+    ]
+    _, result = document(world, "a", f"mesh etcd restore {file}")
+    assert (result["back"], result["changed"], result["deleted"], result["skipped"]) == (1, 0, 0, 4)
+    assert cluster(world).leased == {b"lead/9": 9, b"lock": 9, b"taken": 9}
+    assert cluster(world).leases == {9: 20}
+
+
+def test_on_request_leased_keys_come_back_with_their_own_ttl(world):
+    file = change_of_leader(world)
+    _, _, err = typed(world, "a", f"mesh etcd restore {file} --leased-keys")
+    assert cluster(world).leased == {b"lead/7": 7, b"lock": 7}
+    assert cluster(world).leases[7] == 20
+    typed(world, "a", re.search("`keel (.*)`", err[-1])[1])
+    assert cluster(world).leased == {b"lead/9": 9, b"lock": 9, b"taken": 9}
+
+
+def test_a_lease_that_expires_just_before_the_write_is_granted_again(world):
+    file, expired = change_of_leader(world), []
+
+    def expire_once(text):
+        if text.startswith("etcd txn") and not expired:
+            expired.append(cluster(world).leases.pop(7))
+        return False
+
+    world.net.nodes["a"].effects.crash_on = expire_once
+    restored(world.host("a"), file, leased_keys=True)
+    assert (expired, cluster(world).leased) == ([20], {b"lead/7": 7, b"lock": 7})
+
+
+def test_the_plan_calls_every_deletion_delete_and_prints_no_control_characters(world):
+    file = snapshot(world)
+    fill(world, 50)
+    etcd(world).put(b"\x1b[2J\n", b"x")
+    steps = document(world, "a", f"mesh etcd restore {file} --dry-run")[1]["steps"]
+    assert {step["action"] for step in steps} == {"delete"}
+    assert (steps[0]["subject"], steps[-1]["subject"]) == ("\\x1b[2J\\n", "31 more keys")
+
+
+@pytest.mark.parametrize(
+    ("stdin", "option", "asked", "status"),
+    [
+        (Typed("y\n"), "", True, 0),
+        (Typed(" YES\r\n"), "", True, 0),
+        (Typed("n\n"), "", True, 3),
+        (Typed("\n"), "", True, 3),
+        (Typed(""), "", True, 3),
+        (Typed(""), "--yes", False, 0),
+        (io.StringIO("n\n"), "", False, 0),
+    ],
+)
+def test_on_a_terminal_a_restore_that_deletes_asks_first(world, stdin, option, asked, status):
+    host, file, screen = world.host("a"), snapshot(world), io.StringIO()
+    etcd(world).put(b"new", b"x")
+    names = host.files.names(host.paths.snapshots)
+    with streams(stdin, screen):
+        assert typed(world, "a", f"mesh etcd restore {file} {option}")[0] == status
+    assert ("deletes 1 key. Continue?" in screen.getvalue()) == asked
+    assert (b"new" in cluster(world).data) == bool(status)
+    assert (host.files.names(host.paths.snapshots) == names) == bool(status)
+
+
+def test_a_restore_that_deletes_nothing_does_not_ask(world):
+    fill(world)
+    file = snapshot(world)
+    etcd(world).write_keys([KeyValue(key=b"key-0001")], [b"key-0002"])
+    with streams(Typed("n\n")):
+        assert typed(world, "a", f"mesh etcd restore {file}")[0] == 0

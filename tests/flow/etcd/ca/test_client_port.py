@@ -1,0 +1,177 @@
+"""The certificate of etcd's client port: signed by the root, renewed, revoked with its member."""
+
+from datetime import timedelta
+
+import pytest
+
+from keel.errors import Refused
+from keel.mesh import etcdpki
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.ca import renew, revocation
+from keel.mesh.etcd.credentials import signing as credential_signing
+from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki.certs import Algorithm
+from keel.mesh.etcdpki.crls import Reason
+from keel.mesh.etcdpki.ledger import unexpired_credentials
+from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import CREDENTIALS
+from keel.mesh.node import store
+from keel.outcome import Result
+from tests.etcdpki import make as pki
+from tests.flow.arranged import given
+from tests.flow.etcd.rotation.rotation_kit import age
+from tests.flow.growing import FOUNDERS, days, three_voters
+from tests.flow.held import crl
+from tests.raises import raises
+from tests.records import replace
+
+world = given(three_voters)
+
+
+def shown(world, name):
+    """On the client port and on the peer port."""
+    return world.host(name).etcd_at(world.loaded(name).address).served()
+
+
+def own(world, name):
+    leaves = files.load_leaves(world.host(name))
+    return certs.der(leaves.member.leaf)
+
+
+def signed(world, name):
+    held = files.load_server(world.host(name))
+    return held[1]
+
+
+def test_every_member_serves_clients_by_the_root_s_own_and_peers_by_its_leaf(world):
+    for name in FOUNDERS:
+        held = signed(world, name)
+        assert held.leaf.issuer == files.load_roots(world.host(name))[0].subject
+        assert shown(world, name) == (certs.der(held.leaf), own(world, name))
+
+
+def test_its_serial_is_revoked_with_its_member(world):
+    serial = certs.serial_of(signed(world, "c").leaf)
+    assert serial not in {one.serial for one in crl(world).revoked}
+    world.remove("a", "c")
+    world.settle()
+    assert serial in {one.serial for one in crl(world).revoked}
+    request = etcdpki.new_request(pki.key("x"), pki.ADDRESS)
+    with raises(Refused, "credential-not-granted"):
+        credential_signing.sign(world.host("a"), world.member("c", "c"), None, request)
+
+
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_it_is_renewed_under_a_new_key_before_it_ends(world, name):
+    before = signed(world, name)
+    days(world, 270)
+    world.timers(*FOUNDERS)
+    after = signed(world, name)
+    assert after.key != before.key
+    assert after.leaf.not_valid_after_utc > before.leaf.not_valid_after_utc
+    assert shown(world, name)[0] == certs.der(after.leaf)
+
+
+def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_again(world):
+    host, node = world.host("b"), world.loaded("b")
+    number, held = files.load_server(host) or (0, None)
+    foreign = etcdpki.sign_leaf(
+        pki.root(now=host.clock.now()),
+        Kind.SERVER,
+        etcdpki.new_request(held.key, node.address),
+        address=node.address,
+        name="b",
+        serial=pki.serial("foreign"),
+        now=host.clock.now(),
+    )
+    host.files.write(host.paths.server(number) / "cert.pem", certs.pem(foreign))
+    installed = start_guard.files_to_install(State(host), node.address)
+    assert installed["server.pem"] == installed["member.pem"]
+    world.timers("b")
+    assert signed(world, "b").leaf not in (foreign, held.leaf)
+    assert shown(world, "b")[0] == certs.der(signed(world, "b").leaf)
+
+
+def test_a_signer_of_the_last_release_is_not_asked(world):
+    age(world, "a", CREDENTIALS, told="b")
+    found = renew.renew_client_port(State(world.host("b"), world.loaded("b")))
+    assert found.result is Result.NOTHING
+    assert "a keel that does not sign it yet" in found.text
+
+
+def test_a_member_without_one_goes_on_with_its_leaf(world):
+    host = world.host("b")
+    host.files.remove(host.paths.etcd / "server")
+    world.net.cut("a", "b")
+    world.timers("b")
+    assert shown(world, "b") == (own(world, "b"), own(world, "b"))
+
+
+def test_nothing_is_asked_for_by_a_clock_that_differs_or_that_nobody_vouched_for(world):
+    host = world.host("b")
+    host.files.remove(host.paths.etcd / "server")
+    world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
+    world.sync("b")
+    assert (
+        renew.renew_client_port(State(host, world.loaded("b"))).waiting[0].waiting_for
+        == "the clock"
+    )
+    world.net.nodes["b"].clock.wrong_by = timedelta()
+    world.net.nodes["b"].power_off()
+    world.net.cut("a", "b")
+    world.net.cut("b", "c")
+    world.boot("b")
+    found = renew.renew_client_port(State(world.host("b"), world.loaded("b")))
+    assert "no member was heard" in found.waiting[0].why
+
+
+def ask(world, request):
+    host, node = world.host("b"), world.loaded("b")
+    body = SignCredential(request=request)
+    answer = rpc.call(host, node, world.member("b", "a"), SIGN, body, SignCredentialAnswer)
+    return answer.body.certificate
+
+
+def test_what_the_signer_refuses_stops_nothing(world):
+    """A disk that was put back: its next key was signed, and that certificate revoked."""
+    host, before = world.host("b"), signed(world, "b")
+    with store.locked(host):
+        _, key = files.next_key(host, "server", Algorithm.P256)
+    given = ask(world, etcdpki.new_request(key, world.loaded("b").address))
+    a, node = world.host("a"), world.loaded("b")
+    serial = certs.serial_of(certs.parse_certificate(given))
+    with store.locked(a):
+        revocation.append_revocation(a, node.address, node.key, Reason.KEY_COMPROMISE, serial)
+    days(world, 270)
+    world.sync("b")
+    found = renew.renew_client_port(State(host, world.loaded("b")))
+    assert found.result is Result.WAITING
+    assert "was revoked" in found.text
+    assert signed(world, "b") == before
+
+
+def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
+    """A signer that was cut off asks again with the same key; this one answers with c's."""
+    host, before = world.host("b"), signed(world, "b")
+    with store.locked(host):
+        number, key = files.next_key(host, "server", Algorithm.P256)
+    days(world, 270)
+    now = host.clock.now()
+    lines = unexpired_credentials(files.load_ledger(world.host("a")), now)
+    line = next(one for one in lines if one.address == world.loaded("b").address)
+    line = replace(
+        line,
+        time=now,
+        csr_key=etcdpki.check_request(etcdpki.new_request(key, world.loaded("b").address)).key,
+        credential=certs.der(signed(world, "c").leaf),
+        not_after=now + timedelta(days=365),
+    )
+    files.append_grant(world.host("a"), line)
+    world.sync("b")
+    found = renew.renew_client_port(State(host, world.loaded("b")))
+    assert found.result is Result.WAITING
+    assert files.load_server(host) == (number - 1, before)

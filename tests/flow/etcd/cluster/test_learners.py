@@ -1,0 +1,322 @@
+"""A cluster that grows, by whole nodes: the fourth and the fifth, lost answers, a voter down, one
+that never starts, a dead one. Judged by the etcds, not by keel's own status."""
+
+from datetime import timedelta
+
+import pytest
+
+from keel.cli.etcd import form as cli_form
+from keel.errors import Refused
+from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
+from keel.mesh.etcdstate import Stage, files
+from keel.mesh.invite.token import EtcdHint
+from keel.mesh.monitoring.etcd_status import Phase
+from keel.mesh.reconcile import tend
+from keel.outcome import Result
+from keel.types import LOCALHOST, FormationId
+from keel.unit_names import FAST_TIMER
+from tests.fakes.etcd import UNIT
+from tests.flow.arranged import given
+from tests.flow.commands import typed
+from tests.flow.growing import (
+    FOUNDERS,
+    grow,
+    learners,
+    off,
+    status_of,
+    the_cluster,
+    three_voters,
+    voters,
+    waits,
+    waits_for_nothing,
+)
+from tests.records import replace
+
+pytestmark = pytest.mark.lives
+world = given(three_voters)
+
+
+def test_the_fourth_is_a_learner_once_it_has_joined_and_then_a_voter(world):
+    token = world.invite("a")
+    assert token.etcd is EtcdHint.RUNNING
+    answered = world.join("d", token)
+    assert (answered.etcd.state, answered.etcd.cluster_record) == (EtcdHint.RUNNING, None)
+    world.tend("a")
+    assert (voters(world), learners(world)) == (FOUNDERS, ["d"])
+    grow(world, *"abcd")
+    world.timers(*"abcd")
+    assert world.host("d").etcd_at(LOCALHOST).get(b"early") == b"kept"
+    assert files.load_cluster(world.host("d")).stage is Stage.FORMED
+    assert world.tend_step("a", "membership").result is Result.NOTHING
+
+
+def test_two_that_join_at_once_come_in_one_after_the_other(world):
+    world.etcd.catch_up_seconds = 60.0
+    tokens = [world.invite("a"), world.invite("a")]
+    for name, token in zip("de", tokens, strict=True):
+        world.join(name, token)
+    world.timers(*"abcde", seconds=1.0)
+    assert waits(world, "e").startswith("a place in the cluster waits for a: place 1 of 1")
+    world.etcd.catch_up_seconds = 6.0
+    grow(world, *"abcde")
+    world.timers()
+    assert waits_for_nothing(world, *"abcde")
+    assert [error for _, error in world.refused] == []
+    for name in "de":
+        assert files.load_failures(world.host(name)).entries == ()
+        assert files.load_queue(world.host(name)).entries == ()
+        assert world.host(name).etcd_at(LOCALHOST).get(b"early") == b"kept"
+
+
+@pytest.mark.parametrize("lost", ["answer", "request"])
+@pytest.mark.parametrize("kind", ["add_learner", "promote"])
+def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
+    losses = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
+    losses[kind] = 1
+    world.join("d", world.invite("a"))
+    grow(world, *"abcd")
+    assert losses[kind] == 0
+    assert len(the_cluster(world).members) == 4
+
+
+def test_while_the_signer_is_off_the_fourth_joins_and_waits_for_it(world):
+    token = world.invite("b")
+    assert (token.etcd, token.holder) == (EtcdHint.WAITING, "a")
+    off(world, "a")
+    world.join("d", token)
+    world.timers(*"bcd")
+    found = status_of(world, "d")
+    assert (found.phase, {one.waiting_for for one in found.waiting}) == (Phase.WAITING, {"a"})
+    world.boot("a")
+    grow(world, *"abcd")
+
+
+def test_while_a_voter_is_down_the_fourth_waits_with_its_name(world):
+    off(world, "c")
+    world.join("d", world.invite("a"))
+    world.settle()
+    step = world.tend_step("a", "membership")
+    assert (step.result, step.waiting[0].waiting_for) == (Result.WAITING, "c")
+    world.timers("d")
+    assert waits(world, "d").endswith("d as a learner waits for c: " + learner_plan.VOTER_DOWN)
+    assert learners(world) == []
+    world.boot("c")
+    grow(world, *"abcd")
+
+
+def pass_by(world, *names, seconds, rounds):
+    """Rounds of the timers so far apart; what comes every few seconds is not played out between."""
+    for _ in range(rounds):
+        world.timers(*names, seconds=20.0)
+        world.net.clock.leap(seconds - 20.0)
+
+
+def test_a_learner_that_never_starts_gives_way_after_an_hour_and_goes_last(world):
+    guard = world.etcd.guards["d"]
+    world.etcd.guards["d"] = lambda: False
+    world.join("d", world.invite("a"))
+    world.join("e", world.invite("a"))
+    pass_by(world, *"abcde", seconds=600.0, rounds=5)
+    assert learners(world) == ["d"]
+    pass_by(world, *"abcde", seconds=300.0, rounds=4)
+    assert voters(world) == "abce"
+    assert learners(world) == ["d"]
+    world.etcd.guards["d"] = guard
+    grow(world, *"abcde")
+    assert len(the_cluster(world).members) == 5
+
+
+def test_for_ten_minutes_a_learner_that_has_not_started_is_looked_for_every_few_seconds(world):
+    fast = world.net.nodes["a"].units.unit(FAST_TIMER)
+    world.etcd.guards["d"] = lambda: False
+    world.join("d", world.invite("a"))
+    for seconds, looked_for in ((1.0, True), (540.0, True), (120.0, False)):
+        world.net.clock.sleep(seconds)
+        assert world.tend_step("a", "membership").waiting[0].waiting_for == "d"
+        assert fast.active is looked_for
+
+
+def test_a_dead_learner_is_not_promoted_and_is_reported_after_a_day(world):
+    a_dead_learner(world)
+    world.join("e", world.invite("a"))
+    world.timers(*"abce", seconds=60.0, rounds=3)
+    assert voters(world) == "abc"
+    step = world.tend_step("a", "membership")
+    assert (step.waiting[0].waiting_for, step.waiting[0].why) == ("d", "its etcd does not answer")
+    pass_by(world, *"abce", seconds=5 * 3600.0, rounds=6)
+    assert voters(world) == "abc"
+    (failure,) = files.load_failures(world.host("a")).entries
+    assert failure.code == "learner-silent"
+    world.boot("d")
+    grow(world, *"abcde")
+    world.timers("a")
+    assert files.load_failures(world.host("a")).entries == ()
+
+
+# --- what keeps the signer from it
+
+
+def test_while_a_change_to_the_network_waits_nobody_comes_in(world):
+    token = world.invite("b")
+    world.open_window("a", "c")
+    world.join("d", token)
+    world.tend("d")
+    assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == [
+        "the change to the network"
+    ]
+    assert learners(world) == []
+    world.host("a").paths.pending_change.unlink()
+    grow(world, *"abcd")
+
+
+def test_with_a_wrong_clock_the_signer_brings_nobody_in(world):
+    off(world, "c")
+    world.join("d", world.invite("a"))
+    world.boot("c")
+    world.net.nodes["a"].clock.wrong_by = timedelta(minutes=10)
+    world.sync("a")
+    assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == ["the clock"]
+    assert learners(world) == []
+
+
+def test_without_a_leader_it_waits_for_one(world):
+    for name in "bc":
+        off(world, name)
+    (waiting,) = world.tend_step("a", "membership").waiting
+    assert waiting.waiting_for == "the cluster's leader"
+
+
+# --- a learner's place for the next in line
+
+
+def a_dead_learner(world):
+    """It has caught up, and etcd would promote it."""
+    world.etcd.lost_requests["promote"] = 99
+    world.admit("d")
+    world.tend("d")
+    world.net.clock.sleep(10)
+    off(world, "d")
+    world.etcd.lost_requests.clear()
+
+
+def refused(world, name):
+    with pytest.raises(Refused) as caught:
+        add_learners.replace_learner(world.host("a"), world.loaded("a"), name)
+    return caught.value.rule
+
+
+def test_only_a_silent_learner_that_keeps_another_waiting_is_taken_out_by_hand(world):
+    assert refused(world, "b") == "replace-learner-unknown"
+    a_dead_learner(world)
+    assert refused(world, "b") == "replace-learner-unknown"
+    assert refused(world, "d") == "replace-learner-nobody-waits"
+    world.join("e", world.invite("a"))
+    world.timers(*"abce")
+    shown = typed(world, "a", "mesh etcd form --replace-learner d --dry-run")[1]
+    assert shown.splitlines()[1] == "add-learner e: it is next in line; by the tend"
+    assert learners(world) == ["d"]
+    world.etcd.lost_requests["remove"] = 1
+    did = cli_form.form.run(world.host("a"), replace_learner="d", dry_run=False)
+    assert did.text.startswith("the removal of d waits for the next pass")
+    did = cli_form.form.run(world.host("a"), replace_learner="d", dry_run=False)
+    assert did.text == "d was taken out; the next in line is added by the tend"
+    grow(world, *"abce")
+    world.boot("d")
+    world.timers("d", "a")
+    assert learners(world) == []  # its data served: its operator gives that up, nobody else
+    member_place.recover(world.host("d"), world.spec("d"), world.loaded("d"))
+    grow(world, *"abcde")
+
+
+def test_one_that_answers_is_not_taken_out_by_hand(world):
+    world.etcd.catch_up_seconds = 3600.0
+    world.join("d", world.invite("a"))
+    world.join("e", world.invite("a"))
+    world.timers(*"abcde", seconds=10.0)
+    assert refused(world, "d") == "replace-learner-answers"
+
+
+# --- records, and what is nobody's
+
+
+def test_a_learner_that_somebody_else_added_and_that_never_starts_goes(world):
+    world.host("a").etcd_at(LOCALHOST).add_learner("https://[fd00::99]:2380")
+    world.timers(*FOUNDERS)
+    (waiting,) = world.tend_step("a", "membership").waiting
+    assert waiting.why == "its etcd has not started yet"
+    world.net.clock.sleep(3700)
+    world.timers(*FOUNDERS)
+    assert len(the_cluster(world).members) == 3
+
+
+def stands(world, name):
+    """Its place in the signer's line."""
+    return add_learners.queue_position(world.host("a"), world.loaded(name).key).place
+
+
+def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):
+    off(world, "c")
+    world.join("d", world.invite("a"))
+    world.timers("a", "b", "d")
+    spec = world.net.nodes["d"].paths.spec
+    spec.write_text(spec.read_text().replace("cloud_advanced", "cloud"))
+    world.boot("c")
+    world.timers(*"abcd", seconds=20.0, rounds=3)
+    assert (learners(world), voters(world)) == ([], FOUNDERS)
+    assert stands(world, "d") is None
+
+
+def test_whom_the_signer_has_blocked_stands_in_no_line(world):
+    off(world, "c")
+    world.join("d", world.invite("b"))
+    world.timers("a", "b", "d")
+    assert stands(world, "d") == 1
+    world.remove("a", "d")
+    assert world.loaded("d").key in world.loaded("a").blocked
+    world.tend_step("a", "membership")
+    assert stands(world, "d") is None
+
+
+def test_a_learner_that_was_off_for_hours_gets_a_record_that_lives(world):
+    world.etcd.guards["d"] = lambda: False
+    world.net.lose("request", source="a", target="d", count=99)
+    token = world.invite("b")
+    world.join("d", token)
+    world.timers(*"abcd", seconds=10.0, rounds=3)
+    world.net.losses.clear()
+    world.net.clock.sleep(2 * 3600)
+    del world.etcd.guards["d"]
+    grow(world, *"abcd", rounds=40)
+
+
+def test_a_signer_that_lost_its_log_signs_nothing(world):
+    host = world.host("a")
+    log = files.load_bootstrap_log(host)
+    host.save(host.paths.bootstrap_log, replace(log, formed=FormationId("ff" * 8)))
+    steps = tend.tend(host)
+    failed = {step.name: step.text for step in steps if step.result is Result.FAILED}
+    assert "not in the signer's log" in failed["membership"]
+
+
+def test_a_signer_that_is_in_no_cluster_signs_once_for_the_others(world):
+    host = world.host("a")
+    mine = next(
+        one.id
+        for one in the_cluster(world).members.values()
+        if world.loaded("a").address.compressed in one.peer_url
+    )
+    world.host("b").etcd_at(LOCALHOST).remove(mine)
+    world.net.nodes["a"].units.stop(UNIT)
+    world.net.clock.sleep(20)
+    assert world.tend_step("a", "membership").text == "told c, b"
+    before = files.load_bootstrap_log(host).epoch
+    assert world.tend_step("a", "membership").result is Result.NOTHING
+    assert files.load_bootstrap_log(host).epoch == before
+
+
+def test_who_was_not_granted_yet_says_that_it_waits_for_the_signer(world):
+    world.node("x", mode="cloud")
+    world.join("x", world.invite("a"))
+    world.make_capable("x")
+    why = "a place in the cluster waits for a: it has not granted this node's certificate yet"
+    assert waits(world, "x") == why

@@ -1,0 +1,509 @@
+"""A removed member's place in etcd: the gates before, the end of it after, what is reported."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from keel.cli.remove import removal_notes
+from keel.errors import Exit, Refused
+from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.lifecycle import remove as remove_flow
+from keel.mesh.lifecycle.removal_policy import Mode
+from keel.mesh.membership import dsse, record_builder
+from keel.mesh.node import store
+from keel.mesh.node.pending_change import Means
+from keel.mesh.reconcile import apply
+from keel.outcome import Done, Incomplete, Result
+from keel.types import LOCALHOST, Nonce
+from keel.unit_names import TEND_UNIT
+from tests.cases import cases
+from tests.fakes.etcd import UNIT, Member
+from tests.flow.arranged import arranged, given
+from tests.flow.faults.kill import tolerate
+from tests.flow.growing import five_voters, grow, off, the_cluster, three_voters, voters
+from tests.flow.held import warned
+from tests.flow.lifecycle.join_refusals_kit import disk
+from tests.flow.network.pending_change_kit import over_ssh
+from tests.flow.removing import before, finish, remove, sign
+from tests.flow.world import World
+from tests.raises import raises
+from tests.records import replace
+
+
+@given
+@arranged
+def world(scratch):
+    """a, b and c are voters; a founded and holds the root. d is a member without etcd."""
+    made = World(scratch)
+    for name in "abc":
+        made.node(name)
+    made.node("d", mode="cloud")
+    made.create("a")
+    for name in "bcd":
+        made.admit(name)
+    made.rest("a", "b", "c")
+    made.timers(seconds=60.0)
+    return made
+
+
+def listed(world):
+    """The names of the nodes that etcd lists."""
+    at = {world.loaded(name).address.packed.hex(): name for name in "abc"}
+    return {at[one.name.removeprefix("keel-")] for one in the_cluster(world).members.values()}
+
+
+def crash(world, name):
+    world.off(name, seconds=10)
+
+
+def two_voters(world):
+    remove(world, "a", "c")
+    world.net.clock.sleep(10)
+    assert listed(world) == {"a", "b"}
+    return world
+
+
+def still_counted(world, name):
+    """What the node's status says of removed members that etcd lists."""
+    return [one["text"] for one in warned(world, name) if one["code"] == "etcd-still-listed"]
+
+
+def take_out(world, by):
+    return member_removal.take_out_removed(State(world.host(by), world.loaded(by)))
+
+
+def serves(world, name):
+    return tolerate(lambda: world.host(name).etcd_at(LOCALHOST).put(b"k", b"v")) is None
+
+
+# --- the gates
+
+
+def test_a_node_that_is_ready_and_not_listed_may_go(world):
+    world.admit("e")
+    assert before(world, "b", "e") == ()
+
+
+def _one_down(world):
+    crash(world, "b")
+
+
+def _no_quorum(world):
+    crash(world, "b")
+    crash(world, "c")
+
+
+def _own_etcd_down(world):
+    """This node's own etcd does not run, and with it one voter is missing already."""
+    world.net.nodes["a"].units.stop(UNIT)
+    world.net.clock.sleep(10)
+
+
+@cases(
+    "arrange, by",
+    {
+        "one of the others is down": (_one_down, "a"),
+        "there is no quorum now": (_no_quorum, "a"),
+        "this node's own etcd is down": (_own_etcd_down, "a"),
+        "told by a node without etcd": (_one_down, "d"),
+    },
+)
+def test_whose_going_would_cost_the_quorum_is_refused(world, arrange, by):
+    arrange(world)
+    unchanged = disk(world.net.nodes[by])
+    with pytest.raises(Refused) as caught:
+        before(world, by, "c")
+    assert (caught.value.rule, caught.value.exit) == ("removal-no-quorum", Exit.REFUSED)
+    assert disk(world.net.nodes[by]) == unchanged
+    assert len(the_cluster(world).members) == 3
+    assert isinstance(before(world, by, "c", Override(without_quorum=True)), tuple)
+
+
+def test_whoever_waits_for_a_place_is_no_voter_that_a_node_without_etcd_counts(world):
+    world.node("e")
+    world.net.cut("a", "e")
+    world.admit("e", "b")
+    world.sync("d")
+    assert files.load_cluster(world.host("e")).stage is Stage.IDLE
+    assert world.member("d", "e") is not None
+    assert before(world, "d", "c")
+
+
+def test_the_last_but_one_is_taken_out_first_while_both_serve(world):
+    two_voters(world)
+    (told,) = before(world, "a", "b", Override(one_voter=True))
+    assert "1 voter is left" in told
+    assert listed(world) == {"a"}
+    assert world.loaded("b").key not in world.loaded("a").view.removed
+    assert remove(world, "a", "b").waiting == ()
+    assert serves(world, "a")
+
+
+def test_the_last_but_one_whose_removal_is_undone_has_a_way_back_that_is_reported(world):
+    two_voters(world)
+    over_ssh(world, "a", world.loaded("b").address)  # only the operator may confirm
+    begun = world.remove("a", "b", typed="b", consent=Override(one_voter=True))
+    assert isinstance(begun, Incomplete)
+    world.net.clock.sleep(121)
+    assert world.loaded("b").address in world.peers("a")
+    assert listed(world) == {"a"}
+    (way,) = [one for one in world.net.nodes["a"].console.said if "undone" in one]
+    assert "`keel mesh etcd recover --replace` on b" in way
+
+
+def test_when_the_last_but_one_is_not_taken_out_nothing_else_begins(world):
+    two_voters(world)
+    seen = before(world, "a", "d")
+    assert seen == ()
+    world.etcd.refusals["remove"] = 99
+    with raises(Refused, "removal-not-taken-out"):
+        before(world, "a", "b", Override(one_voter=True))
+    assert listed(world) == {"a", "b"}
+
+
+def test_the_last_but_one_is_taken_out_though_etcd_says_no_at_first(world):
+    """As it does when the leader takes itself out."""
+    two_voters(world)
+    world.etcd.refusals["remove"] = 1
+    assert before(world, "a", "b", Override(one_voter=True)) != ()
+    assert listed(world) == {"a"}
+
+
+# --- the end of its place
+
+
+def test_a_member_that_is_not_the_signer_removes_and_has_it_revoked(world):
+    world.trust("b", "c")
+    world.trust("c", "b")
+    for name in "cba":
+        world.sync(name)
+    found = remove(world, "b", "c")
+    assert found.waiting == ()
+    assert found.holds[1] == "etcd: the signer's CRL 2 revokes the certificates of c"
+    assert listed(world) == {"a", "b"}
+
+
+def test_what_a_node_without_etcd_removes_the_members_take_out(world):
+    world.trust("d", "c")
+    world.trust("c", "d")
+    for name in "cda":
+        world.sync(name)
+    found = remove(world, "d", "c")
+    assert found.holds[0] == "etcd: the cluster's members take c out of their list by themselves"
+    world.timers("a", "b")
+    assert listed(world) == {"a", "b"}
+
+
+def test_a_member_without_etcd_leaves_etcd_alone(world):
+    found = remove(world, "a", "d")
+    assert found == member_removal.Enforced()
+    assert listed(world) == {"a", "b", "c"}
+
+
+def test_without_a_quorum_it_stays_listed_until_any_tend_with_the_evidence_can(world):
+    crash(world, "b")
+    sign(world, "a", "c")
+    remover = world.net.nodes["a"]
+    remover.effects.done.clear()
+    found = finish(world, "a", "c")
+    assert found.waiting[0].what == "the end of c's place in etcd"
+    assert f"start {TEND_UNIT}" in remover.effects.done
+    assert listed(world) == {"a", "b", "c"}
+    step = take_out(world, "a")
+    assert step.result is Result.WAITING
+    assert still_counted(world, "a") == ["etcd still counts c, which was removed from the mesh"]
+    world.kicks.clear()  # a is not the one that does it
+    world.boot("b")
+    world.settle()
+    world.net.clock.sleep(10)
+    world.timers("b")
+    assert listed(world) == {"a", "b"}
+    assert any("etcd remove" in str(one) for one in world.net.nodes["b"].effects.done)
+
+
+@pytest.mark.parametrize(
+    ("healed_after", "done"),
+    [pytest.param(14.0, True, id="an election"), pytest.param(34.0, False, id="an outage")],
+)
+def test_the_command_waits_for_etcd_as_long_as_an_election_takes(world, healed_after, done):
+    world.etcd.lead("b")  # which a does not hear meanwhile
+    sign(world, "a", "c")
+    world.net.cut("a", "b")
+    world.net.clock.sleep(10)
+    world.net.clock.after(healed_after, world.net.heal)
+    found = finish(world, "a", "c")
+    assert (found.waiting == ()) is done
+    world.net.clock.sleep(30)
+    world.timers("a")
+    assert listed(world) == {"a", "b"}
+
+
+def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_removal_takes(
+    world,
+):
+    """Also when somebody dates a vote to the end of time."""
+    crash(world, "b")
+    sign(world, "a", "c")
+    liar, end = world.loaded("d"), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+    vote = record_builder.new_vote(
+        liar.roster, liar.identity.signing, world.loaded("b").key, now=end, nonce=Nonce("ab" * 16)
+    )
+    with store.locked(world.host("a")):
+        store.merge_into(world.host("a"), world.loaded("a"), (dsse.encode(vote),))
+    for minutes, soon in ((0, True), (9, True), (2, False)):
+        world.net.clock.sleep(60.0 * minutes)
+        step = take_out(world, "a")
+        assert (step.result, step.open) == (Result.WAITING, soon)
+
+
+def test_of_two_that_go_the_second_waits_when_another_voter_failed_meanwhile(tmp_path):
+    """etcd would take it out: by its own count the one that goes helps to the end."""
+    world = five_voters(tmp_path)
+    for name in "de":
+        sign(world, "a", name)
+
+    def b_fails(text):
+        if text.startswith("etcd answer remove"):
+            world.net.nodes["b"].power_off()
+        return False
+
+    world.net.nodes["a"].effects.crash_on = b_fails
+    step = take_out(world, "a")
+    assert [one.waiting_for for one in step.waiting] == ["b"]
+    assert len(voters(world)) == 4
+    assert serves(world, "a")
+
+
+def test_nothing_is_asked_of_etcd_once_the_list_was_seen_to_be_clean(world):
+    assert take_out(world, "b").result is Result.NOTHING
+    remove(world, "a", "d")
+    world.timers("b")
+    node = world.net.nodes["b"]
+    node.effects.done.clear()
+    assert take_out(world, "b").result is Result.NOTHING
+    assert node.effects.done == []
+
+
+def test_a_removed_member_that_somebody_added_again_is_taken_out_again(world):
+    """The list was seen to be clean; the signer's next record tells every member that it is not."""
+    address = world.loaded("c").address.compressed
+    remove(world, "a", "c")
+    world.timers("a", "b")
+    assert listed(world) == {"a", "b"}
+    world.host("a").etcd_at(LOCALHOST).add_learner(f"https://[{address}]:2380")
+    world.timers("a", "b", seconds=10.0, rounds=2)
+    assert len(the_cluster(world).members) == 2
+
+
+# --- the removed side
+
+
+def test_a_removed_node_that_hears_of_it_stops_its_etcd_and_says_what_to_do(world):
+    host = world.host("c")
+    sign(world, "a", "c")
+    raws = [world.loaded("a").roster.raws[r] for r in _removals(world, "a", "c")]
+    with store.locked(host):
+        store.merge_into(host, world.loaded("c"), raws)
+    found, _ = world.tend("c")
+    assert (found.name, found.result) == ("removed", Result.FAILED)
+    (kept,) = files.load_failures(host).entries
+    assert (kept.code, "keel mesh leave" in kept.remedy) == ("node-removed", True)
+    state = host.units.state(UNIT)
+    assert (state.active, state.enabled) == ("inactive", "masked")
+
+
+def test_a_removed_node_that_comes_back_with_its_old_data_starts_no_etcd(world):
+    host = world.host("c")
+    remove(world, "a", "c")
+    raws = [world.loaded("a").roster.raws[r] for r in _removals(world, "a", "c")]
+    with store.locked(host):
+        store.merge_into(host, world.loaded("c"), raws)
+    world.refused.clear()
+    world.boot("c")
+    assert [getattr(error, "rule", "") for name, error in world.refused if name == "c"][-1:] == [
+        "start-removed"
+    ]
+
+
+def _removals(world, at, name):
+    return world.loaded(at).view.removed[world.loaded(name).key]
+
+
+# --- as the operator types it
+
+
+def test_keel_mesh_remove_says_what_is_enforced(world):
+    done = world.remove("a", "c")
+    assert isinstance(done, Done)
+    found = done.value
+    assert (found.counts, found.etcd, found.enforced.waiting) == (True, "", ())
+    assert found.enforced.holds == (
+        "etcd: c is out of the list of members",
+        "etcd: CRL 2 revokes the certificates of c",
+    )
+    assert "etcd: c is out of the list of members" in removal_notes(found)
+    assert listed(world) == {"a", "b"}
+    assert any("2 voters are left" in text for text in world.net.nodes["a"].console.said)
+
+
+def test_keel_mesh_remove_says_what_is_not_enforced_yet(world):
+    crash(world, "b")
+    for typed, rule in ((None, "name-not-typed"), ("b", "name-not-typed")):
+        with raises(Refused, rule):
+            world.remove("a", "c", typed=typed, consent=Override(without_quorum=True))
+    with pytest.raises(Refused, match="no quorum"):
+        world.remove("a", "c")
+    with pytest.raises(Refused, match="no quorum"):
+        world.plan("a", remove_flow.remove, "c", Mode.PLAIN)
+    done = world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
+    if isinstance(done, Incomplete):
+        done = world.confirm("a")
+    found = done.value
+    (waiting,) = found.enforced.waiting
+    assert waiting.what == "the end of c's place in etcd"
+    assert any(text.startswith("not enforced yet: the end of c's") for text in removal_notes(found))
+    assert world.loaded("c").key in world.loaded("a").view.removed
+    assert listed(world) == {"a", "b", "c"}
+
+
+def test_a_dry_run_takes_nobody_out(world):
+    two_voters(world)
+    with raises(Refused, "removal-one-voter"):
+        world.plan("a", remove_flow.remove, "b", Mode.PLAIN)
+    assert world.plan("a", remove_flow.remove, "b", Mode.PLAIN, consent=Override(one_voter=True))
+    assert listed(world) == {"a", "b"}
+
+
+@arranged
+def a_voter_whom_the_signer_did_not_admit(scratch):
+    """As above, but d let b in."""
+    made = World(scratch)
+    for name in "abc":
+        made.node(name)
+    made.node("d", mode="cloud")
+    made.create("a")
+    for name, inviter in (("d", "a"), ("b", "d"), ("c", "a")):
+        made.admit(name, inviter)
+    made.timers(*"abcd", seconds=30.0)
+    made.rest("a", "b", "c")
+    made.timers(seconds=60.0)
+    return made
+
+
+@pytest.mark.parametrize("mode", [Mode.VOTE, Mode.PLAIN])
+def test_of_two_voters_neither_goes_while_etcd_goes_on_counting_it(tmp_path, mode):
+    """Its peer would go now, and its place only once the removal counts: etcd would stop."""
+    world = two_voters(a_voter_whom_the_signer_did_not_admit(tmp_path))
+    unchanged = disk(world.net.nodes["a"])
+    for consent in (None, Override(one_voter=True), Override(without_quorum=True)):
+        with pytest.raises(Refused) as dry:
+            world.plan("a", remove_flow.remove, "b", mode, consent=consent)
+        with pytest.raises(Refused) as caught:
+            world.remove("a", "b", mode, typed="b", consent=consent)
+        assert caught.value.rule == dry.value.rule == "removal-ends-cluster"
+    assert (disk(world.net.nodes["a"]), listed(world)) == (unchanged, {"a", "b"})
+    assert serves(world, "a")
+
+
+def test_a_block_by_a_voter_costs_no_fault_tolerance_and_says_nothing_of_it(world):
+    subject = world.member("b", "c")
+    host, node = replace(world.host("b"), dry_run=True), world.loaded("b")
+    told = {
+        means: member_removal.check_removal(
+            host, node, subject, command="keel mesh remove c", means=means
+        )
+        for means in (Means.BLOCK, Means.REMOVAL)
+    }
+    assert told[Means.BLOCK] == ()
+    assert told[Means.REMOVAL]
+
+
+def test_a_block_by_a_node_that_carries_no_etcd_passes_no_gates(tmp_path):
+    world = a_voter_whom_the_signer_did_not_admit(tmp_path)
+    crash(world, "b")
+    assert world.plan("d", remove_flow.remove, "c", Mode.PLAIN)
+    with raises(Refused, "removal-no-quorum"):
+        world.plan("d", remove_flow.remove, "c", Mode.VOTE)
+
+
+def test_a_change_to_the_network_that_begins_while_the_gates_are_asked_stops_a_vote(tmp_path):
+    world = a_voter_whom_the_signer_did_not_admit(tmp_path)
+    world.remove("a", "b")  # a block on a alone
+    world.net.delay("a", "c", 1.0)
+    world.net.clock.after(1.0, lambda: world.open_window("a", "d"))
+    before = world.loaded("a").roster.raws
+    with raises(Refused, "window-open"):
+        world.remove("a", "b", Mode.VOTE)
+    assert world.loaded("a").roster.raws == before
+
+
+def test_a_block_on_one_node_leaves_etcd_alone_and_says_so(world):
+    done = world.remove("b", "c")
+    if isinstance(done, Incomplete):
+        done = world.confirm("b")
+    found = done.value
+    assert "stays a member of etcd" in found.etcd
+    assert found.enforced == member_removal.Enforced()
+    assert listed(world) == {"a", "b", "c"}
+
+
+# --- what else may be in the way
+
+
+def test_what_can_t_be_done_now_is_among_what_waits_and_nothing_fails(world):
+    sign(world, "a", "c")
+    world.net.nodes["a"].clock.wrong_by = timedelta(seconds=600)
+    world.sync("a")
+    world.settle()
+    found = finish(world, "a", "c")
+    assert found.holds == ()
+    assert found.waiting[-1].waiting_for == "the timer"
+    assert "clock" in found.waiting[-1].why
+
+
+def test_when_etcd_does_not_take_it_out_the_next_pass_tries_again_soon(world):
+    world.etcd.refusals["remove"] = 99
+    found = remove(world, "a", "c")
+    assert found.waiting[0].what == "the end of c's place in etcd"
+    step = take_out(world, "a")
+    assert (step.result, step.open) == (Result.WAITING, True)
+    world.etcd.refusals.clear()
+    assert take_out(world, "a").result is Result.DONE
+
+
+def test_a_listed_member_that_is_nobody_s_is_called_by_its_id(world):
+    stranger = Member(0xABCDEF, "https://[fd00::9]:2380", learner=True)
+    the_cluster(world).members[stranger.id] = stranger
+    assert before(world, "a", "c")
+    remove(world, "a", "c")
+    assert stranger.id in the_cluster(world).members
+
+
+def test_before_there_is_a_cluster_everybody_may_go(fresh):
+    fresh.node("a", mode="cloud")
+    fresh.node("b")
+    fresh.create("a")
+    fresh.admit("b")
+    assert before(fresh, "a", "b") == ()
+
+
+@pytest.mark.lives
+def test_a_lost_quorum_does_not_reopen_a_removal_that_is_finished(tmp_path):
+    world = three_voters(tmp_path)
+    world.join("d", world.invite("a"))
+    grow(world, *"abcd")
+    world.remove("a", "d")
+    world.timers(*"abc", rounds=3)
+    off(world, "b")
+    off(world, "c")
+    world.net.clock.sleep(30)
+    assert world.tend_step("a", "expulsion").waiting == ()
+
+
+def test_after_a_removal_the_signer_does_not_differ_from_its_spec(world):
+    remove(world, "a", "c")
+    world.rest("a", "b")
+    assert apply.differences(world.host("a")) == ()

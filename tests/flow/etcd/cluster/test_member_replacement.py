@@ -1,0 +1,498 @@
+"""A member whose data is lost gets a new place, by whole nodes."""
+
+from datetime import timedelta
+from functools import partial
+
+import pytest
+
+from keel.cli.etcd import upkeep as cli_etcd
+from keel.errors import EtcdError, KeelError, LockHeld, PeerError, Refused
+from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
+from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdstate import Lived, Stage, files
+from keel.mesh.membership.members import find
+from keel.outcome import Done, Result
+from keel.types import LOCALHOST
+from keel.unit_names import FAST_TIMER
+from tests.fakes.etcd import UNIT
+from tests.flow.arranged import given
+from tests.flow.commands import typed
+from tests.flow.etcd.cluster.member_replacement_kit import (
+    lose,
+    own_id,
+    recover,
+    refused,
+    whole_again,
+)
+from tests.flow.growing import FOUNDERS, grow, learners, off, the_cluster, three_voters, voters
+from tests.flow.held import warned
+from tests.records import replace
+
+pytestmark = pytest.mark.lives
+world = given(three_voters)
+
+
+def preview(world, name):
+    plan = world.plan(name, member_place.recover, world.loaded(name))
+    return [(step.action, step.subject) for step in plan.steps]
+
+
+@pytest.mark.parametrize("name", ["b", "a"], ids=["a member", "the signer itself"])
+def test_lost_data_comes_back_under_a_new_id(world, name):
+    lose(world, name)
+    before = own_id(world, name)
+    assert preview(world, name) == [
+        ("remove-member", name),
+        ("add-learner", name),
+        ("send-record", name),
+        ("set-data-aside", "/var/lib/keel-etcd/data"),
+        ("start-etcd", "etcd.service"),
+    ]
+    assert (own_id(world, name), learners(world)) == (before, [])
+    assert isinstance(recover(world, name), Done)
+    assert learners(world) == [name]
+    assert world.net.nodes["a"].units.unit(FAST_TIMER).active
+    whole_again(world, name)
+    assert own_id(world, name) != before
+
+
+def test_one_that_another_hand_took_out_of_etcd_comes_back(world):
+    """Of its old ID nobody here kept a note."""
+    for _ in range(2):
+        del the_cluster(world).members[own_id(world, "b")]
+        world.net.clock.sleep(20)
+        assert isinstance(recover(world, "b"), Done)
+        whole_again(world, "b")
+
+
+def test_one_that_has_the_record_of_its_new_place_is_signed_no_other_before_it_starts(world):
+    lose(world, "b")
+    guard = world.etcd.guards["b"]
+    world.etcd.guards["b"] = lambda: False
+    recover(world, "b")
+    world.timers(*FOUNDERS, seconds=7.0)
+    before = files.load_bootstrap_log(world.host("a")).epoch
+    world.timers(*FOUNDERS, seconds=7.0, rounds=2)
+    assert files.load_bootstrap_log(world.host("a")).epoch == before
+    world.etcd.guards["b"] = guard
+    whole_again(world, "b")
+
+
+def test_what_is_left_of_the_data_is_moved_aside(world):
+    node = world.net.nodes["b"]
+    node.units.stop(UNIT)
+    world.net.clock.sleep(20)
+    recover(world, "b")
+    whole_again(world, "b")
+    kept = [name for name in node.files.names(node.paths.etcd_data.parent) if "data." in name]
+    assert len(kept) == 1
+
+
+def test_one_whose_data_etcd_calls_corrupt_serves_nothing(world):
+    world.etcd.corrupt.add("b")
+    assert world.tend_step("a", "membership").result is Result.NOTHING
+    before = own_id(world, "b")
+    recover(world, "b")
+    world.etcd.corrupt.clear()
+    with pytest.raises(EtcdError):
+        world.host("a").etcd_at(LOCALHOST).put(b"late", b"no")
+    whole_again(world, "b")
+    assert own_id(world, "b") != before
+    assert the_cluster(world).alarms == set()
+    world.host("a").etcd_at(LOCALHOST).put(b"late", b"kept")
+
+
+def test_whose_data_is_corrupt_is_found_where_etcd_names_nobody(world):
+    """etcd 3.5: the alarm is nobody's, and goes only once the bad member has the others' data."""
+    world.etcd.nameless = True
+    world.etcd.corrupt.add("b")
+    for name in "abc":
+        told = [one for one in warned(world, name) if one["code"] == "etcd-corrupt"]
+        assert [one["text"][:27] for one in told] == ["etcd's data on b is corrupt"]
+        assert "recover --replace` on b" in told[0]["remedy"]
+    assert "alarm" not in world.tend_step("a", "membership").text
+    recover(world, "b")
+    world.etcd.corrupt.clear()
+    whole_again(world, "b")
+    assert the_cluster(world).alarms == set()
+    world.host("a").etcd_at(LOCALHOST).put(b"late", b"kept")
+
+
+@pytest.mark.parametrize("nameless", [True, False], ids=["etcd 3.5", "etcd 3.6"])
+@pytest.mark.parametrize("bad", ["a", "b"], ids=["the signer", "another member"])
+def test_a_corrupt_member_is_stopped_and_still_named_on_every_member(world, bad, nameless):
+    world.etcd.nameless, world.etcd.corrupt = nameless, {bad}
+    world.tends("abc")
+    assert set(world.etcd.processes) == set("abc") - {bad}
+    node = world.net.nodes[bad]
+    node.units.start_without_effect(UNIT)  # as a boot does
+    world.tends("abc")
+    assert bad not in world.etcd.processes
+    for name in "abc":
+        told = {one["code"]: one for one in warned(world, name)}
+        assert told["etcd-corrupt"]["text"].startswith(f"etcd's data on {bad} is corrupt")
+    (down,) = [one for one in warned(world, bad) if one["code"] == "etcd-down"]
+    assert "keel stopped etcd because this member's data is corrupt" in down["text"]
+    recover(world, bad)
+    world.etcd.corrupt.clear()
+    whole_again(world, bad)
+    assert the_cluster(world).alarms == set()
+    assert [name for name in node.files.names(node.paths.etcd_data.parent) if "corrupt" in name]
+    lose(world, bad)
+    (down,) = [one for one in warned(world, bad) if one["code"] == "etcd-down"]
+    assert "corrupt" not in down["text"]
+
+
+def test_a_corrupt_member_runs_on_while_the_quorum_needs_it(world):
+    world.etcd.corrupt.add("b")
+    world.net.nodes["c"].units.stop(UNIT)
+    world.tends("ab")
+    assert set(world.etcd.processes) == {"a", "b"}
+
+
+def test_a_member_that_etcd_names_wrongly_is_not_stopped(world):
+    """A corrupt leader raises the alarm for the followers that differ from it."""
+    the_cluster(world).alarms.add(own_id(world, "b"))
+    world.tends("abc")
+    assert set(world.etcd.processes) == set("abc")
+
+
+def test_where_no_majority_says_whose_data_is_right_a_person_decides(world):
+    world.etcd.nameless = True
+    world.etcd.corrupt |= {"b"}
+    world.net.nodes["c"].units.stop(UNIT)
+    (told,) = [one for one in warned(world, "a") if one["code"] == "etcd-corrupt"]
+    assert "on a member is corrupt" in told["text"]
+    assert "keel mesh etcd compare" in told["remedy"]
+
+
+def test_of_two_voters_a_person_takes_the_one_with_wrong_values_out(world):
+    """etcd's alarm names nobody, and one against one is no majority."""
+    typed(world, "a", "mesh remove c")
+    world.tends("ab")
+    many = {f"key{number:03}".encode(): b"so" for number in range(120)}
+    the_cluster(world).data |= {b"long": b"x" * 99 + b"right", **many}
+    assert typed(world, "a", "mesh etcd compare b")[1] == "every key is the same"
+    world.etcd.nameless, world.etcd.corrupt = True, {"b"}
+    world.etcd.wrong["b"] = {b"long": b"x" * 99 + b"wrong", **dict.fromkeys(many, b"other")}
+    status, out, err = typed(world, "a", "mesh etcd compare b")
+    shown = [line.split() for line in out.splitlines()]
+    assert (status, shown[0], len(shown)) == (0, ["KEY", "a", "b"], 101)
+    assert shown[1] == ["key000", "'so'", "'other'"]
+    assert err == ["keel: 21 more keys differ"]
+    typed(world, "a", "mesh remove b --one-voter --confirm b")
+    typed(world, "a", "network confirm")  # nobody else is there who could
+    world.etcd.corrupt.clear()
+    world.tends("a")
+    assert voters(world) == "a"
+    assert the_cluster(world).alarms == set()
+    world.host("a").etcd_at(LOCALHOST).put(b"late", b"kept")
+
+
+def test_an_alarm_that_cannot_be_taken_back_now_is_taken_back_by_a_later_pass(world):
+    the_cluster(world).alarms.add(7)
+    world.etcd.lost_requests["disarm"] = 1
+    assert "alarm" not in world.tend_step("a", "membership").text
+    assert "alarm" in world.tend_step("a", "membership").text
+    assert the_cluster(world).alarms == set()
+    the_cluster(world).alarms.add(own_id(world, "b"))
+    assert "alarm" not in world.tend_step("a", "membership").text  # its data has to go first
+
+
+def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):
+    host = world.host("b")
+    world.net.nodes["b"].units.stop(UNIT)
+    world.net.clock.sleep(20)
+    known = world.member("a", "b")
+    host.save(host.paths.disk_age, Lived(counter=0))
+    recover(world, "b")
+    assert files.load_disk_age(host).counter >= known.lived
+
+
+def test_no_pass_does_the_same_beside_the_command(world):
+    lose(world, "b")
+    node = world.net.nodes["b"]
+    with node.locks.hold(node.paths.tend_lock, what="the tend"), pytest.raises(LockHeld):
+        recover(world, "b")
+
+
+@pytest.mark.parametrize("kind", ["remove", "add_learner"])
+@pytest.mark.parametrize("lost", ["answer", "request"])
+def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
+    losses = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
+    lose(world, "b")
+    losses[kind] = 1
+    recover(world, "b")
+    whole_again(world, "b")
+    assert losses[kind] == 0
+
+
+@pytest.mark.parametrize("lost", ["request", "reply"])
+def test_the_signers_answer_is_lost_and_the_tend_goes_on(world, lost):
+    lose(world, "b")
+    world.net.lose(lost, source="b", path="/v1/etcd", count=1, skip=1)
+    with pytest.raises(PeerError):
+        recover(world, "b")
+    assert savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    whole_again(world, "b")
+
+
+def test_the_signer_is_off_and_the_wish_is_not_kept_before_it_agreed(world):
+    lose(world, "b")
+    off(world, "a")
+    with pytest.raises(PeerError):
+        recover(world, "b")
+    assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+
+
+def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
+    for name in "de":
+        world.join(name, world.invite("a"))
+    grow(world, *"abcde")
+    world.timers(*"abcde")
+    lose(world, "b")
+    off(world, "c")
+    report = cli_etcd.recover.run(world.host("b"))
+    assert report.text == (
+        f"a new place in the cluster waits for c: {learner_plan.VOTER_DOWN}; the timer goes on"
+    )
+    assert voters(world) == "acde"
+    waiting = world.tend_step("b", "replacement").waiting
+    assert [one.waiting_for for one in waiting] == ["c"]
+    world.boot("c")
+    grow(world, *"abcde")
+
+
+def test_a_voter_that_serves_again_needs_no_new_place(world):
+    node = world.net.nodes["b"]
+    node.units.stop(UNIT)
+    world.net.clock.sleep(20)
+    world.net.lose("request", source="b", path="/v1/etcd", count=1, skip=1)
+    with pytest.raises(PeerError):
+        recover(world, "b")
+    before = own_id(world, "b")
+    node.units.start(UNIT, block=False)
+    world.net.clock.sleep(20)
+    world.net.clock.sleep(member_place.REPLACE_SECONDS)
+    assert world.tend_step("b", "replacement").text.startswith("this member's etcd serves again")
+    whole_again(world, "b")
+    assert own_id(world, "b") == before
+
+
+def test_while_the_signer_is_off_the_tend_says_for_whom_the_wish_waits(world):
+    lose(world, "b")
+    world.net.lose("request", source="b", path="/v1/etcd", count=1, skip=1)
+    with pytest.raises(PeerError):
+        recover(world, "b")
+    off(world, "a")
+    (waiting,) = world.tend_step("b", "replacement").waiting
+    assert waiting.what == "a new place in the cluster"
+    assert waiting.waiting_for == "a"
+
+
+# --- refusals: each by its own reason, and nothing is changed
+
+
+def test_a_member_that_serves_is_refused(world):
+    assert refused(lambda: recover(world, "b")) == "replace-serves"
+    assert refused(lambda: preview(world, "b")) == "replace-serves"
+
+
+def test_one_that_can_not_run_etcd_is_refused(world):
+    world.net.nodes["b"].overlay_etcd_installed = False
+    assert refused(lambda: recover(world, "b")) == "replace-not-capable"
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+def test_while_a_change_to_the_network_waits_it_is_refused(world, at):
+    lose(world, "b")
+    world.open_window(at, "c")
+    before = own_id(world, "b")
+    assert refused(lambda: recover(world, "b")) == "replace-window"
+    assert own_id(world, "b") == before
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+def test_under_a_wrong_clock_it_is_refused(world, at):
+    lose(world, "b")
+    world.net.nodes[at].clock.wrong_by = timedelta(minutes=10)
+    world.sync(at)
+    before, signer = own_id(world, "b"), world.loaded("a")
+    asker = find(signer.view, "b")
+
+    def asked():
+        if at == "b":
+            return recover(world, "b")
+        return add_learners.replace_member(world.host("a"), signer, asker, dry_run=False)
+
+    assert refused(asked) == "clock-off"
+    assert own_id(world, "b") == before
+
+
+def test_without_a_quorum_of_the_others_it_is_refused(world):
+    lose(world, "b")
+    off(world, "c")
+    assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
+    assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+
+
+def test_while_another_is_brought_in_it_is_refused(world):
+    world.etcd.guards["d"] = lambda: False
+    world.join("d", world.invite("a"))
+    world.tend("a")
+    lose(world, "b")
+    assert refused(lambda: recover(world, "b")) == "replace-learner-in-the-way"
+    assert len(the_cluster(world).voters()) == 3
+
+
+def test_one_that_the_signer_granted_nothing_is_refused(world):
+    off(world, "a")
+    world.join("d", world.invite("b"))
+    world.boot("a")
+    world.net.clock.sleep(20)
+    world.kicks.clear()
+    world.sync("a")
+    world.kicks.clear()
+    assert refused(lambda: recover(world, "d")) == "replace-not-listed"
+
+
+def test_where_no_signer_is_known_it_is_refused(fresh):
+    fresh.node("a", mode="cloud")
+    fresh.create("a")
+    spec = fresh.net.nodes["a"].paths.spec
+    spec.write_text(spec.read_text().replace("mode: cloud", "mode: cloud_advanced"))
+    fresh.etcd.install(fresh.net.nodes["a"])
+    assert refused(lambda: recover(fresh, "a")) == "replace-no-holder"
+
+
+def test_another_refusal_of_the_signers_is_told_as_it_is(world):
+    lose(world, "b")
+    world.host("a").files.write(world.host("a").paths.learner_log, b"not json")
+    with pytest.raises(KeelError) as caught:
+        recover(world, "b")
+    assert not isinstance(caught.value, Refused)
+
+
+def test_the_signer_replaces_nobody_that_serves_whatever_its_member_thinks(world):
+    """Its data is there; it only looked for it in the wrong place."""
+    asker, before = find(world.loaded("a").view, "b"), own_id(world, "b")
+    run = partial(
+        add_learners.replace_member, world.host("a"), world.loaded("a"), asker, dry_run=False
+    )
+    assert refused(run) == "replace-serves"
+    assert own_id(world, "b") == before
+
+
+def ask_in_vain(world):
+    """b's data is lost, and so is the signer's answer."""
+    lose(world, "b")
+    world.net.lose("reply", source="b", target="a", path="/v1/etcd", skip=1)
+    with pytest.raises(PeerError):
+        recover(world, "b")
+
+
+def test_a_place_that_was_taken_while_the_signer_looks_is_not_given_away_again(world):
+    ask_in_vain(world)
+    effects = world.net.nodes["a"].effects
+    b = f"answer {world.loaded('b').address}"
+    met: list[str] = []
+
+    def takes_its_place(effect):
+        if effect.startswith(b) and not met:
+            met.append(effect)  # b's word that it wants a new place is on its way
+            recover(world, "b")
+            world.tend("b")
+        return False
+
+    effects.crash_on = takes_its_place
+    world.tend("a")
+    effects.crash_on = None
+    assert met
+    place = own_id(world, "b")
+    whole_again(world, "b")
+    assert own_id(world, "b") == place
+
+
+def test_a_refusal_leaves_the_wish_that_is_on_disk_and_the_tend_goes_on(world):
+    ask_in_vain(world)
+    off(world, "c")
+    assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
+    assert world.tend_step("b", "replacement").result is Result.FAILED
+    assert savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    world.boot("c")
+    whole_again(world, "b")
+
+
+def test_who_asks_for_its_place_is_not_sent_it(world):
+    """Its etcd would start there while its wish still stands, and a second place were given."""
+    ask_in_vain(world)
+    before = files.load_cluster(world.host("b"))
+    assert learners(world) == ["b"]
+    world.tend("a")
+    assert files.load_cluster(world.host("b")) == before
+    world.tend("b")
+    assert files.load_cluster(world.host("b")) != before
+    assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
+    place = own_id(world, "b")
+    whole_again(world, "b")
+    assert own_id(world, "b") == place
+
+
+def test_a_learner_that_lost_its_data_before_it_heard_of_a_leader_is_told_the_cure(world):
+    """It published itself once; over an empty directory etcd would panic, again and again."""
+    world.etcd.catch_up_seconds = 10**6
+    world.admit("d")
+    d = world.net.nodes["d"]
+    for _ in range(4):
+        if any(m.learner and m.client_urls for m in the_cluster(world).members.values()):
+            break
+        world.timers("a", "d", seconds=5.0)
+    cluster = files.load_cluster(d.host)
+    d.host.save(d.host.paths.etcd_cluster, replace(cluster, stage=Stage.STARTING))
+    lose(world, "d")
+    world.refused.clear()
+    world.tend("d")
+    kept = [(one.code, one.remedy) for one in files.load_failures(d.host).entries]
+    assert [code for code, _ in kept] == ["etcd-data-missing"]
+    assert "`keel mesh etcd recover --replace`" in kept[0][1]
+    d.units.start_without_effect(UNIT)
+    assert "start-data-missing" in [
+        getattr(e, "rule", "") for who, e in world.refused if who == "d"
+    ]
+    assert not any("panics" in line for line in world.etcd.log)
+    world.etcd.catch_up_seconds = 6.0
+    assert isinstance(recover(world, "d"), Done)
+    grow(world, "a", "b", "c", "d")
+    world.timers("a", "b", "c", "d")
+    assert files.load_failures(d.host).entries == ()
+    assert d.host.etcd_at(LOCALHOST).get(b"early") == b"kept"
+
+
+def test_a_replaced_learner_has_a_new_hour_to_start(world):
+    world.etcd.catch_up_seconds = 10**6
+    world.admit("d")
+    world.timers("a", "d", seconds=5.0, rounds=4)
+    world.net.clock.sleep(3600)
+    lose(world, "d")
+    first = own_id(world, "d")
+    assert isinstance(recover(world, "d"), Done)
+    second = own_id(world, "d")
+    world.net.clock.sleep(10)
+    world.tend("a")  # before d's etcd has started
+    assert own_id(world, "d") == second != first
+
+
+def test_a_pass_of_the_signer_just_before_the_old_id_goes_loses_no_replacement(world):
+    lose(world, "b")
+    effects = world.net.nodes["a"].effects
+
+    def tend_first(effect):
+        if effect.startswith("etcd remove"):
+            effects.crash_on = None
+            world.tend("a")
+
+    effects.crash_on = tend_first
+    recover(world, "b")
+    assert effects.crash_on is None
+    world.timers(*"abc", seconds=7.0, rounds=8)
+    assert voters(world) == "abc"

@@ -1,0 +1,424 @@
+"""`keel mesh etcd reset`: most voters are gone for good, and a survivor rebuilds the cluster, by
+whole nodes."""
+
+from pathlib import Path
+
+import pytest
+
+from keel.cli.etcd import reset as cli_reset
+from keel.errors import (
+    DeadlinePassed,
+    Exit,
+    PeerError,
+    ProcFailed,
+    Refused,
+    StateCorrupt,
+    UsageError,
+)
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.cluster import reset as reset_flow, reset_record
+from keel.mesh.etcd.local import service as local_etcd
+from keel.mesh.etcdmsg import Ask, savereceived
+from keel.mesh.etcdmsg.clustermessages import LOG, LogAnswer
+from keel.mesh.etcdstate import Reset, Stage, files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import dsse
+from keel.mesh.membership.records import RESET as RESET_RECORD, ResetRecord
+from keel.mesh.node import store
+from keel.outcome import Result
+from keel.ports import Completed
+from keel.types import LOCALHOST, Fingerprint, FormationId
+from tests.fakes.etcd import UNIT
+from tests.fakes.raftlog import ENTRY, file_of, message
+from tests.flow.commands import typed
+from tests.flow.etcd.cluster.member_replacement_kit import refused
+from tests.flow.etcd.cluster.reset_kit import reset
+from tests.flow.etcd.rotation.rotation_kit import age
+from tests.flow.faults.stories_reset import die, led, two_left
+from tests.flow.growing import three_voters
+from tests.raises import raises
+from tests.records import replace
+
+ASIDE = "var/lib/keel-etcd/data."
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = three_voters(tmp_path)
+    made.etcd.write_logs()
+    return made
+
+
+def cluster(world, name="a"):
+    return world.etcd.processes[name].cluster
+
+
+def voters(world):
+    """By the list of the cluster that a is in."""
+    names = {world.loaded(name).address.packed.hex(): name for name in "abc"}
+    return "".join(sorted(names[one.name[5:]] for one in cluster(world).voters()))
+
+
+def test_the_survivor_serves_all_keys_alone(world):
+    old = cluster(world)
+    die(world, *"bc")
+    assert reset(world, "b", "c") == "etcd serves again, with 1 keys and this member alone"
+    new = cluster(world)
+    assert new.id != old.id
+    assert (new.data, voters(world)) == (old.data, "a")
+    assert new.revision > old.revision + 1_000_000
+    world.host("a").etcd_at(LOCALHOST).put(b"late", b"written")
+    assert files.load_cluster(world.host("a")).stage is Stage.FORMED
+    kept = world.net.nodes["a"].paths.etcd_data.parent
+    assert [one.name for one in kept.iterdir() if one.name.startswith("data.")]
+    assert refused(lambda: reset(world, "b", "c")) == "reset-has-leader"
+
+
+@pytest.mark.lives
+def test_who_returns_from_the_old_cluster_comes_into_the_new_one(world):
+    die(world, *"bc")
+    reset(world, "b", "c")
+    for name in "bc":
+        world.boot(name)
+    for _ in range(12):
+        world.timers(*"abc", seconds=10.0)
+        led = {one.cluster.id for one in world.etcd.processes.values() if world.etcd.led(one)}
+        assert led == {cluster(world).id}
+    assert voters(world) == "abc"
+    rules = {getattr(error, "rule", "") for name, error in world.refused if name in "bc"}
+    assert "start-cluster-ended" in rules
+    assert world.host("b").etcd_at(LOCALHOST).get(b"early") == b"kept"
+
+
+def test_old_members_hear_of_it_from_whoever_is_on_before_their_etcd_starts(world):
+    world.node("f", mode="cloud")
+    world.join("f", world.invite("a"))
+    world.timers(*"abcf")
+    die(world, *"bc")
+    reset(world, "b", "c")
+    world.timers("a", "f")
+    die(world, "a")
+    for name in "bc":
+        world.boot(name)
+    assert "b" not in world.etcd.processes
+    assert "c" not in world.etcd.processes
+
+
+@pytest.mark.lives
+def test_an_old_cluster_that_lives_on_apart_ends_once_it_is_heard(world):
+    """Two were called dead that were only cut off: they have a leader until they hear of it."""
+    world.net.partition("a", "bc")
+    world.net.clock.sleep(20)
+    reset(world, "b", "c")
+    assert world.etcd.led(world.etcd.processes["b"])
+    world.net.heal()
+    world.timers(*"abc", seconds=10.0, rounds=12)
+    assert voters(world) == "abc"
+    assert cluster(world, "b") is cluster(world)
+
+
+def test_the_dry_run_compares_and_changes_nothing(tmp_path):
+    world = two_left(tmp_path)
+    report = cli_reset.reset.run(world.host("b"), dead=("c", "d"), dry_run=True)
+    assert isinstance(report.document, dict)
+    found = {one["name"]: one for one in report.document["members"]}
+    assert {name: one["state"] for name, one in found.items()} == {
+        "a": "answers",
+        "b": "answers",
+        "c": "dead",
+        "d": "dead",
+    }
+    assert int(found["b"]["index"]) == int(found["a"]["index"]) + 1
+    steps = [one["action"] for one in report.document["steps"]]
+    assert steps == [
+        *("stop-etcd", "take-snapshot", "sign-record", "set-data-aside", "start-etcd"),
+        *("add-learner",) * 3,
+    ]
+    assert "MEMBER" in report.text
+    assert f"stop {UNIT}" not in world.net.nodes["b"].effects.done
+    other = cli_reset.reset.run(world.host("a"), dead=("c", "d"), dry_run=True)
+    assert other.exit is Exit.REFUSED
+    assert "type this on b" in "".join(other.notes)
+
+
+def test_only_where_it_is_needed(world):
+    assert refused(lambda: reset(world)) == "reset-has-leader"
+    assert refused(lambda: reset(world, at="d")) == "not-in-mesh"
+    die(world, "c")
+    world.etcd.shut.add("b")  # a firewall shuts raft's port: two of three are there
+    assert refused(lambda: reset(world, "c")) == "reset-has-quorum"
+    assert refused(lambda: reset(world, "b", "c")) == "reset-not-dead"
+    die(world, "b")
+    with raises(Refused, "reset-silent") as silent:
+        reset(world, "b")
+    assert silent.value.remedy().endswith("`keel mesh etcd reset --dead b --dead c`")
+    assert refused(lambda: reset(world, "b", "x")) == "member-unknown"
+    world.open_window("a", "c")
+    assert refused(lambda: reset(world, "b", "c")) == "window-open"
+
+
+def test_a_member_with_an_older_log_sends_to_the_newer_one(tmp_path):
+    world = two_left(tmp_path)
+    assert refused(lambda: reset(world, "c", "d")) == "reset-not-newest"
+
+
+def test_a_member_that_does_not_say_what_it_holds_may_have_the_newest(tmp_path):
+    world = two_left(tmp_path)
+    node = world.net.nodes["a"]
+    node.proc.answers["cp",] = Completed(returncode=1, stdout=b"", stderr=b"cp: no space left")
+    assert refused(lambda: reset(world, "c", "d", at="b")) == "reset-unread"
+    assert refused(lambda: reset(world, "a", "c", "d", at="b")) == "reset-not-dead"
+    node.files.remove(node.paths.etcd_data)
+    assert reset(world, "c", "d", at="b").startswith("etcd serves again")
+
+
+def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
+    """b holds what a says of itself with the last release."""
+    world = two_left(tmp_path)
+    age(world, "a", "reset.v1", told="b")
+    with pytest.raises(Refused, match="the keel on a is too old") as caught:
+        reset(world, "c", "d", at="b")
+    assert caught.value.rule == "reset-too-old"
+
+
+def test_without_the_signer_all_is_saved_for_a_new_mesh(world):
+    die(world, *"ac")
+    assert refused(lambda: reset(world, "a", "c", at="b")) == "reset-no-signer"
+    node, held = world.net.nodes["b"], cluster(world, "b").data
+    assert node.units.unit(UNIT).active
+    plan = typed(world, "b", "mesh etcd reset --only-snapshot --dry-run")[1]
+    assert [line.split()[0] for line in plan.splitlines()] == ["stop-etcd", "take-snapshot"]
+    saved = cli_reset.reset.run(node.host, only_snapshot=True, dry_run=False)
+    with node.host.open_snapshot(Path(saved.text), Path(saved.text)) as keys:
+        assert len(keys) == len(held) == 1
+    assert node.units.unit(UNIT).active
+    newest = snapshots.stored(node.host)[0]
+    assert str(snapshots.path(node.host, newest.taken)) == saved.text
+
+
+def test_a_learner_has_only_what_its_leader_sent(world):
+    world.etcd.catch_up_seconds = 1e9
+    world.join("d", world.invite("a"))
+    world.timers(*"abcd", seconds=5.0)
+    world.etcd.write_logs()
+    die(world, *"abc")
+    saved = cli_reset.reset.run(world.host("d"), only_snapshot=True, dry_run=False)
+    note = snapshots.load_note(world.host("d"), snapshots.stored(world.host("d"))[0].taken)
+    assert (Path(saved.text).exists(), note.keys) == (True, None)
+
+
+def test_a_cluster_that_lives_has_better_ways(world):
+    assert (
+        refused(lambda: cli_reset.reset.run(world.host("a"), only_snapshot=True, dry_run=False))
+        == "reset-has-leader"
+    )
+    with pytest.raises(UsageError):
+        cli_reset.reset.run(world.host("a"), dead=["b"], only_snapshot=True, dry_run=False)
+
+
+def test_what_fails_on_the_way_leaves_the_member_as_it_was(world):
+    die(world, *"bc")
+    node = world.net.nodes["a"]
+    before = files.load_cluster(node.host)
+    node.machine.free = 1 << 20
+    assert refused(lambda: reset(world, "b", "c")) == "reset-no-room"
+    node.machine.free = 1 << 40
+    restore = node.proc.answers.pop(("etcdutl", "snapshot", "restore"))
+    node.proc.answers["etcdutl", "snapshot", "restore"] = Completed(
+        returncode=1, stdout=b"", stderr=b"Error: no space left on device"
+    )
+    had = len(snapshots.stored(node.host))
+    for _ in range(3):
+        with pytest.raises(ProcFailed):
+            reset(world, "b", "c")
+        assert len(snapshots.stored(node.host)) == had + 1  # of the same data one is enough
+    node.proc.answers["etcdutl", "snapshot", "restore"] = restore
+    assert files.load_cluster(node.host) == before
+    assert node.units.unit(UNIT).active
+    assert len(reset(world, "b", "c")) > 0
+
+
+def test_a_log_that_is_damaged_in_its_middle_is_an_error(world):
+    die(world, *"bc")
+    change = message([(1, 1), (2, 1), (3, 2), (4, b"\xff")])
+    log = file_of([(ENTRY, change)])[0]
+    (world.net.nodes["a"].paths.etcd_log / "1.wal").write_bytes(log)
+    with pytest.raises(StateCorrupt, match="damaged in its middle"):
+        reset(world, "b", "c")
+
+
+def test_a_member_without_data_sends_to_one_that_has_some(world):
+    die(world, *"bc")
+    node = world.net.nodes["a"]
+    node.files.remove(node.paths.etcd_data)
+    assert refused(lambda: reset(world, "b", "c")) == "reset-no-data"
+    node.files.remove(node.paths.etcd_record)
+    assert refused(lambda: reset(world, "b", "c")) == "reset-no-cluster"
+
+
+def test_keys_that_are_missing_afterwards_are_told(world):
+    die(world, *"bc")
+    node = world.net.nodes["a"]
+    begun = []
+
+    def loses(text):
+        if text == f"start {UNIT}" and node.paths.etcd_reset.exists() and not begun:
+            begun.append(text)
+            world.etcd.clusters[-1].data.clear()
+        return False
+
+    node.effects.crash_on = loses
+    assert refused(lambda: reset(world, "b", "c")) == "reset-keys-missing"
+
+
+def test_with_etcds_users_enabled_it_waits_for_them_to_be_disabled(world):
+    die(world, *"bc")
+    world.etcd.users = True
+    with pytest.raises(DeadlinePassed, match="auth disable"):
+        reset(world, "b", "c")
+    rest = cli_reset.reset.run(world.host("a"), dead=("b", "c"), dry_run=True)
+    assert isinstance(rest.document, dict)
+    assert [one["action"] for one in rest.document["steps"]] == ["set-data-aside", "start-etcd"]
+    world.etcd.users = False
+    assert reset(world, "b", "c") == "etcd serves again, with all keys and this member alone"
+
+
+@pytest.mark.lives
+def test_a_signer_that_was_put_back_learns_of_it(tmp_path):
+    world = two_left(tmp_path)
+    host = world.host("a")
+    before = files.load_bootstrap_log(host)
+    reset(world, "c", "d", at="b")
+    now = files.load_bootstrap_log(host)
+    host.save(host.paths.bootstrap_log, before)
+    for name in "cd":
+        world.boot(name)
+    world.timers(*"abcd", seconds=10.0, rounds=6)
+    assert files.load_bootstrap_log(host).formed == now.formed != before.formed
+    assert len(cluster(world, "b").voters()) > 1
+
+
+def test_a_survivor_without_a_certificate_gets_no_record(tmp_path):
+    world = two_left(tmp_path)
+    host = world.host("a")
+    host.files.remove(host.paths.ledger)
+    with raises(PeerError, "reset-not-granted"):
+        reset(world, "c", "d", at="b")
+
+
+@pytest.mark.parametrize(
+    "point",
+    [
+        f"disk rename var/lib/keel-etcd/data -> {ASIDE}",
+        "disk rename var/lib/keel-etcd/next -> var/lib/keel-etcd/data",
+        "disk rename var/lib/keel/etcd/.record.keel-tmp -> var/lib/keel/etcd/record",
+        f"start {UNIT}",
+    ],
+)
+def test_once_the_signer_has_signed_the_timer_goes_on(world, point):
+    die(world, *"bc")
+    node = world.net.nodes["a"]
+    node.effects.crash_on = lambda text: text.startswith(point) and node.paths.etcd_reset.exists()
+    assert node.dies(lambda: reset(world, "b", "c"))
+    node.new_life()
+    world.timers("a", seconds=10.0, rounds=4)
+    assert (voters(world), cluster(world).data) == ("a", {b"early": b"kept"})
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is None
+
+
+def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
+    die(world, *"bc")
+    node = world.net.nodes["a"]
+    node.effects.crash_on = lambda text: (
+        text == f"start {UNIT}" and node.paths.etcd_reset.exists()
+    )
+    assert node.dies(lambda: reset(world, "b", "c"))
+    node.new_life()
+    reset_flow.resume(State(node.host, world.loaded("a")))
+    local_etcd.reconcile(node.host, world.loaded("a"))
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is not None
+    cluster(world).compacted = 1 << 62
+    world.timers("a", seconds=10.0, rounds=3)
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is None
+
+
+def test_the_signer_looks_for_itself_and_signs_the_same_again(world):
+    host, node = world.host("a"), world.loaded("a")
+    me, formation = node.view.by_key(node.key), FormationId("0123456789abcdef")
+    assert me is not None
+    assert refused(lambda: reset_record.grant(host, node, me, formation)) == "reset-has-leader"
+    die(world, *"bc")
+    first, again = (
+        savereceived.parse_record(reset_record.grant(host, node, me, formation)) for _ in range(2)
+    )
+    assert (again.cluster_id, again.members) == (first.cluster_id, first.members)
+    assert again.epoch > first.epoch
+    told = [one for one in world.loaded("a").roster.entries.values() if one.kind == RESET_RECORD]
+    assert len(told) == 1
+
+
+def test_nobody_gives_a_cluster_up_by_a_word_that_the_root_did_not_sign(world):
+    host, node = world.host("b"), world.loaded("b")
+    body = ResetRecord(
+        mesh=node.mesh, ed25519=node.key, formation=FormationId("0" * 16), epoch=1 << 40
+    )
+    envelope = dsse.seal(RESET_RECORD, body, node.identity.signing)
+    forged = dsse.with_signature(envelope, dsse.root_key_id(Fingerprint("0" * 64)), bytes(64))
+    with store.locked(host):
+        store.merge_into(host, node, (dsse.encode(forged),))
+    assert reset_record.follow(State(host, world.loaded("b"))).result is Result.NOTHING
+    assert files.load_cluster(host).stage is Stage.FORMED
+
+
+def test_nobody_has_to_read_its_log_while_the_cluster_lives(world):
+    host, node = world.host("a"), world.loaded("a")
+    other = next(one for one in node.view.members if one.display == "b")
+    with raises(PeerError, "reset-has-leader"):
+        rpc.call(host, node, other, LOG, Ask(), LogAnswer)
+
+
+def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
+    """The word of the reset that made it is still on its way here."""
+    die(world, *"bc")
+    reset(world, "b", "c")
+    host = world.host("a")
+    newer = replace(files.load_cluster(host), formation=FormationId("1" * 16), epoch=1 << 20)
+    host.save(host.paths.etcd_cluster, newer)
+    assert reset_record.follow(State(host, world.loaded("a"))).result is Result.NOTHING
+    assert files.load_cluster(host) == newer
+
+
+@pytest.mark.lives
+def test_a_reset_that_was_cut_off_is_over_once_another_member_made_one(tmp_path):
+    world = two_left(tmp_path)
+    node = world.net.nodes["b"]
+    node.effects.crash_on = lambda text: text == f"start {UNIT}" and node.paths.etcd_reset.exists()
+    assert node.dies(lambda: reset(world, "c", "d", at="b"))
+    node.power_off()
+    world.net.clock.sleep(20)
+    reset(world, "b", "c", "d")
+    node.effects.crash_on = lambda _: False
+    world.boot("b")
+    for _ in range(12):
+        assert {one.cluster.id for one in led(world)} == {cluster(world).id}
+        world.timers(*"ab", seconds=10.0)
+    assert len(cluster(world).voters()) == 2
+    assert node.host.load(Reset, node.host.paths.etcd_reset) is None
+
+
+def test_of_two_survivors_one_begins_again(tmp_path):
+    """The command is typed on a while b has the signer's word, and has not started yet."""
+    world = two_left(tmp_path)
+    node, rules = world.net.nodes["b"], []
+
+    def meanwhile(text):
+        if text == f"start {UNIT}" and node.paths.etcd_reset.exists() and not rules:
+            rules.append("")
+            rules[0] = refused(lambda: reset(world, "c", "d"))
+        return False
+
+    node.effects.crash_on = meanwhile
+    assert reset(world, "c", "d", at="b").startswith("etcd serves again")
+    assert rules == ["reset-begun"]
+    assert len({one.cluster.id for one in led(world)}) == 1

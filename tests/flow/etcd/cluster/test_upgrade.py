@@ -1,0 +1,252 @@
+"""`keel mesh etcd upgrade`: a newer etcd on one member after the other, in an order that works."""
+
+from functools import partial
+
+import pytest
+
+from keel.mesh.etcd.backup import snapshots
+from tests.fakes.etcd import UNIT
+from tests.flow.commands import document, typed
+from tests.flow.etcd.cluster.restart_kit import asks
+from tests.flow.growing import three_voters
+
+NEWEST = "3.5.30"
+SECURITY = "4+deb13u1"
+FIXED = f"3.5.16-{SECURITY}"
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = three_voters(tmp_path)
+    made.etcd.lead("a")
+    offer(made, NEWEST)
+    return made
+
+
+def offer(world, version, revision="2"):
+    """What apt has, on every member."""
+    version = f"{version}-{revision}"
+    for name in "abc":
+        world.net.nodes[name].machine.candidate = version
+        proc = world.net.nodes[name].proc
+        proc.answers["apt-get", "install"] = partial(simulate, world, name, version)
+        proc.answers["env",] = partial(install, world, name, version)
+
+
+def simulate(world, name, version, call):
+    assert "-s" in call.argv
+    held = world.net.nodes[name].machine.installed_version("etcd-server")
+    if held == version:
+        return b"etcd-server is already the newest version\n"
+    line = f"Inst etcd-server [{held}] ({version} Debian:testing [amd64])"
+    return f"Reading package lists...\n{line}\nConf etcd-server ({version})\n".encode()
+
+
+def install(world, name, version, call):
+    assert call.argv[1] == "SYSTEMD_OFFLINE=1"
+    machine = world.net.nodes[name].machine
+    machine.etcd, machine.revision = version.split("-")
+    return b""
+
+
+def upgrade(world, name, *more):
+    """Exit status, and the last line or the error."""
+    status, out, err = typed(world, name, " ".join(("mesh etcd upgrade", *more)))
+    return status, out.splitlines()[-1] if out else err[0]
+
+
+def runs(world):
+    return [world.etcd.processes[name].version for name in "abc"]
+
+
+def starts(world):
+    return [world.net.nodes[name].units.unit(UNIT).starts for name in "abc"]
+
+
+def test_the_leader_is_the_last_and_hands_over(world):
+    had = len(snapshots.stored(world.host("a")))
+    status, text = upgrade(world, "a")
+    assert (status, text) == (3, "keel: error: etcd here leads, and is the last: b, c first")
+    assert upgrade(world, "b") == (0, "etcd here is 3.5.30-2; next: c, a")
+    assert upgrade(world, "c") == (0, "etcd here is 3.5.30-2; next: a")
+    assert upgrade(world, "a") == (0, "etcd here is 3.5.30-2")
+    assert runs(world) == [NEWEST] * 3
+    assert world.etcd.processes["b"].cluster.leader == world.etcd.processes["b"].member
+    assert [len(snapshots.stored(world.host(name))) for name in "abc"] == [had + 1] * 3
+
+
+def test_the_dry_run_says_what_runs_where_and_changes_nothing(world):
+    upgrade(world, "b")
+    before = starts(world)
+    out = typed(world, "c", "mesh etcd upgrade --dry-run")[1].splitlines()
+    assert [line.split() for line in out[:4]] == [
+        ["MEMBER", "RUNS", "INSTALLED", "LEADS"],
+        ["b", "3.5.30-2", "3.5.30-2", "no"],
+        ["c", "3.5.16-4", "3.5.16-4", "no"],
+        ["a", "3.5.16-4", "3.5.16-4", "yes"],
+    ]
+    assert [line.split()[0] for line in out[5:]] == ["take-snapshot", "install", "restart"]
+    found = document(world, "c", "mesh etcd upgrade --dry-run")[1]
+    assert found["members"][0] == {
+        **{"name": "b", "runs": NEWEST, "installed": NEWEST, "leads": False},
+        **{"runs_package": "3.5.30-2", "installed_package": "3.5.30-2"},
+    }
+    assert starts(world) == before
+    assert runs(world) == ["3.5.16", NEWEST, "3.5.16"]
+
+
+@pytest.mark.lives
+def test_the_next_series_wants_the_newest_of_this_one_everywhere(world):
+    upgrade(world, "b")
+    offer(world, "3.6.14")
+    status, text = upgrade(world, "b")
+    assert status == 3
+    assert text.endswith("etcd 3.6 wants 3.5.26 or later on every member first; older: c, a")
+    offer(world, NEWEST)
+    upgrade(world, "c")
+    upgrade(world, "a")
+    offer(world, "3.6.14")
+    grep = world.net.nodes["c"].proc.answers
+    grep["grep",] = b"2\n"
+    assert "calls a voter a learner" in upgrade(world, "c")[1]
+    grep["grep",] = b"0\n"
+    for name in "cab":
+        assert upgrade(world, name)[0] == 0
+    assert runs(world) == ["3.6.14"] * 3
+    offer(world, "3.7.1")
+    assert upgrade(world, "a") == (3, "keel: error: this keel does not know etcd 3.7")
+
+
+def test_what_is_installed_already_is_started(world):
+    world.net.nodes["b"].units.stop(UNIT)
+    status, text = upgrade(world, "c")
+    assert (status, text) == (3, "keel: error: the etcd of b does not serve")
+    world.net.nodes["b"].units.start(UNIT)
+    world.net.nodes["c"].machine.etcd, world.net.nodes["c"].machine.revision = NEWEST, "2"
+    world.net.nodes["c"].proc.calls.clear()
+    assert upgrade(world, "c")[0] == 0
+    assert not [call for call in world.net.nodes["c"].proc.calls if call.argv[0] == "env"]
+    assert upgrade(world, "c") == (0, "etcd here is 3.5.30-2; next: b, a")
+    assert typed(world, "c", "mesh etcd upgrade --dry-run")[1].endswith("nothing to do")
+
+
+@pytest.mark.lives
+def test_one_that_may_not_restart_after_all_is_restarted_by_the_next_run(world):
+    def and_b_is_down(call):
+        world.net.nodes["b"].units.stop(UNIT)
+        return install(world, "c", f"{NEWEST}-2", call)
+
+    world.net.nodes["c"].proc.answers["env",] = and_b_is_down
+    status, text = upgrade(world, "c")
+    assert status == 4
+    assert text.startswith("etcd 3.5.30-2 is installed, and not started yet: the restart of etcd")
+    assert world.etcd.processes["c"].version == "3.5.16"
+    world.net.nodes["b"].units.start(UNIT)
+    assert upgrade(world, "c")[0] == 0
+    assert runs(world)[2] == NEWEST
+
+
+def test_nothing_is_installed_while_another_voter_objects(world):
+    asks(world)
+    status, text = upgrade(world, "c")
+    assert status == 3
+    assert text.endswith("waits for b: it restarts its own etcd")
+    assert world.net.nodes["c"].machine.etcd == "3.5.16"
+
+
+def test_a_node_without_a_member_has_none_to_upgrade(world):
+    world.node("f", mode="cloud")
+    world.join("f", world.invite("a"))
+    assert upgrade(world, "f") == (3, "keel: error: no etcd of the cluster runs on this node")
+
+
+def update_warnings(world, name):
+    warnings = document(world, name, "mesh status")[1]["warnings"]
+    return [warning["text"] for warning in warnings if warning["code"] == "etcd-update"]
+
+
+def test_a_security_revision_is_installed_on_one_member_after_the_other(world):
+    offer(world, "3.5.16", SECURITY)
+    before = starts(world)
+    assert upgrade(world, "a") == (3, "keel: error: etcd here leads, and is the last: b, c first")
+    assert upgrade(world, "b") == (0, f"etcd here is {FIXED}; next: c, a")
+    assert upgrade(world, "c") == (0, f"etcd here is {FIXED}; next: a")
+    found = document(world, "a", "mesh etcd upgrade")[1]
+    assert (found["runs"], found["runs_package"], found["next"]) == ("3.5.16", FIXED, [])
+    status, _, notes = typed(world, "a", "mesh etcd upgrade")
+    assert status == 0
+    assert "apt-get update" in notes[-1]
+    assert starts(world) == [count + 1 for count in before]
+
+
+def test_status_reports_what_the_last_pass_found_and_never_asks_apt(world):
+    machine = world.net.nodes["b"].machine
+    offer(world, "3.5.16", SECURITY)
+    queries = machine.apt_queries
+    assert update_warnings(world, "b") == []
+    assert machine.apt_queries == queries
+    world.tend("b")
+    world.tend("b")
+    assert machine.apt_queries == queries + 1, "the indexes changed once"
+    assert update_warnings(world, "b") == [
+        f"etcd-server {FIXED} is available, and this node runs 3.5.16-4"
+    ]
+    status, found = document(world, "b", "mesh status --check")[:2]
+    assert status == 1
+    versions = {"running": "3.5.16-4", "installed": "3.5.16-4", "available": FIXED}
+    assert found["etcd"]["package"] == versions
+    upgrade(world, "b")
+    assert update_warnings(world, "b") == []
+
+
+def test_an_upgrade_by_apt_alone_ends_the_warning_at_once(world):
+    offer(world, "3.5.16", SECURITY)
+    world.tend("b")
+    world.net.nodes["b"].machine.revision = SECURITY
+    world.net.nodes["b"].units.restart(UNIT)
+    assert update_warnings(world, "b") == []
+    world.tend("b")
+    assert update_warnings(world, "b") == []
+
+
+def test_an_older_candidate_is_no_update(world):
+    offer(world, "3.5.16", "3")
+    world.tend("b")
+    assert update_warnings(world, "b") == []
+
+
+def test_a_failing_apt_fails_no_pass_and_is_asked_again(world):
+    machine = world.net.nodes["b"].machine
+    machine.apt_fails = True
+    assert "cannot check for updates" in world.tend_step("b", "updates").text
+    assert document(world, "b", "mesh status")[1]["etcd"]["failures"] == []
+    machine.apt_fails = False
+    world.tend("b")
+    assert len(update_warnings(world, "b")) == 1
+
+
+@pytest.mark.lives
+def test_a_revision_that_is_installed_and_does_not_run_is_started_by_the_next_run(world):
+    def and_b_is_down(call):
+        world.net.nodes["b"].units.stop(UNIT)
+        return install(world, "c", FIXED, call)
+
+    offer(world, "3.5.16", SECURITY)
+    world.host("c").paths.etcd_package.unlink()  # no pass has run since the boot
+    world.net.nodes["c"].proc.answers["env",] = and_b_is_down
+    assert upgrade(world, "c")[0] == 4
+    world.net.nodes["b"].units.start(UNIT)
+    assert update_warnings(world, "c") == [
+        f"etcd-server {FIXED} is installed, but this node runs 3.5.16-4 until etcd is restarted"
+    ]
+    before = starts(world)[2]
+    assert upgrade(world, "c")[0] == 0
+    assert starts(world)[2] == before + 1
+    assert update_warnings(world, "c") == []
+
+
+def test_a_member_that_does_not_tell_its_revision_does_not_hold_the_leader_back(world):
+    offer(world, "3.5.16", SECURITY)
+    for name in "bc":
+        world.host(name).paths.etcd_package.unlink()
+    assert upgrade(world, "a") == (0, f"etcd here is {FIXED}")

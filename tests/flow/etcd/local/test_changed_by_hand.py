@@ -1,0 +1,254 @@
+"""What an operator did to etcd by hand: status tells it, and the tend does no harm."""
+
+import errno
+
+import pytest
+
+from keel.cli import status
+from keel.errors import DiskTrouble, Refused
+from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
+from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
+from keel.outcome import Done
+from keel.ports import UnitRuns
+from tests.fakes.etcd import UNIT, Member
+from tests.flow.arranged import given
+from tests.flow.faults.full_disk import GROWS
+from tests.flow.growing import FOUNDERS, grow, off, the_cluster, three_voters
+from tests.flow.held import warned
+from tests.raises import raises
+
+world = given(three_voters)
+
+
+def warning_texts(world, name, code):
+    found = warned(world, name)
+    return [f"{one['text']}; {one['remedy']}" for one in found if one["code"] == code]
+
+
+def added(url, *, learner):
+    """`etcdctl member add` of something that keel knows nothing of."""
+
+    def act(world):
+        the_cluster(world).members[0x99] = Member(0x99, url, learner=learner)
+
+    return act
+
+
+def own(world, name):
+    address = world.loaded(name).address.compressed
+    return next(m for m in the_cluster(world).members.values() if f"[{address}]" in m.peer_url)
+
+
+def moved(world):
+    """`etcdctl member update` of c."""
+    own(world, "c").peer_url = "https://c.example:2380"
+
+
+STRANGERS = {
+    "a learner elsewhere": (added("http://10.1.2.3:2380", learner=True), "lists 99, "),
+    "a learner by name": (added("https://example.com:2380", learner=True), "lists 99, "),
+    "a learner without URLs": (added("", learner=True), "lists 99, "),
+    "a voter on another net": (added("https://[fd00::99]:2380", learner=False), "lists fd00::99, "),
+    "a member's new address": (moved, "lists keel-"),
+}
+
+
+@pytest.mark.parametrize("how", STRANGERS)
+def test_a_member_that_keel_did_not_add_is_named_with_the_line_that_takes_it_out(world, how):
+    act, words = STRANGERS[how]
+    assert warning_texts(world, "a", "etcd-stranger") == []
+    act(world)
+    world.timers(*FOUNDERS, seconds=10.0)
+    for name in FOUNDERS:
+        (text,) = warning_texts(world, name, "etcd-stranger")
+        assert words in text
+        assert "etcdctl member remove" in text
+    assert len(world.etcd.births()) == 1
+    assert set("ab") <= set(world.etcd.processes)
+
+
+@pytest.mark.lives
+def test_a_new_voter_is_no_stranger_to_a_member_whose_disk_is_full(world):
+    """It has room for what it appends, and none for new records."""
+    victim = world.net.nodes["b"]
+
+    def is_full(step):
+        return errno.ENOSPC if step.name in GROWS and "/mesh/roster" in str(step.path) else None
+
+    victim.disk.refuse = is_full
+    world.join("d", world.invite("a"))
+    grow(world, *"abcd")
+    assert "d" not in {one.display for one in world.loaded("b").view.members}
+    assert warning_texts(world, "b", "etcd-stranger") == []
+    (told,) = warning_texts(world, "b", "etcd-unknown-here")
+    assert "member remove" not in told
+    assert "; whether its etcd serves cannot be seen from here" in told
+    with pytest.raises(DiskTrouble) as trouble:
+        world.sync("b")
+    assert "make room" in trouble.value.remedy()
+    victim.disk.refuse = lambda _: None
+    world.sync("b")
+    assert warning_texts(world, "b", "etcd-unknown-here") == []
+
+
+def test_while_a_member_is_off_nobody_is_called_a_stranger(world):
+    added("https://[fd00::99]:2380", learner=False)(world)
+    assert warning_texts(world, "a", "etcd-stranger")
+    off(world, "c")
+    assert warning_texts(world, "a", "etcd-stranger") == []
+    assert warning_texts(world, "a", "etcd-unknown-here")
+
+
+def test_one_who_joins_just_now_is_no_stranger(world):
+    world.join("d", world.invite("a"))
+    world.tend("a")
+    assert any(one.learner for one in the_cluster(world).members.values())
+    assert [warning_texts(world, name, "etcd-stranger") for name in FOUNDERS] == [[], [], []]
+
+
+def test_a_voter_that_was_taken_out_by_hand_says_so_and_is_not_started_again(world):
+    members = the_cluster(world).members
+    del members[own(world, "c").id]
+    world.timers(*FOUNDERS, seconds=20.0, rounds=2)
+    assert warning_texts(world, "c", "etcd-removed")
+    codes = {one.code for one in files.load_failures(world.host("c")).entries}
+    assert codes == {"etcd-member-removed"}
+    assert "c" not in world.etcd.processes
+
+
+def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
+    world.etcd.users = True
+    world.timers(*FOUNDERS)
+    for name in FOUNDERS:
+        found = status.collect_document(world.host(name))
+        (warning,) = as_rows(found["warnings"])
+        assert warning["code"] == "etcd-auth"
+        assert "auth disable" in warning["remedy"]
+        assert "election" not in status.status_text(found)
+    (waiting,) = local_etcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
+    assert waiting == local_plan.BARRED
+    world.etcd.users = False
+    world.timers(*FOUNDERS)
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
+
+
+def test_a_removal_blames_nobody_for_etcd_s_users(world):
+    world.etcd.users = True
+    with raises(Refused, "removal-etcd-auth") as refused:
+        world.remove("a", "c")
+    assert "auth disable" in refused.value.remedy()
+    assert isinstance(
+        world.remove("a", "c", typed="c", consent=Override(without_quorum=True)), Done
+    )
+    (waiting,) = member_removal.take_out_removed(State(world.host("a"), world.loaded("a"))).waiting
+    assert waiting.why == local_plan.BARRED.why
+    world.etcd.users = False
+    world.timers("a", "b")
+    assert len(the_cluster(world).members) == 2
+
+
+def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world):
+    units = world.net.nodes["c"].units
+    units.stop(UNIT)
+    units.disable(UNIT)
+    world.timers(*FOUNDERS)
+    assert (units.unit(UNIT).active, units.unit(UNIT).enabled) == (True, True)
+    assert status.collect_document(world.host("c"))["warnings"] == []
+
+
+@pytest.mark.parametrize("runtime", [False, True], ids=["for good", "until the next boot"])
+def test_an_etcd_that_was_masked_stays_down_and_says_what_starts_it(world, runtime):
+    unit = world.net.nodes["c"].units.unit(UNIT)
+    world.net.nodes["c"].units.stop(UNIT)
+    unit.masked, unit.until_boot = True, runtime
+    world.timers(*FOUNDERS, rounds=2)
+    assert "c" not in world.etcd.processes
+    (text,) = warning_texts(world, "c", "etcd-down")
+    assert "masked" in text
+    assert "systemctl unmask etcd" in text
+    assert files.load_failures(world.host("c")).entries == ()
+    assert warning_texts(world, "a", "etcd-voter-silent")
+    unit.masked = unit.until_boot = False
+    world.timers(*FOUNDERS)
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
+
+
+def test_an_etcd_that_ends_whenever_it_is_started_is_not_reported_to_wait_for_a_leader(world):
+    world.net.nodes["c"].units.stop(UNIT)
+    world.etcd.guards["c"] = lambda: False
+    world.timers(*FOUNDERS)
+    (text,) = warning_texts(world, "c", "etcd-down")
+    assert "it ends whenever it is started" in text
+    assert "journalctl -u etcd" in text
+    assert "recover --replace" in text
+    assert "election" not in status.status_text(status.collect_document(world.host("c")))
+
+
+def without_the_guard(world):
+    """`systemctl revert etcd`, and c's etcd starts as Debian's unit would have it."""
+    node = world.net.nodes["c"]
+    node.paths.etcd_drop_in.unlink()
+    guard = world.etcd.guards["c"]
+    world.etcd.guards["c"] = lambda: True
+    node.units.restart(UNIT)
+    return guard
+
+
+def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(world):
+    guard = without_the_guard(world)
+    (text,) = warning_texts(world, "c", "etcd-unguarded")
+    assert "`keel mesh etcd tend`" in text  # first keel's settings have to be there
+    starts = world.net.nodes["c"].units.unit(UNIT).starts
+    world.timers(*FOUNDERS, rounds=2)
+    assert world.net.nodes["c"].paths.etcd_drop_in.exists()
+    assert world.net.nodes["c"].units.unit(UNIT).starts == starts
+    (text,) = warning_texts(world, "c", "etcd-unguarded")
+    assert text.endswith("`systemctl restart etcd`")
+    step = world.tend_step("c", "etcd")
+    assert "without keel's guard" in step.text
+    world.etcd.guards["c"] = guard
+    world.net.nodes["c"].units.restart(UNIT)
+    world.timers(*FOUNDERS)
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
+
+
+def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
+    unit = world.net.nodes["c"].units.unit(UNIT)
+    unit.runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")
+    world.timers(*FOUNDERS)
+    (text,) = warning_texts(world, "c", "etcd-unit-changed")
+    assert "another program, /opt/etcd" in text
+    assert "systemctl cat etcd" in text
+    world.net.nodes["c"].units.stop(UNIT)
+    starts = unit.starts
+    world.timers(*FOUNDERS)
+    assert unit.starts == starts
+    assert warning_texts(world, "c", "etcd-unit-changed")
+    assert warning_texts(world, "c", "etcd-down") == []
+    unit.runs = UnitRuns()
+    world.timers(*FOUNDERS)
+    assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
+
+
+def test_a_setting_that_has_no_effect_is_told(world):
+    unit = world.net.nodes["c"].units.unit(UNIT)
+    unit.runs = UnitRuns(environment="ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000")
+    (text,) = warning_texts(world, "c", "etcd-setting-ignored")
+    assert text.startswith("ETCD_HEARTBEAT_INTERVAL=1000 in a drop-in")
+    assert len(as_rows(status.collect_document(world.host("c"))["warnings"])) == 1
+
+
+def as_rows(value):
+    assert isinstance(value, list)
+    return value
+
+
+def test_a_mask_under_a_running_etcd_is_told_before_it_matters(world):
+    world.net.nodes["c"].units.unit(UNIT).masked = True
+    world.timers(*FOUNDERS)
+    assert "c" in world.etcd.processes
+    (text,) = warning_texts(world, "c", "etcd-waits")
+    assert "the start of etcd waits for the operator" in text

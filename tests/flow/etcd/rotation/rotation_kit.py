@@ -1,0 +1,107 @@
+"""Helpers that test_rotation.py shares with other tests."""
+
+import subprocess
+
+import pytest
+
+from keel.errors import Refused
+from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
+from keel.mesh.etcd.rotation import signer
+from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import files
+from keel.mesh.membership import dsse
+from keel.mesh.membership.records import ROTATION, SELF, VERSIONS, SelfRecord
+from keel.mesh.node import self_record, store
+from tests.records import replace
+
+
+def phase(world):
+    return signer.fetch_status(world.host("a"), world.loaded("a")).phase
+
+
+def until(world, wanted, names="abc"):
+    """The phases on the way to this one, as the fast timer goes."""
+    seen = [phase(world)]
+    for _ in range(30):
+        if seen[-1] is wanted:
+            return seen
+        world.timers(*names, seconds=7.0)
+        now = phase(world)
+        if now is not seen[-1]:
+            seen.append(now)
+    left = signer.fetch_status(world.host("a"), world.loaded("a"))
+    raise AssertionError(f"{seen}: {left}")
+
+
+def trusted(world, name):
+    return [certs.generation_of(one) for one in files.load_roots(world.host(name))]
+
+
+def accepted(world, name):
+    return set(world.etcd.processes[name].accepts)
+
+
+def issuer(world, name):
+    """The generation of the root above what the member's etcd shows."""
+    granted = files.load_intermediate(world.host(name))
+    return certs.parse_root_name(granted[1].certificate.issuer)[1]
+
+
+def use_elsewhere(world, files_in):
+    """b makes files for a program on another machine."""
+    b = world.host("b")
+    credential_commands.export(b, world.loaded("b"), "copies", b.paths.root / files_in)
+
+
+def start(world):
+    signer.start(world.host("a"), world.loaded("a"))
+
+
+def switching(world, before=Phase.DISTRIBUTING):
+    """The new root signs, if only programs' certificates, and nobody but the signer has heard of
+    it: no pass that a message would start comes."""
+    while phase(world) is before:
+        world.sync("a")
+        for name in "bca":
+            world.tend(name)
+            world.kicks.clear()
+
+
+def roll_back(world):
+    signer.roll_back(world.host("a"), world.loaded("a"))
+
+
+def drop_old(world):
+    signer.drop_old(world.host("a"), world.loaded("a"))
+
+
+def refused(act, world):
+    """The rule by which it is refused; nothing is decided then."""
+    before = files.load_signing_record(world.host("a"))
+    with pytest.raises(Refused) as caught:
+        act(world)
+    assert files.load_signing_record(world.host("a")) == before
+    return caught.value.rule
+
+
+def age(world, name="b", lacks=ROTATION, *, told="a"):
+    """One member holds what another one of an older release says of itself."""
+    host, node, older = world.host(told), world.loaded(told), world.loaded(name)
+    raw = self_record.newest_of(node, older.key) or b""
+    record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
+    versions = tuple(one for one in VERSIONS if not one.startswith(lacks))
+    newer = replace(record, versions=versions, counter=record.counter + 1)
+    with store.locked(host):
+        store.merge_into(host, node, (dsse.encode(dsse.seal(SELF, newer, older.identity.signing)),))
+
+
+def fingerprint(world, directory):
+    """What openssl prints of the first root among the files that a program elsewhere reads."""
+    file = world.host("b").paths.root / directory / "ca.pem"
+    argv = ["openssl", "x509", "-noout", "-fingerprint", "-sha256", "-in", str(file)]
+    return subprocess.run(argv, check=True, capture_output=True, text=True).stdout.strip()
+
+
+def acknowledge(world, typed):
+    credential_gate.acknowledge(world.host("b"), "copies", typed)

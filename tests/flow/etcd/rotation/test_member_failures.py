@@ -1,0 +1,140 @@
+"""What happens to members during a rotation of etcd's root, in each of its phases."""
+
+import pytest
+
+from keel.errors import StateCorrupt
+from keel.mesh.etcd.rotation import signer
+from keel.mesh.etcd.rotation.phases import Phase
+from tests.flow.arranged import arranged, given
+from tests.flow.etcd.rotation.rotation_kit import (
+    acknowledge,
+    drop_old,
+    fingerprint,
+    issuer,
+    phase,
+    refused,
+    roll_back,
+    start,
+    switching,
+    trusted,
+    until,
+    use_elsewhere,
+)
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.held import failed
+from tests.flow.world import World
+
+pytestmark = pytest.mark.lives
+world = given(three_in_a_cluster)
+
+
+@arranged
+def five_in_a_cluster(scratch):
+    made = World(scratch)
+    made.cluster("abcde")
+    made.rest(*"abcde")
+    return made
+
+
+def ended(world, names, number):
+    """Everybody lives by that root alone."""
+    for name in names:
+        assert (trusted(world, name), issuer(world, name)) == ([number], number)
+        assert failed(world, name) == []
+    assert world.formed(names)
+    assert len(world.etcd.births()) == 1
+
+
+def without_c(world, during):
+    """c is off for a while, and the rotation waits for it."""
+    assert phase(world) is during
+    world.net.nodes["c"].power_off()
+    world.timers("a", "b", seconds=7.0, rounds=2)
+    standing = signer.fetch_status(world.host("a"), world.loaded("a"))
+    assert (standing.phase, standing.action) in ((during, None), (Phase.SWITCHING, None))
+    assert "c" in [one.waiting_for for one in standing.waiting]
+    assert not any("c: c:" in one.text for one in standing.waiting)
+    assert refused(drop_old, world) in ("rotation-not-switched", "rotation-none")
+    world.boot("c")
+
+
+def test_a_member_is_off_in_each_phase_of_a_rotation_and_of_the_way_back(world):
+    use_elsewhere(world, "first")
+    start(world)
+    without_c(world, Phase.DISTRIBUTING)
+    until(world, Phase.AWAITING_CREDENTIALS)
+    without_c(world, Phase.AWAITING_CREDENTIALS)
+    use_elsewhere(world, "second")
+    acknowledge(world, fingerprint(world, "second"))
+    switching(world, before=Phase.AWAITING_CREDENTIALS)
+    without_c(world, Phase.SWITCHING)
+    until(world, Phase.SWITCHED)
+    without_c(world, Phase.SWITCHED)
+    until(world, Phase.SWITCHED)
+    drop_old(world)
+    without_c(world, Phase.DROPPING)
+    assert refused(roll_back, world) == "rotation-dropping"
+    until(world, Phase.IDLE)
+    ended(world, "abc", 2)
+    start(world)
+    until(world, Phase.AWAITING_CREDENTIALS)
+    roll_back(world)
+    without_c(world, Phase.ROLLING_BACK)
+    until(world, Phase.IDLE)
+    ended(world, "abc", 2)
+
+
+def test_five_members_of_which_some_come_and_go_while_all_renew(tmp_path):
+    """In `distributing`, and once more in `switched`."""
+    world = five_in_a_cluster(tmp_path)
+    start(world)
+    assert change(world, "abcde", joins="f", goes="e") is Phase.DISTRIBUTING
+    until(world, Phase.SWITCHED, "abcdf")
+    assert change(world, "abcdf", joins="g", goes="d") in (Phase.SWITCHED, Phase.SWITCHING)
+    until(world, Phase.SWITCHED, "abcfg")
+    drop_old(world)
+    until(world, Phase.IDLE, "abcfg")
+    ended(world, "abcfg", 2)
+
+
+def change(world, names, *, joins, goes):
+    """One joins, one is removed for good, and every leaf is due."""
+    world.net.clock.leap(21 * 86400.0)
+    world.node(joins)
+    world.join(joins, world.invite("b"))
+    found = phase(world)
+    world.net.nodes[goes].power_off()
+    world.remove("a", goes)
+    world.settle()
+    world.net.clock.sleep(200)
+    rest = names.replace(goes, joins)
+    world.rest(*rest)
+    return found
+
+
+def test_damaged_files_are_had_again_from_the_others(world):
+    """Each while both roots are trusted."""
+    start(world)
+    until(world, Phase.SWITCHED)
+    paths = world.host("b").paths
+    for path in (paths.etcd_trust, paths.etcd_crl, paths.signing, paths.etcd_record):
+        path.write_bytes(path.read_bytes()[:-40] + b"torn")
+        world.timers()
+    until(world, Phase.SWITCHED)
+    assert trusted(world, "b") == [2, 1]
+    drop_old(world)
+    until(world, Phase.IDLE)
+    ended(world, "abc", 2)
+
+
+@pytest.mark.parametrize("during", [Phase.DISTRIBUTING, Phase.SWITCHED])
+def test_without_the_new_roots_key_there_is_the_way_back(world, during):
+    start(world)
+    until(world, during)
+    (world.host("a").paths.generation(2) / "root.key").unlink()
+    if during is Phase.SWITCHED:
+        with pytest.raises(StateCorrupt, match="missing beside its certificate"):
+            drop_old(world)
+    roll_back(world)
+    until(world, Phase.IDLE)
+    ended(world, "abc", 1)

@@ -1,0 +1,110 @@
+"""Another root at once: a stolen key, or certificates that ended long ago."""
+
+import pytest
+
+from keel.errors import Refused
+from keel.mesh.etcd.credentials import commands as credential_commands
+from keel.mesh.etcd.rotation import member, signer
+from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcdstate import files
+from keel.types import LOCALHOST
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.rotation.rotation_kit import (
+    accepted,
+    drop_old,
+    issuer,
+    phase,
+    start,
+    trusted,
+    until,
+)
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.held import crl, failed
+
+pytestmark = pytest.mark.lives
+world = given(three_in_a_cluster)
+
+
+def replace_now(world):
+    signer.replace_now(world.host("a"), world.loaded("a"), typed="a")
+
+
+def is_replaced(world, number, names="abc"):
+    """That root alone counts on each, and etcd is the one that it was."""
+    for name in names:
+        assert (trusted(world, name), issuer(world, name)) == ([number], number)
+        assert accepted(world, name) == {
+            files.load_roots(world.host("a"))[0].subject.public_bytes()
+        }
+        assert failed(world, name) == []
+    assert world.formed(names)
+    assert len(world.etcd.births()) == 1
+
+
+@pytest.mark.parametrize("wanted", [Phase.IDLE, Phase.DISTRIBUTING, Phase.SWITCHED, Phase.DROPPING])
+def test_from_any_phase(world, wanted):
+    """What was revoked stays so, and a program goes on."""
+    world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
+    b = world.host("b")
+    credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
+    old = crl(world, "a")
+    if wanted is not Phase.IDLE:
+        start(world)
+        until(world, Phase.SWITCHED if wanted is Phase.DROPPING else wanted)
+    if wanted is Phase.DROPPING:
+        drop_old(world)
+    replace_now(world)
+    assert phase(world) is Phase.DROPPING
+    replace_now(world)  # typed again it goes on with the same root
+    until(world, Phase.IDLE)
+    world.timers()
+    is_replaced(world, 2 if wanted is Phase.IDLE else 3)
+    assert world.host("c").etcd_at(LOCALHOST).get(b"early") == b"kept"
+    assert crl(world, "c").number > old.number
+    keys = [one for one in (1, 2) if (world.host("a").paths.generation(one) / "root.key").exists()]
+    assert keys == ([2] if wanted is Phase.IDLE else [])
+
+
+@pytest.mark.parametrize("days", [400, 3800, -400])
+def test_without_a_leader_when_no_certificate_is_valid(world, days):
+    """All ended long ago, after ten years the root as well; or clocks that ran ahead made them. c
+    comes back after the others."""
+    for name in "abc":
+        world.net.nodes[name].power_off()
+    world.net.clock.leap(days * 86400.0)
+    for name in "ab":
+        world.boot(name)
+    assert world.etcd.processes == {}
+    world.sync("a")
+    replace_now(world)
+    world.timers("a", "b", seconds=7.0, rounds=4)
+    world.boot("c")
+    until(world, Phase.IDLE)
+    world.timers()
+    is_replaced(world, 2)
+
+
+def test_nobody_restarts_without_a_certificate_of_the_new_root(world):
+    """b hears of it, and then the signer is cut off."""
+    etcd = world.etcd.processes["b"]
+    replace_now(world)
+    world.sync("a")
+    world.net.cut("a", "b")
+    world.tend("b")
+    why = member.progress(world.host("b")).why or ""
+    assert "this member's certificate is of another root" in why
+    assert world.etcd.processes["b"] is etcd
+    world.net.heal()
+    until(world, Phase.IDLE)
+
+
+def test_it_wants_the_signers_name(world):
+    assert "make-root" in typed(world, "a", "mesh etcd replace-ca-now --dry-run")[1]
+    for word, name in ((None, "a"), ("b", "a"), ("b", "b")):
+        with pytest.raises(Refused) as caught:
+            signer.replace_now(world.host(name), world.loaded(name), typed=word)
+        assert caught.value.rule == ("rotation-elsewhere" if name == "b" else "name-not-typed")
+    assert files.load_signing_record(world.host("a")) is None
+    status, found = document(world, "a", "mesh etcd replace-ca-now --confirm a")
+    assert (status, found["phase"]) == (0, "dropping")

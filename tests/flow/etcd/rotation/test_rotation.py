@@ -1,0 +1,432 @@
+"""Replacing etcd's root: from start to idle, with whole nodes."""
+
+import pytest
+
+from keel import codec
+from keel.cli import status
+from keel.errors import Exit, Refused
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
+from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.rotation import member, signer
+from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.signer import record as signer_record
+from keel.mesh.etcdmsg import Ask, RotationAnswer
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki.certs import Algorithm
+from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import ROTATION
+from keel.outcome import Result
+from keel.ports import Completed
+from keel.types import Secret
+from keel.unit_names import ETCD_UNIT
+from tests.flow.arranged import given
+from tests.flow.cli.dry_runs_kit import disks
+from tests.flow.commands import document, typed
+from tests.flow.etcd.rotation.rotation_kit import (
+    accepted,
+    acknowledge,
+    age,
+    drop_old,
+    fingerprint,
+    issuer,
+    phase,
+    refused,
+    roll_back,
+    start,
+    switching,
+    trusted,
+    until,
+    use_elsewhere,
+)
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.held import crl, failed, warned
+from tests.monitoring.textfile import exporter_on, gauges
+
+pytestmark = pytest.mark.lives
+
+
+world = given(three_in_a_cluster)
+
+
+def test_a_whole_rotation(world):
+    a = world.host("a")
+    signer.start(a, world.loaded("a"))
+    assert until(world, Phase.SWITCHED)[0] is Phase.DISTRIBUTING
+    for name in "abc":
+        assert (trusted(world, name), issuer(world, name)) == ([2, 1], 2)
+        assert len(accepted(world, name)) == 2
+    signer.drop_old(a, world.loaded("a"))
+    until(world, Phase.IDLE)
+    for name in "abc":
+        assert trusted(world, name) == [2]
+        assert len(accepted(world, name)) == 1
+        assert failed(world, name) == []
+    assert not (a.paths.generation(1) / "root.key").exists()
+    assert (a.paths.generation(1) / "root.pem").exists()
+    assert len(world.etcd.births()) == 1
+
+
+def kinds(world, name):
+    """Of all keys that prove something of this member: its own, and those of its program."""
+    host = world.host(name)
+    granted, leaves, server = (
+        files.load_intermediate(host),
+        files.load_leaves(host),
+        files.load_server(host),
+    )
+    program = host.paths.installed_credential("patroni")
+    held = [granted[1].certificate, leaves.member.leaf, leaves.client.leaf, server[1].leaf]
+    if program.exists():
+        (leaf,) = certs.parse_pem_certificates((program / "cert.pem").read_bytes(), most=1)
+        assert certs.key_matches(Secret((program / "key.pem").read_bytes()), leaf)
+        held.append(leaf)
+    return {certs.algorithm_of(one) for one in (*files.load_roots(host), *held)}
+
+
+def test_to_rsa_and_back(world):
+    """Also for a program, and for one that joins without knowing what keys the root has. A rotation
+    that is thrown away in between stays with the kind that there is."""
+    a, b = world.host("a"), world.host("b")
+    credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
+
+    def rotate(wanted, names):
+        signer.start(a, world.loaded("a"), algorithm=wanted)
+        until(world, Phase.SWITCHED, names)
+        drop_old(world)
+        until(world, Phase.IDLE, names)
+
+    rotate(Algorithm.RSA4096, "abc")
+    world.admit("d")
+    world.rest(*"abcd")
+    start(world)
+    world.timers()
+    assert kinds(world, "d") == {Algorithm.RSA4096}
+    roll_back(world)
+    until(world, Phase.IDLE, "abcd")
+    rotate(Algorithm.P256, "abcd")
+    for name in "abcd":
+        assert (kinds(world, name), trusted(world, name)) == ({Algorithm.P256}, [4])
+        assert failed(world, name) == []
+
+
+@pytest.mark.parametrize("wanted", [Phase.DISTRIBUTING, Phase.SWITCHING, Phase.SWITCHED])
+def test_the_way_back(world, wanted):
+    start(world)
+    if wanted is Phase.SWITCHING:
+        switching(world)
+    until(world, wanted)
+    roll_back(world)
+    roll_back(world)  # already so is fine
+    assert until(world, Phase.IDLE)[0] is Phase.ROLLING_BACK
+    for name in "abc":
+        assert (trusted(world, name), issuer(world, name)) == ([1], 1)
+        assert failed(world, name) == []
+    paths = world.host("a").paths
+    assert not (paths.generation(2) / "root.key").exists()
+    assert refused(roll_back, world) == "rotation-none"
+    start(world)  # the number of a root is used once
+    assert trusted(world, "a") == [3, 1]
+    until(world, Phase.SWITCHED)
+
+
+def test_what_the_new_root_signed_opens_nothing_after_the_way_back(world):
+    """A program's certificate from before is good again, but a newer one was signed since: the way
+    back ends all the same, and the next rotation renews it with the same key."""
+    credential_commands.provide(world.host("b"), world.loaded("b"), "patroni", "postgres", None)
+    start(world)
+    until(world, Phase.SWITCHED)
+    granted = files.load_intermediate(world.host("b"))
+    roll_back(world)
+    until(world, Phase.IDLE)
+    world.timers()
+    assert crl(world, "c").revokes(granted[1].certificate)
+    start(world)
+    until(world, Phase.SWITCHED)
+    assert failed(world, "b") == []
+
+
+@pytest.mark.parametrize("inviter", ["a", "b"])
+def test_one_that_joins_meanwhile_takes_part(world, inviter):
+    start(world)
+    world.settle()
+    world.admit("d", inviter)
+    world.rest(*"abcd")
+    until(world, Phase.SWITCHED, "abcd")
+    assert issuer(world, "d") == 2
+    drop_old(world)
+    until(world, Phase.IDLE, "abcd")
+    assert trusted(world, "d") == [2]
+
+
+def test_a_member_that_the_signer_cannot_reach_says_what_it_lacks(world):
+    start(world)
+    switching(world)
+    world.sync("a")
+    world.net.cut("a", "b")
+    world.timers("c", "b")
+    why = member.progress(world.host("b")).why or ""
+    assert "this member's certificate is of another root" in why
+    world.net.heal()
+    until(world, Phase.SWITCHED)
+
+
+def test_it_begins_on_the_signer_alone_and_once(world):
+    with pytest.raises(Refused, match="a is the signer"):
+        signer.start(world.host("b"), world.loaded("b"))
+    assert refused(drop_old, world) == "rotation-none"
+    start(world)
+    assert refused(start, world) == "rotation-open"
+
+
+def open_window(world):
+    world.open_window("a", "c")
+
+
+def silence(world):
+    world.net.nodes["b"].power_off()
+
+
+def leaderless(world):
+    world.net.nodes["b"].units.stop(ETCD_UNIT)
+
+
+def alarm(world):
+    world.etcd.full.add("c")
+
+
+@pytest.mark.parametrize(
+    ("happens", "rule"),
+    [
+        (open_window, "rotation-window"),
+        (silence, "rotation-unhealthy"),
+        (leaderless, "rotation-unhealthy"),
+        (alarm, "rotation-unhealthy"),
+        (age, "rotation-older-keel"),
+    ],
+)
+def test_what_would_stop_it_half_way_keeps_it_from_beginning(world, happens, rule):
+    happens(world)
+    assert refused(start, world) == rule
+
+
+def test_an_older_keel_that_came_meanwhile_is_waited_for_and_not_asked(world):
+    start(world)
+    age(world)
+    left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
+    (why,) = [one.why for one in left if one.waiting_for == "b"]
+    assert why == "its keel knows no second root: upgrade it there"
+
+
+def test_an_etcd_that_was_started_with_older_roots_since_is_restarted(world):
+    before = world.etcd.processes["c"].accepts
+    start(world)
+    until(world, Phase.SWITCHED)
+    world.etcd.processes["c"].accepts = before
+    until(world, Phase.SWITCHING)
+    until(world, Phase.SWITCHED)
+    assert len(accepted(world, "c")) == 2
+
+
+def test_who_is_done_has_the_signer_look(world):
+    start(world)
+    world.sync("a")
+    world.tend("a")
+    world.kicks.clear()
+    for name in "bcb":
+        world.tend(name)
+    assert "a" in {kick.args[0].name for kick in world.kicks}
+
+
+def test_the_leader_restarts_last(world):
+    start(world)
+    world.sync("a")
+    statuses = {name: local_status.status(world.host(name)) for name in "abc"}
+    (leader,) = [name for name, own in statuses.items() if own.leader == own.member_id]
+    signer_record.follow(world.host(leader))
+    left = member.follow(State(world.host(leader), world.loaded(leader)))
+    assert left.text.endswith("its etcd restarts first")
+
+
+def test_a_record_that_comes_amid_a_pass_is_followed_by_it(world):
+    """After the pass has installed etcd's files."""
+    start(world)
+    until(world, Phase.SWITCHED)
+    drop_old(world)
+    world.sync("a")
+    world.kicks.clear()
+    for name in "bcb":  # the signer's turn may be the last
+        world.tend(name)
+    assert member.follow(State(world.host("a"), world.loaded("a"))).result is Result.DONE
+
+
+def test_without_a_cluster_there_is_nothing_to_rotate(fresh):
+    fresh.mesh("ab")
+    assert refused(start, fresh) == "rotation-no-cluster"
+
+
+def programs(world):
+    """Of what the rotation waits for."""
+    left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
+    return [(one.what, one.waiting_for, one.remedy) for one in left]
+
+
+def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
+    """One of c's own, by itself; b's, which is used elsewhere, by a person who makes new files and
+    says that they are in place."""
+    c = world.host("c")
+    credential_commands.provide(c, world.loaded("c"), "patroni", "postgres", None)
+    use_elsewhere(world, "first")
+    old = fingerprint(world, "first")
+    start(world)
+    assert refused(lambda one: acknowledge(one, old), world) == "rotation-none"
+    with pytest.raises(Refused, match="keel keeps the files of patroni on this member"):
+        credential_gate.acknowledge(c, "patroni", old)
+    switching(world)
+    assert ("the certificate of patroni", "c", "") in programs(world)
+    world.timers(seconds=7.0, rounds=3)
+    out = "keel mesh etcd credentials copies --out DIR"
+    assert programs(world) == [("the certificate of copies", "b", out)]
+    assert refused(lambda one: acknowledge(one, old), world) == "credential-old"
+    use_elsewhere(world, "second")
+    new = fingerprint(world, "second")
+    world.timers(seconds=7.0)
+    ((_, _, wanted),) = programs(world)
+    assert wanted == f"keel mesh etcd credentials copies --acknowledge {new.partition('=')[2]}"
+    assert refused(lambda one: acknowledge(one, old), world) == "credential-root"
+    assert issuer(world, "c") == 1
+    assert typed(world, "a", "mesh etcd rotate-ca --follow")[1].splitlines()[-1] == f"  b# {wanted}"
+    words = wanted.removeprefix("keel ")
+    dry = typed(world, "b", f"{words} --dry-run")[1]
+    assert dry == "acknowledge copies: its new files are in place"
+    assert phase(world) is Phase.AWAITING_CREDENTIALS
+    assert typed(world, "b", words)[:2] == (0, "copies has its new files")
+    until(world, Phase.SWITCHED)
+    drop_old(world)
+    until(world, Phase.IDLE)
+    assert failed(world, "b") == []
+
+
+def test_what_is_acknowledged_counts_for_one_root_and_one_rotation(world):
+    """On the way back it is needed again, of the old root; and of the next one as well."""
+    use_elsewhere(world, "first")
+    start(world)
+    until(world, Phase.AWAITING_CREDENTIALS)
+    use_elsewhere(world, "second")
+    acknowledge(world, fingerprint(world, "second"))
+    use_elsewhere(world, "third")  # by the same root: those in place go on
+    until(world, Phase.SWITCHED)
+    roll_back(world)
+    for wanted, directory in ((Phase.ROLLING_BACK, "fourth"), (Phase.AWAITING_CREDENTIALS, "last")):
+        until(world, wanted)
+        world.timers(seconds=7.0, rounds=3)
+        out = "keel mesh etcd credentials copies --out DIR"
+        assert programs(world) == [("the certificate of copies", "b", out)]
+        use_elsewhere(world, directory)
+        stale = fingerprint(world, "second")
+        assert refused(lambda one: acknowledge(one, stale), world) == "credential-root"  # noqa: B023
+        world.timers(seconds=7.0)
+        assert phase(world) is wanted
+        acknowledge(world, fingerprint(world, directory))
+        if wanted is Phase.ROLLING_BACK:
+            until(world, Phase.IDLE)
+            start(world)
+    until(world, Phase.SWITCHED)
+
+
+def test_a_program_elsewhere_is_waited_for_until_it_is_revoked(world):
+    use_elsewhere(world, "first")
+    start(world)
+    until(world, Phase.AWAITING_CREDENTIALS)
+    world.net.cut("a", "b")
+    assert ("the certificate of copies", "b", "") in programs(world)
+    world.net.heal()
+    assert typed(world, "b", "mesh etcd credentials copies --revoke")[0] == 0
+    assert refused(lambda one: acknowledge(one, ""), world) == "credential-unknown"
+    until(world, Phase.SWITCHED)
+
+
+def test_a_program_that_does_not_take_its_files_is_waited_for(world):
+    b = world.net.nodes["b"]
+    credential_commands.provide(b.host, world.loaded("b"), "patroni", "postgres", "false")
+    b.proc.answers["systemd-run",] = Completed(returncode=1, stdout=b"", stderr=b"")
+    start(world)
+    world.timers(seconds=7.0, rounds=5)
+    standing = signer.fetch_status(world.host("a"), world.loaded("a"))
+    assert standing.phase is Phase.DISTRIBUTING
+    assert standing.waiting[0].text == (
+        "the rotation of etcd's root waits for b: it waits for patroni: its command has yet to"
+        " succeed: `journalctl -u keel-credential-patroni` there"
+    )
+
+
+def test_the_command_shows_the_plan_and_then_where_it_stands(world):
+    def shown(words=""):
+        status, found = document(world, "a", f"mesh etcd rotate-ca {words}")
+        assert status == 0
+        return found
+
+    found = shown()
+    assert (found["phase"], len(found["steps"])) == ("idle", 5)
+    assert shown("start --dry-run") == found
+    assert shown("start")["phase"] == "distributing"
+    _, out, err = typed(world, "a", "mesh etcd rotate-ca")
+    assert "phase: distributing" in out
+    assert "waits for b: it has not followed yet" in out
+    assert "--follow" in err[-1]
+    before = disks(world)
+    assert document(world, "a", "mesh etcd rotate-ca start --dry-run")[0] == Exit.REFUSED
+    shown("rollback --follow --dry-run")
+    assert disks(world) == before
+    until(world, Phase.SWITCHED)
+    for step in ("drop-old", "rollback"):
+        found = shown(f"{step} --dry-run")
+        assert (found["phase"], len(found["steps"])) == ("switched", 2)
+    assert shown("--follow")["phase"] == "switched"
+    assert typed(world, "a", "mesh etcd rotate-ca drop-old --algorithm p256")[0] == 2
+    assert shown("rollback")["phase"] == "rolling-back"
+    until(world, Phase.IDLE)
+    _, out, _ = typed(world, "a", "mesh etcd rotate-ca --follow")
+    assert out.startswith("no rotation is open: root g1 signs again, as before the last rotation\n")
+
+
+def waits(world):
+    found = warned(world)
+    return [one["text"].partition(" since ")[0] for one in found if "rotate-ca" in one["remedy"]]
+
+
+def test_one_that_waits_or_is_forgotten_is_told(world):
+    start(world)
+    until(world, Phase.SWITCHED)
+    assert waits(world) == []
+    textfile = exporter_on(world, "a")
+    world.net.clock.sleep(3600)
+    world.net.nodes["c"].power_off()
+    world.timers("a", "b")
+    assert waits(world) == ["the rotation of etcd's root waits for c"]
+    record = files.load_signing_record(world.host("a"))
+    assert status.collect_document(world.host("a"))["rotation"] == {
+        "phase": "switching",
+        "since": codec.format_time(record.time),
+        "waits_for": ["c"],
+    }
+    assert gauges(textfile)["keel_etcd_rotation_waits_for_members",] == 1
+    world.boot("c")
+    until(world, Phase.SWITCHED)
+    world.net.clock.sleep(7 * 86400)
+    world.timers()
+    assert waits(world) == ["etcd trusts two roots"]
+    drop_old(world)
+    until(world, Phase.IDLE)
+    world.timers()
+    assert waits(world) == []
+
+
+def test_a_member_that_asks_how_far_it_is_has_no_pass_run_while_none_is_open(world):
+    """Whoever wants passes may have them no oftener than the fast timer would."""
+    host, node = world.host("b"), world.loaded("b")
+    signer = node.view.by_key(world.loaded("a").key)
+    world.kicks.clear()
+    assert rpc.poll(host, node, [signer], Ask(), ROTATION, RotationAnswer)
+    assert not world.kicks

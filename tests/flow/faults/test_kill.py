@@ -1,0 +1,36 @@
+"""Killed at every effect of every flow, and run again: always the same end."""
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.conftest import KILLED
+from tests.flow.faults.kill import Revival, kill_everywhere
+from tests.flow.faults.kill_kit import (
+    STORIES,
+)
+
+Note = Callable[[str, object], None]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("story", STORIES)
+def test_killed_here_and_there_it_comes_to_the_same_end(tmp_path, story, record_property):
+    for tally in kill_everywhere(STORIES[story], tmp_path, list(Revival), sample=1):
+        record_property(KILLED, (story, *tally))
+
+
+@pytest.mark.parametrize(
+    "sample",
+    [
+        pytest.param(16, id="many", marks=pytest.mark.long),
+        pytest.param(None, id="all", marks=pytest.mark.exhaustive),
+    ],
+)
+@pytest.mark.parametrize("revival", list(Revival), ids=lambda it: it.name.lower())
+@pytest.mark.parametrize("story", STORIES)
+def test_killed_anywhere_it_comes_to_the_same_end(
+    tmp_path, story, revival, sample, record_property
+):
+    (tally,) = kill_everywhere(STORIES[story], tmp_path, [revival], sample=sample)
+    record_property(KILLED, (story, *tally))

@@ -1,0 +1,378 @@
+"""Every refusal of a token and of a join: its own reason, exit status 3, nothing changed."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from keel.errors import Exit, KeelError, PeerError, Refused
+from keel.mesh.invite.files import load_invites
+from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.messages import EtcdPart, JoinRequest, seal_request
+from keel.mesh.invite.token import derive
+from keel.mesh.lifecycle import create, inviter, joiner
+from keel.mesh.membership.key_pairs import signing_pair
+from keel.mesh.node import store
+from keel.mesh.wireguard import tunnel
+from keel.record_types import replace
+from keel.types import Capability, NodeName, Nonce, Secret
+from tests import records
+from tests.cases import cases
+from tests.fakes.wireguard import public_of
+from tests.flow.arranged import arranged, given
+from tests.flow.lifecycle.join_refusals_kit import disk
+from tests.flow.world import SPEC, World
+from tests.raises import raises
+
+
+@arranged
+def one_invited(scratch):
+    """a founded a mesh and invited b, who has not answered yet."""
+    made = World(scratch)
+    for name in "abc":
+        made.node(name)
+    made.create("a")
+    made.tokens["b"] = made.invite("a")
+    return made
+
+
+world = given(one_invited)
+
+
+def refuse(world, who, token, *, by="a"):
+    """The refusal; neither side's state may differ from before."""
+    nodes = [world.net.nodes[name] for name in (who, by)]
+    before = [(disk(node), node.installation.laid) for node in nodes]
+    with pytest.raises(Refused) as caught:
+        world.join(who, token)
+    assert [(disk(node), node.installation.laid) for node in nodes] == before
+    assert caught.value.exit is Exit.REFUSED
+    assert caught.value.remedy()
+    return caught.value
+
+
+def test_a_token_whose_only_endpoint_is_inside_the_mesh(world):
+    token = world.tokens["b"]
+    inside = replace(token, endpoints=(replace(token.endpoints[0], host=token.address),))
+    assert refuse(world, "b", inside).rule == "endpoint-inside-mesh"
+
+
+# --- a mesh that is not made
+
+
+def _clock_of_2002(node):
+    node.clock.wrong_by = datetime(2002, 1, 1, tzinfo=UTC) - datetime(2026, 1, 1, tzinfo=UTC)
+    return "clock-off"
+
+
+def _name_of_no_node(node):
+    node.paths.spec.write_text(SPEC.format(mode="cloud", name="a").replace("name: a", ""))
+    node.machine.name = "!"
+    return "no-name"
+
+
+def _interface_of_anothers(node):
+    node.wireguard.taken.add("keel0")
+    return "interface-taken"
+
+
+@pytest.mark.parametrize("spoil", [_clock_of_2002, _name_of_no_node, _interface_of_anothers])
+def test_a_refused_create_leaves_nothing_behind(fresh, spoil):
+    node = fresh.node("a")
+    rule = spoil(node)
+    with raises(Refused, rule):
+        create.create(node.host, fresh.spec("a"))
+    assert not list(node.paths.mesh.parent.rglob("*"))
+
+
+# --- by what became of the invite
+
+
+def _spent(world):
+    world.join("c", world.tokens["b"])
+    world.settle()
+
+
+def _expired(world):
+    world.net.clock.sleep(24 * 3600)
+
+
+def _cancelled(world):
+    inviter.cancel(world.host("a"), world.spec("a"), world.tokens["b"].invite)
+
+
+def _claimed(world):
+    """c got its answer, and its confirmation never came."""
+    world.net.lose("request", source="c", path="/v1/hello", count=99)
+    with pytest.raises(PeerError):
+        world.join("c", world.tokens["b"])
+
+
+def _name_taken(world):
+    world.admit("c")
+    world.net.nodes["b"].paths.spec.write_text(SPEC.format(mode="cloud_advanced", name="c"))
+
+
+def _name_claimed(world):
+    world.tokens["c"] = world.invite("a")
+    world.net.lose("request", source="c", path="/v1/hello", count=99)
+    with pytest.raises(PeerError):
+        world.join("c", world.tokens["c"])
+    world.net.nodes["b"].paths.spec.write_text(SPEC.format(mode="cloud_advanced", name="c"))
+
+
+@cases(
+    "arrange, rule, says",
+    {
+        "spent": (_spent, "join-spent", "used already, by node c"),
+        "expired": (_expired, "join-expired", "expired at 2026-01-02"),
+        "cancelled": (_cancelled, "join-cancelled", "was cancelled"),
+        "claimed by another": (_claimed, "join-claimed", "claimed by node c"),
+        "name of a member": (_name_taken, "join-name", "another node is called c"),
+        "name claimed": (_name_claimed, "join-name", "another node is called c"),
+    },
+)
+def test_the_inviter_says_why_and_nothing_changes(world, arrange, rule, says):
+    arrange(world)
+    refusal = refuse(world, "b", world.tokens["b"])
+    assert (refusal.rule, says in refusal.summary()) == (rule, True)
+
+
+def test_who_discarded_its_join_is_told_that_the_claim_is_its_own_and_how_to_end_it(world):
+    token = world.tokens["b"]
+    world.net.lose("reply", path="/v1/join", count=99)
+    with pytest.raises(PeerError):
+        world.join("b", token)
+    world.net.losses.clear()
+    joiner.discard_pending(world.host("b"), world.spec("b"))
+    refusal = refuse(world, "b", token)
+    assert refusal.rule == "join-claimed"
+    assert "before its join was discarded" in refusal.remedy()
+    end = f"keel mesh invite --cancel {token.invite}"
+    assert f"`{end}`" in refusal.remedy()
+    another = refuse(world, "b", world.invite("a"))
+    assert another.rule == "join-name"
+    assert f"claimed invite {token.invite} and has not confirmed" in another.summary()
+    assert f"`{end}`" in another.remedy()
+
+
+@cases(
+    "wrong_by",
+    {
+        "ten minutes ahead": timedelta(minutes=10),
+        "ten minutes behind": timedelta(minutes=-10),
+        "1970": datetime(1970, 1, 1, tzinfo=UTC) - datetime(2026, 1, 1, tzinfo=UTC),
+    },
+)
+def test_a_wrong_clock_is_told_both_and_joins_once_it_is_right(world, wrong_by):
+    clock = world.net.nodes["b"].clock
+    clock.wrong_by = wrong_by
+    refusal = refuse(world, "b", world.tokens["b"])
+    assert refusal.rule == "join-clock"
+    ours, theirs = world.net.clock.now(), world.net.clock.now() + wrong_by
+    for moment in (ours, theirs):
+        assert f"{moment:%Y-%m-%dT%H:%M}" in refusal.summary()
+    (state,) = load_invites(world.host("a"))
+    assert state.phase is Phase.UNUSED
+    clock.wrong_by = timedelta()
+    begun = keys_begun(world, "b")
+    world.join("b", world.tokens["b"])
+    assert world.net.nodes["b"].paths.signing_key.read_bytes() == begun
+
+
+def test_a_temporary_peer_that_nothing_used_for_a_minute_is_made_again(world):
+    """Of a joiner whose clock went back WireGuard ignores every handshake, until it forgets it."""
+    world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
+    refuse(world, "b", world.tokens["b"])
+    (state,) = load_invites(world.host("a"))
+    key = tunnel.temporary_peer(world.loaded("a"), state).key
+    (device,) = world.net.nodes["a"].wireguard.devices.values()
+    for seconds, remembered in ((50, True), (15, False)):
+        world.net.clock.sleep(seconds)
+        world.sync("a")
+        assert (device.peers[key].latest_handshake is not None) is remembered
+
+
+def keys_begun(world, name):
+    paths = world.net.nodes[name].paths
+    return (paths.pending_join(world.tokens[name].mesh) / "signing.key").read_bytes()
+
+
+# --- by what the joiner is already
+
+
+def test_a_member_refuses_another_meshs_token_and_tells_the_way_out(world):
+    world.create("c")
+    foreign = world.invite("c")
+    world.join("b", world.tokens["b"])
+    refusal = refuse(world, "b", foreign, by="c")
+    assert refusal.rule == "other-mesh"
+    assert "keel mesh leave" in refusal.remedy()
+
+
+def test_a_join_of_another_mesh_that_may_be_open_there_is_not_forgotten(world):
+    world.create("c")
+    foreign = world.invite("c")
+    world.net.lose("reply", source="b", path="/v1/join", count=99)
+    with pytest.raises(PeerError):
+        world.join("b", world.tokens["b"])
+    world.net.losses.clear()
+    refusal = refuse(world, "b", foreign, by="c")
+    assert refusal.rule == "pending-join"
+    assert "--discard-pending" in refusal.remedy()
+    with pytest.raises(Refused, match="was begun here"):
+        world.create("b")
+    joined = world.join("b", foreign, discard=True)
+    assert joined.node.mesh == foreign.mesh
+
+
+# --- by the wrong key: silence, with its causes
+
+
+@cases(
+    "spoil",
+    {
+        "secret": lambda t: records.replace(t, secret=Secret(bytes(32))),
+        "inviter's WireGuard key": lambda t: records.replace(
+            t, wireguard=public_of(Secret(bytes(31) + b"\x01"))
+        ),
+        "invite id": lambda t: records.replace(t, invite="00" * 16),
+    },
+)
+def test_a_wrong_token_meets_silence_and_nothing_changes(world, spoil):
+    before = [disk(world.net.nodes[name]) for name in "ab"]
+    with raises(PeerError, "no-answer") as caught:
+        world.join("b", spoil(world.tokens["b"]))
+    assert "one of three" in caught.value.remedy()
+    assert [disk(world.net.nodes[name]) for name in "ab"] == before
+    assert world.net.nodes["b"].wireguard.devices == {}
+
+
+def test_a_token_that_was_used_long_ago_is_met_with_silence_and_the_hint_says_so(world):
+    """Its invite is forgotten, and its temporary peer with it: also where the clocks claimed that
+    a day had passed."""
+    world.join("c", world.tokens["b"])
+    world.settle()
+    for name in "abc":
+        world.net.nodes[name].clock.wrong_by = timedelta(hours=25)
+    world.sync("a")  # hears that the others' clocks say so, too
+    world.sync("a")
+    for name in "abc":
+        world.net.nodes[name].clock.wrong_by = timedelta()
+    with raises(PeerError, "no-answer") as caught:
+        world.join("b", world.tokens["b"])
+    assert "used or ended a day ago" in caught.value.remedy()
+
+
+def test_an_inviter_behind_a_firewall_that_drops_what_comes_in_is_named_with_the_cure(world):
+    """ufw's default: the handshake passes, by the open UDP port, and nothing inside it."""
+    world.net.shut.add("a")
+    with raises(PeerError, "no-answer") as caught:
+        world.join("b", world.tokens["b"])
+    assert "`ufw allow in on keel0` there" in caught.value.remedy()
+    world.net.shut.clear()
+    world.join("b", world.tokens["b"])
+    assert world.agree("ab")
+
+
+def test_an_answer_that_the_pinned_inviter_did_not_sign_is_not_believed(world):
+    other = signing_pair(Secret(bytes(32))).public
+    with raises(PeerError, "answer-signature"):
+        world.join("b", records.replace(world.tokens["b"], inviter=other))
+    assert store.load(world.host("b")) is None
+
+
+def test_a_bad_mac_changes_nothing(world):
+    a = world.net.nodes["a"]
+    before = disk(a)
+    (state,) = load_invites(a.host)
+    a.serve("/v1/join", state.address, _request(world, bad_mac=True))
+    assert disk(a) == before
+
+
+def _request(world, *, bad_mac):
+    token = world.tokens["b"]
+    keys = derive(
+        token.secret,
+        mesh=token.mesh,
+        invite=token.invite,
+        prefix=world.loaded("a").prefix,
+    )
+    pair = signing_pair(Secret(b"\x07" * 32))
+    raw = seal_request(
+        JoinRequest(
+            mesh=token.mesh,
+            invite=token.invite,
+            nonce=Nonce("11" * 16),
+            ed25519=pair.public,
+            wireguard=public_of(Secret(b"\x08" * 32)),
+            name=NodeName("x"),
+            capability=Capability.NONE,
+            time=world.net.clock.now(),
+        ),
+        keys,
+        pair,
+    )
+    at = raw.index(bytes.fromhex("11" * 16)) + 16
+    return raw[:at] + bytes([raw[at] ^ bad_mac]) + raw[at + 1 :]
+
+
+# --- invites
+
+
+def test_a_claimed_invite_that_is_cancelled_removes_its_claimant_for_good(world):
+    world.net.lose("request", source="b", path="/v1/hello", count=99)
+    with pytest.raises(PeerError):
+        world.join("b", world.tokens["b"])
+    _cancelled(world)
+    world.settle()
+    claimant = world.loaded("b").key
+    assert claimant in world.loaded("a").view.removed
+    assert world.loaded("b").address not in world.peers("a")
+    world.net.losses.clear()
+    with pytest.raises(KeelError) as caught:
+        world.join("b", world.tokens["b"])
+    assert getattr(caught.value, "rule", "") == "join-cancelled"
+    again = world.invite("a")
+    with raises(Refused, "join-key-removed") as caught:
+        world.join("b", again)
+    assert "keel mesh leave" in caught.value.remedy()
+    world.leave("b")
+    world.join("b", again)
+    world.settle()
+    assert sorted(m.display for m in world.loaded("a").view.members) == ["a", "b"]
+
+
+def test_etcd_s_part_is_installed_on_members_alone(world):
+    """Debian's own etcd is stopped by it."""
+    a, installation = world.net.nodes["a"], world.net.nodes["b"].installation
+    installed, handler = [], a.handler
+
+    def watched(path, source, body):
+        installed.append(installation.laid)
+        return handler(path, source, body)
+
+    a.handler = watched
+    world.join("b", world.tokens["b"])
+    assert (installed[0], installation.laid) == (False, True)
+
+
+def test_an_invite_that_is_cancelled_while_it_is_redeemed_admits_nobody(fresh):
+    """The etcd part asks other members, with no lock held: the operator may be quicker."""
+    for name in "ab":
+        fresh.node(name)
+    fresh.create("a")
+    token = fresh.invite("a")
+    host = fresh.host("a")
+
+    def too_late(_host, _node, _claim):
+        inviter.cancel(host, fresh.spec("a"), token.invite)
+        return EtcdPart(note="granted")
+
+    fresh.net.nodes["a"].handler = lambda _path, source, body: (
+        200,
+        inviter.redeem_request(host, fresh.spec("a"), source, body, too_late),
+    )
+    with pytest.raises(PeerError):
+        fresh.join("b", token)
+    assert store.load(fresh.host("b")) is None
+    assert [member.name for member in fresh.loaded("a").view.members] == ["a"]

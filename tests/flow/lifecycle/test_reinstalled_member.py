@@ -1,0 +1,114 @@
+"""A machine that is installed again, or another one, joins under a name that was used before: it is
+a new member, and nothing of the old one's comes back with it."""
+
+import shutil
+
+import pytest
+
+from keel.errors import Refused
+from keel.mesh.etcd.cluster.quorum_policy import Override
+from tests.flow.faults.stories_removal import remove
+from tests.flow.growing import four_voters, grow, learners, off, the_cluster, three_voters
+from tests.flow.world import SPEC
+from tests.raises import raises
+
+pytestmark = pytest.mark.lives
+
+
+def spec(world, name, called):
+    text = SPEC.format(mode="cloud_advanced", name=called)
+    world.net.nodes[name].paths.spec.write_text(text)
+
+
+def reinstall(world, name):
+    """Nothing of keel's or etcd's is left on the machine."""
+    node = world.net.nodes[name]
+    off(world, name)
+    for place in node.root.iterdir():
+        shutil.rmtree(place)
+    for shipped in ("etc/keel", "var/lib/keel"):
+        (node.root / shipped).mkdir(parents=True)
+    for unit in node.units.units.values():
+        unit.enabled = unit.masked = False
+    spec(world, name, name)
+    node.power_on()
+
+
+def listed(world):
+    """c, and etcd counts it still: there was no quorum to take it out."""
+    off(world, "b")
+    world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
+    world.confirm("a")
+    world.settle()
+    world.timers("a")
+
+
+def unheard(world):
+    """The same, and nobody has looked since."""
+    world.remove("a", "c")
+
+
+@pytest.mark.parametrize("gone", [remove, unheard, listed])
+def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
+    world = three_voters(tmp_path)
+    old = world.loaded("c").address
+    gone(world)
+    reinstall(world, "c")
+    world.admit("c")
+    world.timers("a", "c", rounds=3)
+    if not world.net.nodes["b"].alive:
+        assert learners(world) == []  # no quorum: it waits, and the old one is still listed
+        world.boot("b")
+    grow(world, *"abc")
+    world.timers()
+    assert world.loaded("c").address != old
+    urls = {one.peer_url for one in the_cluster(world).members.values()}
+    assert not any(old.compressed in url for url in urls)
+    assert world.formed("abc")
+    assert world.agree("abc")
+
+
+def test_one_that_was_off_for_all_of_it_takes_both_in_turn(tmp_path):
+    world = four_voters(tmp_path)
+    off(world, "d")
+    world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
+    world.settle()
+    reinstall(world, "c")
+    world.admit("c", "b")
+    world.timers(*"abc", rounds=3)
+    world.boot("d")
+    grow(world, *"abcd")
+    world.timers()
+    names = sorted(member.display for member in world.loaded("d").view.members)
+    assert names == ["a", "b", "c", "d"]
+    assert world.agree("abcd")
+
+
+def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
+    world = three_voters(tmp_path)
+    remove(world)
+    spec(world, "d", "c")
+    world.admit("d")
+    grow(world, "a", "b", "d")
+    world.timers(rounds=2)
+    old, new = world.loaded("c"), world.loaded("d")
+    for name in ("a", "b", "d"):
+        view = world.loaded(name).view
+        assert old.key in view.removed
+        assert [one.key for one in view.members if one.display == "c"] == [new.key]
+        assert old.address not in world.peers(name)
+    assert world.formed(["a", "b", "d"])
+
+
+def test_one_that_was_installed_again_and_not_removed_is_told_to_remove_it_first(tmp_path):
+    world = three_voters(tmp_path)
+    reinstall(world, "c")
+    with raises(Refused, "join-name") as refused:
+        world.admit("c")
+    assert "`keel mesh remove c`" in refused.value.remedy()
+    world.remove("a", "c")
+    world.settle()
+    world.admit("c")
+    grow(world, *"abc")
+    world.timers()
+    assert world.agree("abc")

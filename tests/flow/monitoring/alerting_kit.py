@@ -1,0 +1,32 @@
+"""Helpers that test_alerting.py shares with other tests."""
+
+from keel import codec
+from keel.mesh.etcdstate import Marker
+from keel.types import FormationId
+from tests.flow.arranged import arranged
+from tests.flow.world import World
+
+HOOK = "https://hooks.example/s3cret"
+CHANNELS = (
+    f"monitor: {{channels: [{{type: webhook, url: '{HOOK}'}}, {{type: mail, to: root@localhost}},"
+    " {type: command, argv: [/usr/bin/tell, x]}]}\n"
+)
+
+
+@arranged
+def two_with_alert_channels(scratch):
+    made = World(scratch)
+    made.mesh("ab")
+    for name in "ab":
+        made.timers(name)
+    spec = made.net.nodes["a"].paths.spec
+    spec.write_text(spec.read_text() + CHANNELS)
+    return made
+
+
+def break_start(world):
+    """By a marker of a start that keel's own state knows nothing of: a person is to judge that."""
+    place = world.host("a").paths.etcd_marker
+    place.parent.mkdir(parents=True, exist_ok=True)
+    place.write_bytes(codec.dumps(Marker(formation=FormationId("0" * 16), attempt=1)))
+    return place

@@ -1,0 +1,347 @@
+"""Alerts, gauges and silence on whole nodes."""
+
+import json
+
+import pytest
+
+from keel.errors import ProcFailed
+from keel.mesh.etcdstate import files
+from keel.mesh.monitoring import alert_watch, notify, status, status_document
+from keel.mesh.node import last_pass
+from keel.outcome import Done, Result
+from keel.unit_names import ALERT_UNIT
+from tests.flow.arranged import given
+from tests.flow.commands import typed
+from tests.flow.growing import the_cluster
+from tests.flow.held import failed
+from tests.flow.monitoring.alerting_kit import CHANNELS, HOOK, break_start, two_with_alert_channels
+from tests.flow.world import World
+from tests.monitoring.textfile import exporter_on, gauges
+
+DAY = 86400.0
+
+
+world = given(two_with_alert_channels)
+
+
+def tend(world, name="a"):
+    """One pass, a minute and more after the last."""
+    world.net.clock.sleep(notify.STATUS_INTERVAL_SECONDS + 1)
+    world.sync(name)
+    found = world.tend_step(name, "alerts")
+    world.settle()
+    return found
+
+
+def events(world):
+    """What the webhook was told of the step `etcd`."""
+    taken = [json.loads(what) for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
+    found = [one for each in taken for one in each["alerts"]]
+    return [one["event"] for one in found if one["subject"] == "etcd"]
+
+
+def test_a_failure_is_told_to_every_channel_once_reminded_daily_and_closed(world):
+    place = break_start(world)
+    assert tend(world).result is Result.DONE
+    tend(world)
+    assert events(world) == ["raised"]
+    world.net.clock.leap(DAY)
+    tend(world)
+    assert events(world)[1:] == ["reminder"]
+    place.unlink()
+    tend(world)
+    assert events(world)[2:] == ["closed"]
+    whom = {who for who, _ in world.net.nodes["a"].alerts.taken}
+    assert whom == {HOOK, "root@localhost", "/usr/bin/tell"}
+    lines = [line for line in world.net.nodes["a"].console.said if line.startswith("alert: ")]
+    of_etcd = [line.split(": ")[1] for line in lines if "etcd: etcd failed" in line]
+    assert of_etcd == ["critical", "still critical", "over"]
+
+
+def test_a_document_names_mesh_node_and_remedy(world):
+    break_start(world)
+    tend(world)
+    (told,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
+    found = json.loads(told)
+    assert (found["schema"], found["mesh"], found["node"]) == (
+        "keel.alert/1",
+        world.loaded("a").mesh,
+        "a",
+    )
+    assert {"event", "code", "subject", "severity", "text", "remedy", "since"} == set(
+        found["alerts"][0]
+    )
+
+
+def test_several_at_once_are_one_message(world):
+    break_start(world)
+    (world.host("a").paths.generation(1) / "root.key").write_bytes(b"")
+    tend(world)
+    (mail,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == "root@localhost"]
+    assert mail.startswith("keel on a: critical: ")
+    assert " and " in mail.splitlines()[0]
+
+
+def test_what_a_channel_did_not_take_is_told_when_it_answers_again(world):
+    node = world.net.nodes["a"]
+    node.alerts.deaf.add(HOOK)
+    break_start(world)
+    tend(world)
+    assert events(world) == []
+    assert tend(world).result is Result.FAILED
+    assert "alert-not-told" in failed(world, "a")
+    assert "s3cret" not in str(files.load_failures(world.host("a")))
+    tend(world)
+    assert any('"subject": "alerts"' in what for who, what in node.alerts.taken if who != HOOK)
+    node.alerts.deaf.clear()
+    tend(world)
+    assert events(world) == ["raised"]
+    tend(world)
+    assert "alert-not-told" not in failed(world, "a")
+
+
+def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
+    node = world.net.nodes["a"]
+    tells = node.units.on_start[ALERT_UNIT]
+    node.units.on_start[ALERT_UNIT] = lambda: False
+    break_start(world)
+    assert tend(world).result is Result.DONE
+    assert tend(world).result is Result.FAILED
+    assert "alert-not-told" in failed(world, "a")
+    node.units.on_start[ALERT_UNIT] = tells
+    tend(world)
+    assert events(world) == ["raised"]
+    tend(world)
+    assert "alert-not-told" not in failed(world, "a")
+
+
+def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+    tend(world)
+    for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
+        world.net.clock.sleep(seconds)
+        assert (world.tend_step("a", "alerts").text != "looked a moment ago") is looks
+
+
+def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+    tend(world)
+    break_start(world)
+    for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, True), (5.0, False)):
+        world.net.clock.sleep(seconds)
+        assert (world.tend_step("a", "alerts").text != "looked a moment ago") is looks
+
+
+def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeypatch):
+    def deaf(interface):
+        raise ProcFailed(["wg", "show", interface], 1, "no such module")
+
+    tend(world)
+    break_start(world)
+    monkeypatch.setattr(world.net.nodes["a"].wireguard, "show", deaf)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+    world.tend("a")
+    world.settle()
+    (told,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
+    assert {one["subject"] for one in json.loads(told)["alerts"]} >= {"etcd", "status"}
+
+
+def test_of_two_webhooks_an_operator_sees_which_one_failed(world):
+    node = world.net.nodes["a"]
+    other = "https://bot:pa55@pager.example:8443/t0ken?key=k3y"
+    more = f"{{channels: [{{type: webhook, url: '{other}'}}, "
+    node.paths.spec.write_text(node.paths.spec.read_text().replace("{channels: [", more))
+    node.alerts.deaf.add(HOOK)
+    status, out, err = typed(world, "a", "mesh etcd alert --test")
+    assert (status, out.splitlines()[0]) == (
+        4,
+        "told monitor.channels[0], webhook to pager.example",
+    )
+    assert err == ["keel: monitor.channels[1], webhook to hooks.example: no answer"]
+
+
+def test_without_a_channel_or_anything_due_nobody_is_told(world):
+    assert notify.deliver(world.host("b"), world.spec("b"), is_trial=True) == Done(value=())
+    assert notify.deliver(world.host("a"), world.spec("a")) == Done(value=())
+
+
+def test_the_textfile_has_the_phase_the_ends_and_the_warnings(world):
+    path, place = exporter_on(world, "a"), break_start(world)
+    tend(world)
+    found = gauges(path)
+    assert path.stat().st_mode & 0o777 == 0o644
+    assert found["keel_warning", "critical", "etcd-failed"] == 1.0
+    assert found["keel_warning", "critical", "member-down"] == 0.0
+    place.unlink()
+    tend(world)
+    now, found = world.host("a").clock.now().timestamp(), gauges(path)
+    assert found["keel_etcd_phase", "ready"] == 1.0
+    assert found[(alert_watch.TENDED,)] == pytest.approx(now, abs=2)
+    assert found["keel_etcd_certificate_not_after_timestamp_seconds", "member"] > now
+
+
+def test_a_cluster_is_counted_in_the_textfile(tmp_path):
+    made = World(tmp_path)
+    made.cluster("abc")
+    made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+    path = exporter_on(made, "a")
+    tend(made)
+    found = gauges(path)
+    assert found["keel_etcd_members", "voter"] == 3.0
+    assert found[("keel_etcd_quorum",)] == 2.0
+    assert found[("keel_etcd_fault_tolerance",)] == 1.0
+    assert found[("keel_crl_number",)] == 1.0
+
+
+def test_what_is_told_at_once_is_told_within_a_minute(tmp_path):
+    """A sync finds it: the next pass of the tend is up to five minutes away."""
+    made = World(tmp_path)
+    made.cluster("abc")
+    made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+    tend(made)
+    lines = made.net.nodes["a"].console.said
+    assert not any("etcd-corrupt" in line for line in lines)
+    the_cluster(made).alarms.add(min(the_cluster(made).members))
+    minute(made)
+    assert sum("etcd-corrupt" in line for line in lines) == 1
+    minute(made)
+    assert sum("etcd-corrupt" in line for line in lines) == 1
+
+
+def minute(world):
+    """The next pass of a's sync, and what it has run."""
+    world.net.clock.sleep(60.0)
+    world.sync("a")
+    world.settle()
+
+
+def test_what_held_for_five_minutes_is_told_by_the_next_sync(world):
+    tend(world)
+    world.host("a").paths.mesh.chmod(0o755)
+    world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+    tend(world)
+    lines = world.net.nodes["a"].console.said
+    for told in (0, 0, 0, 0, 0, 1, 1):
+        assert sum("file-exposed" in line for line in lines) == told
+        minute(world)
+
+
+def test_a_member_is_told_of_by_how_long_it_was_silent_not_by_when_it_was_looked_for(world):
+    world.sync("a")
+    world.net.cut("a", "b")
+    world.net.clock.sleep(200.0)
+    tend(world)
+    lines = world.net.nodes["a"].console.said
+    assert sum("alert: critical: b is down" in line for line in lines) == 0
+    minute(world)
+    assert sum("alert: critical: b is down" in line for line in lines) == 1
+
+
+def test_a_list_of_alerts_that_cannot_be_read_stops_no_sync(world):
+    tend(world)
+    world.host("a").paths.alerts.write_bytes(b"{")
+    minute(world)
+    assert "alerts.json could not be read" in tend(world).text
+
+
+@pytest.mark.parametrize("mode", ["cloud", "cloud_advanced"])
+def test_every_node_tells_its_channels(fresh, mode):
+    """Whether or not it can run etcd."""
+    fresh.mesh("ab", mode=mode)
+    spec = fresh.net.nodes["b"].paths.spec
+    spec.write_text(spec.read_text() + CHANNELS)
+    fresh.net.nodes["a"].power_off()
+    fresh.timers("b", rounds=8)
+    told = [json.loads(what) for who, what in fresh.net.nodes["b"].alerts.taken if who == HOOK]
+    assert ("member-down", "a") in [
+        (one["code"], one["subject"]) for each in told for one in each["alerts"]
+    ]
+
+
+def test_a_node_tells_its_channels_that_it_was_removed(fresh):
+    fresh.mesh("ab", mode="cloud")
+    spec = fresh.net.nodes["b"].paths.spec
+    spec.write_text(spec.read_text() + CHANNELS)
+    fresh.host("b").paths.told_removed.touch()
+    fresh.net.nodes["a"].power_off()
+    fresh.timers("b", rounds=8)
+    assert any("node-removed" in what for _, what in fresh.net.nodes["b"].alerts.taken)
+
+
+def silent(world, name):
+    host, spec = world.host(name), world.spec(name)
+    seen = status.collect(host, spec)
+    found = status_document.mesh_warnings(spec, seen, host.clock.now())
+    return [w.subject for w in found if w.code == "tend-silent"]
+
+
+def test_what_nothing_tends_is_reported_by_it_by_the_others_and_by_the_textfile(world):
+    tend(world, "a")
+    tend(world, "b")
+    world.net.clock.sleep(3 * 300 - 10)
+    world.tend("a")
+    assert silent(world, "a") == []
+    world.net.clock.sleep(20)
+    assert silent(world, "a") == ["b"]
+    assert silent(world, "b") == ["b"]
+    path = exporter_on(world, "b")
+    world.sync("b")
+    assert gauges(path)["keel_warning", "critical", "tend-silent"] == 1.0
+    world.tend("b")
+    assert silent(world, "a") == []
+
+
+@pytest.mark.parametrize("stamp", [None, b"{", b"1e18"])
+def test_without_a_stamp_of_this_boot_it_is_the_boot_that_counts(world, stamp):
+    host = world.host("a")
+    host.paths.tended.unlink()
+    if stamp is not None:
+        host.paths.tended.write_bytes(stamp)
+    world.net.clock.sleep(last_pass.SILENT_SECONDS)
+    assert last_pass.silent_seconds(host) == int(host.clock.monotonic())
+
+
+def test_a_boot_is_not_taken_for_a_tend_that_is_silent_since_the_machine_s(world):
+    """In a container the clock of the machine goes on, and /run is empty."""
+    world.net.clock.sleep(last_pass.SILENT_SECONDS)
+    world.net.nodes["a"].power_off()
+    world.boot("a")
+    assert last_pass.silent_seconds(world.host("a")) is None
+    world.net.clock.sleep(last_pass.SILENT_SECONDS)
+    assert sorted(silent(world, "a")) == ["a", "b"]
+
+
+def test_a_textfile_that_cannot_be_written_keeps_nobody_untold(world):
+    exporter_on(world, "a").mkdir()
+    break_start(world)
+    assert tend(world).result is Result.FAILED
+    assert events(world) == ["raised"]
+    assert "disk-trouble" in failed(world, "a")
+
+
+@pytest.mark.parametrize("damage", [b"network: [", b""], ids=["garbled", "emptied"])
+def test_that_the_spec_cannot_be_read_is_told_to_the_channels_that_stood_there(world, damage):
+    tend(world)
+    world.net.nodes["a"].paths.spec.write_bytes(damage)
+    for _ in range(2):  # seen, and still there later
+        world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
+        tend(world)
+    told = [(who, "spec" in what) for who, what in world.net.nodes["a"].alerts.taken]
+    assert {who for who, about_it in told if about_it} == {HOOK, "root@localhost", "/usr/bin/tell"}
+
+
+def test_channels_that_were_taken_out_or_damaged_are_told_nothing(world):
+    kept = world.host("a").paths.spec_cache
+    tend(world)
+    path = world.net.nodes["a"].paths.spec
+    before = path.read_text()
+    path.write_text(before.replace(CHANNELS, ""))
+    tend(world)
+    path.write_text("network: [")
+    assert world.held("a").monitor.channels == ()
+    path.write_text(before)
+    tend(world)
+    kept.write_bytes(b"{")
+    path.write_text("network: [")
+    tend(world)
+    assert world.held("a").monitor.channels == ()

@@ -1,0 +1,101 @@
+"""`keel mesh log`: what was done to the mesh, and by whom."""
+
+import json
+
+import pytest
+
+from keel.errors import ProcFailed
+from tests.flow.commands import typed
+from tests.flow.growing import three_voters
+from tests.flow.world import World
+
+SECOND = 10**6
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = World(tmp_path / "world")
+    made.mesh("ab", mode="cloud", spare="c")
+    made.net.clock.sleep(60)
+    made.admit("c")
+    for node in made.net.nodes.values():
+        keep_journal(node.proc.calls, node.proc.answers)
+    return made
+
+
+def keep_journal(calls, answers):
+    """journalctl has what logger was told, and a line of somebody else's."""
+
+    def journal(_):
+        logged = [one.argv[-1] for one in calls if one.argv[0] == "logger"]
+        when = 2**31 * SECOND
+        foreign = ("hello", f"a: b: {'c' * 200}")
+        lines = [
+            {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(when)} for text in (*logged, *foreign)
+        ]
+        lines.append({"__REALTIME_TIMESTAMP": str(when)})
+        return "\n".join(map(json.dumps, lines)).encode()
+
+    answers["journalctl",] = journal
+
+
+def log(world, name):
+    _, out, _ = typed(world, name, "mesh log --json")
+    return [(one["node"], one["command"], one["text"]) for one in json.loads(out)["events"]]
+
+
+def test_every_member_tells_who_came_and_went(world):
+    typed(world, "a", "mesh remove c")
+    world.sync("b")
+    members = [
+        ("a", "keel mesh create", "the mesh began with a"),
+        ("a", "keel mesh invite", "b joined"),
+        ("a", "keel mesh invite", "c joined"),
+        ("a", "keel mesh remove c", "c was removed"),
+    ]
+    for name in "ab":
+        assert log(world, name) == [*members, ("a", "keel mesh remove c", "done")]
+    text = typed(world, "a", "mesh log")[1].splitlines()
+    assert text[-2].split(maxsplit=2)[1:] == ["a", "keel mesh remove c  c was removed"]
+    assert text[-1].split(maxsplit=2)[1].endswith("@a")
+
+
+def test_who_does_not_say_what_was_typed_there_is_named(world):
+    typed(world, "b", "mesh up")
+    assert log(world, "a")[-1] == ("b", "keel mesh up", "done")
+    world.net.nodes["b"].power_off()
+    assert log(world, "a")[-1][1] == "keel mesh invite"
+    assert typed(world, "a", "mesh log")[2][0] == "keel: b did not say what was typed there"
+
+
+def test_another_signer_and_another_root_are_told_by_every_member(tmp_path):
+    world = three_voters(tmp_path)
+    typed(world, "a", "mesh etcd signer move b")
+    world.timers(*"abc", rounds=2)
+    assert ("b", "", "etcd's root g1 signs, on b") in log(world, "c")
+
+
+def test_what_changed_nothing_or_a_unit_ran_is_not_told(world, monkeypatch):
+    before = log(world, "b")
+    typed(world, "b", "mesh leave --dry-run")
+    typed(world, "b", "mesh remove nobody")
+    typed(world, "b", "mesh status")
+    monkeypatch.setenv("INVOCATION_ID", "0" * 32)
+    typed(world, "b", "mesh up")
+    assert log(world, "b") == before
+
+
+def test_a_command_that_did_not_finish_is_told_as_that(world):
+    for name in "ac":
+        world.net.nodes[name].power_off()
+    assert typed(world, "b", "mesh remove c")[0] == 4
+    assert typed(world, "b", "network confirm")[0] == 6
+    assert [text for _, _, text in log(world, "b")[-2:]] == ["not finished", "on this node alone"]
+
+
+def test_without_a_journal_the_command_is_done_all_the_same(world):
+    def fails(call):
+        raise ProcFailed(call.argv, 127, "")
+
+    world.net.nodes["a"].proc.answers["logger",] = fails
+    assert typed(world, "a", "mesh remove c")[:2] == (0, "member/c removed")

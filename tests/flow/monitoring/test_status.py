@@ -1,0 +1,282 @@
+"""What status says of real states: golden documents and texts of whole nodes."""
+
+from collections.abc import Callable
+from datetime import timedelta
+
+import pytest
+
+from keel.cli import status as cli
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import validation
+from keel.mesh.monitoring import status, status_document
+from keel.mesh.node import store
+from tests.cases import cases
+from tests.flow.held import codes, says, warned
+from tests.flow.monitoring.status_kit import down, formed
+from tests.flow.steady import expect
+from tests.flow.world import World
+from tests.records import replace
+
+
+def up(world):
+    formed(world)
+
+
+def alone(world):
+    world.node("a")
+    world.create("a")
+
+
+def without_etcd(world):
+    world.mesh("ab", mode="cloud")
+
+
+def suspect(world):
+    without_etcd(world)
+    cli.collect_document(world.host("a"))
+    world.net.cut("a", "b")
+    world.net.clock.sleep(20)
+
+
+def cut_off(world):
+    """Seen from the one that is alone: its etcd has no leader, and it says so."""
+    formed(world)
+    cli.collect_document(world.host("a"))
+    for name in "bc":
+        world.net.cut("a", name)
+    world.net.clock.sleep(60)
+    world.etcd.settle()
+
+
+def all_silent(world):
+    """The same, for so long that it may have been removed meanwhile."""
+    cut_off(world)
+    world.net.clock.sleep(600)
+
+
+def clock_off(world):
+    without_etcd(world)
+    world.net.nodes["b"].clock.wrong_by = timedelta(seconds=200)
+
+
+def one_way(world):
+    """Packets pass from c to a, and none from a to c."""
+    formed(world)
+    cli.collect_document(world.host("a"))
+    world.net.one_way("c", "a")
+    for _ in range(4):
+        world.net.clock.sleep(60)
+        cli.collect_document(world.host("a"))
+    world.etcd.settle()
+
+
+def clock_far_off(world):
+    """c's etcd serves; only what its keel says of that is of another time than this clock's."""
+    formed(world)
+    world.net.nodes["c"].clock.wrong_by = timedelta(minutes=10)
+
+
+def cloned(world):
+    """A copy of b signed another self record under the same counter; of the two that one counts
+    whose hash is lower, here the copy's."""
+    without_etcd(world)
+    b, host = world.loaded("b"), world.host("a")
+    (own,) = [one for one in b.roster.entries.values() if one.signer == b.key]
+    later = (own.body.time + timedelta(seconds=second) for second in range(60))
+    others = (says(world, "b", counter=own.body.counter, time=t, endpoints=()) for t in later)
+    other = next(one for one in others if validation.record_names(one)[0] < own.record)
+    store.merge_into(host, store.require(host), (other,))
+
+
+def unconfirmed(world):
+    """b was admitted and its confirmation is never answered."""
+    for name in "ab":
+        world.node(name, mode="cloud")
+    world.create("a")
+    token = world.invite("a")
+    world.net.lose("reply", source="b", path="/v1/hello", count=99)
+    with pytest.raises(Exception, match="no answer"):
+        world.join("b", token)
+
+
+def interface_gone(world):
+    without_etcd(world)
+    world.host("a").wireguard.drop_interface("keel0")
+
+
+def changed_by_hand(world):
+    """Its address is off, and something else had its channel's port."""
+    without_etcd(world)
+    node = world.net.nodes["a"]
+    node.wireguard.devices["keel0"].address = None
+    node.units.stop("keel-channel.socket")
+
+
+def window_open(world):
+    without_etcd(world)
+    world.open_window("a", "b")
+
+
+def etcd_down(world):
+    formed(world)
+    world.net.nodes["a"].units.stop("etcd.service")
+
+
+STATES: dict[str, tuple[Callable[[World], None], str]] = {
+    "alone": (alone, "a"),
+    "up": (up, "a"),
+    "without-etcd": (without_etcd, "a"),
+    "suspect": (suspect, "a"),
+    "down": (down, "a"),
+    "cut-off": (cut_off, "a"),
+    "all-silent": (all_silent, "a"),
+    "clock-off": (clock_off, "a"),
+    "one-way": (one_way, "a"),
+    "clock-far-off": (clock_far_off, "a"),
+    "cloned": (cloned, "a"),
+    "unconfirmed": (unconfirmed, "b"),
+    "interface-gone": (interface_gone, "a"),
+    "changed-by-hand": (changed_by_hand, "a"),
+    "window-open": (window_open, "a"),
+    "etcd-down": (etcd_down, "a"),
+}
+
+
+@pytest.mark.parametrize("state", STATES)
+def test_status_says_what_is_so(state, tmp_path):
+    arrange, name = STATES[state]
+    world = World(tmp_path)
+    arrange(world)
+    expect(state, cli.collect_document(world.host(name)))
+
+
+def test_check_is_red_with_any_warning_and_green_without(world):
+    without_etcd(world)
+    assert cli.status.run(world.host("a"), check=True).exit == 0
+    world.host("a").wireguard.drop_interface("keel0")
+    assert cli.status.run(world.host("a"), check=True).exit == 1
+    assert cli.status.run(world.host("a"), check=False).exit == 0
+
+
+def test_when_nobody_was_heard_for_long_this_node_may_be_the_one_that_is_out(world):
+    world.mesh("abc", mode="cloud")
+    world.timers()
+    world.off("b", seconds=600)
+    world.sync("a")
+    assert "all-silent" not in codes(world)
+    world.off("c", seconds=300)
+    assert "all-silent" not in codes(world)
+    world.net.clock.sleep(360)
+    told = warned(world)[0]
+    assert told["code"] == "all-silent"
+    assert told["text"].startswith("no other member was heard for 11 minutes")
+    assert "only where that does not list this node, `keel mesh invite` there" in told["remedy"]
+
+
+def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_that(world):
+    world.mesh("abc", mode="cloud")
+    cli.collect_document(world.host("a"))
+    for name in "bc":
+        world.net.nodes[name].power_off()
+    world.net.clock.sleep(60)
+    assert codes(world) == ["member-down", "member-down"]
+    world.net.clock.sleep(600)
+    found = cli.collect_document(world.host("a"))
+    assert [one["code"] for one in found["warnings"]] == ["all-silent"]
+    assert [one["state"] for one in found["members"]] == ["down", "down"]
+    spec, now = world.spec("a"), world.net.clock.now()
+    held = status_document.warnings(
+        spec, *status.collect_all(State(world.host("a"), spec=spec)), now
+    )
+    assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
+
+
+def test_when_all_are_down_at_once_the_hint_looks_at_this_node_first(world):
+    world.mesh("abc", mode="cloud")
+    world.timers()
+
+    def hints():
+        found = warned(world)
+        return ["this node's own network" in w["remedy"] for w in found]
+
+    world.off("b")
+    world.sync("a")
+    assert hints() == [False]
+    world.off("c")
+    assert hints() == [True, True]
+
+
+def test_a_removed_node_that_boots_again_is_told_what_that_looks_like(world):
+    world.mesh("ab", mode="cloud")
+    world.net.nodes["b"].power_off()
+    world.remove("a", "b")
+    world.confirm("a")
+    world.boot("b")
+    world.timers("b")
+    (told,) = (w for w in warned(world, "b") if w["code"] == "all-silent")
+    assert told["text"].startswith("no other member was heard for as long as it runs")
+
+
+def test_a_voter_whose_mode_was_taken_back_is_told_that_it_still_is_one(world):
+    formed(world)
+    path = world.net.nodes["b"].paths.spec
+    path.write_text(path.read_text().replace("cloud_advanced", "cloud"))
+    (told,) = (w for w in warned(world, "b") if w["code"] == "mode-kept")
+    assert "counts this node as its voter" in told["text"]
+    assert "`installation: {mode: cloud_advanced}`" in told["remedy"]
+    assert "mode-kept" not in codes(world, "a")
+
+
+@pytest.mark.parametrize(
+    ("seconds", "carries"),
+    [(None, False), (0, True), (179, True), (-179, True), (181, False), (-181, False)],
+    ids=["no handshake ever", "just now", "just in time", "a clock set back", "old", "far ahead"],
+)
+def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
+    suspect(world)
+    spec, now = world.spec("a"), world.net.clock.now()
+    seen = status.collect(world.host("a"), spec)
+    (one,) = seen.members
+    assert one.peer is not None
+    ended = None if seconds is None else now - timedelta(seconds=seconds)
+    peer = replace(one.peer, latest_handshake=ended)
+    met = replace(one, heard=True, shut=False, peer=peer)
+    (told,) = status_document.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    assert told.remedy.startswith("look again" if carries else "its packets arrive here")
+
+
+@cases(
+    "ago, at_most, expected, shown",
+    {
+        "known": (9.8, 10.2, "received 10 s ago", "10s"),
+        "between two looks": (0.0, 58.0, "received between 0 and 58 s ago", "0-58s"),
+        "one look": (10.0, None, "received at a time that is not known", ">10s"),
+        "surely long ago": (30.0, 90.0, "nothing received for 30 s", "30-90s"),
+        "never": (None, None, "nothing was ever received", "<none>"),
+    },
+)
+def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
+    ago, at_most, expected, shown, world
+):
+    suspect(world)
+    spec, now = world.spec("a"), world.net.clock.now()
+    seen = status.collect(world.host("a"), spec)
+    met = replace(seen.members[0], silent_seconds=ago, silent_at_most=at_most)
+    (told,) = status_document.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    assert expected in told.text
+    ages = {"rx_age_seconds": ago, "rx_age_at_most_seconds": at_most}
+    _, row = cli.members_text(
+        [{**cli.collect_document(world.host("a"))["members"][0], **ages}]
+    ).splitlines()
+    assert row.split()[-2] == shown
+
+
+def test_a_channel_that_is_down_here_is_no_reason_of_a_members_silence(world):
+    without_etcd(world)
+    cli.collect_document(world.host("a"))
+    world.net.nodes["a"].units.stop("keel-channel.socket")
+    world.net.cut("a", "b")
+    world.net.clock.sleep(60)
+    own, down = warned(world)
+    assert (own["code"], down["code"]) == ("channel-down", "member-down")
+    assert down["remedy"].startswith("see whether b runs")

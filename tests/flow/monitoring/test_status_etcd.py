@@ -1,0 +1,479 @@
+"""What status, `--check` and `keel diff` say of the etcd cluster in every state:
+golden documents and texts of whole nodes, also with etcd down.
+"""
+
+from collections.abc import Callable
+
+import pytest
+
+from keel.cli import spec as cli_spec, status as cli
+from keel.errors import KeelError
+from keel.mesh import etcdstate
+from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.cluster.member_list import Source
+from keel.mesh.etcdstate import Failure, files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.monitoring import status, status_document
+from keel.mesh.node import store
+from keel.outcome import Waiting
+from keel.types import LOCALHOST
+from tests.fakes.etcd import Member
+from tests.flow.etcd.form.form_kit import mesh_without_root
+from tests.flow.monitoring.status_kit import down, formed
+from tests.flow.steady import expect
+from tests.flow.world import World
+from tests.records import replace
+
+pytestmark = pytest.mark.lives
+
+SPARE = "without it the cluster has no fault tolerance"
+LISTED = "while it is listed the cluster has no fault tolerance"
+
+
+def leader(world):
+    (cluster,) = world.etcd.births()
+    return next(n for n, one in world.etcd.processes.items() if one.member == cluster.leader)
+
+
+def take_out(world, name):
+    """etcd's list without it, as after a `member remove`."""
+    (cluster,) = world.etcd.births()
+    address = world.loaded(name).address.compressed
+    gone = next(number for number, one in cluster.members.items() if address in one.peer_url)
+    del cluster.members[gone]
+    world.etcd.settle()
+
+
+def two_ready(world):
+    """Two capable members: never formed by two."""
+    world.mesh("ab")
+    world.timers()
+    return "b"
+
+
+def no_root(world):
+    """Three capable members of a mesh without an etcd root."""
+    mesh_without_root(world, "abc")
+    return "b"
+
+
+def forming(world):
+    """Confirmed, told to start, and no leader yet: the other two do not start."""
+    world.mesh("ab", spare="c")
+    for name in "ab":
+        world.etcd.guards[name] = lambda: False
+    world.admit("c")
+    return "c"
+
+
+def one_cut(world, *, leads):
+    formed(world)
+    cut = next(name for name in "cba" if (name == leader(world)) == leads)
+    for other in set("abc") - {cut}:
+        world.net.cut(cut, other)
+    world.net.clock.sleep(60)
+    world.etcd.settle()
+    return cut
+
+
+def follower_cut(world):
+    return one_cut(world, leads=False)
+
+
+def leader_cut(world):
+    return one_cut(world, leads=True)
+
+
+def follower_cut_by_the_others(world):
+    cut = follower_cut(world)
+    return next(name for name in "abc" if name != cut)
+
+
+def leader_cut_by_the_others(world):
+    cut = leader_cut(world)
+    return next(name for name in "abc" if name != cut)
+
+
+def quorum_lost(world):
+    formed(world)
+    for name in "bc":
+        world.net.nodes[name].power_off()
+    world.net.clock.sleep(60)
+    world.etcd.settle()
+    return "a"
+
+
+def half_lost(world):
+    """Two of four voters are off; b's etcd is as able to serve as a's."""
+    fourth(world)
+    (cluster,) = world.etcd.births()
+    for number, member in cluster.members.items():
+        cluster.members[number] = replace(member, learner=False)
+    for name in "cd":
+        world.net.nodes[name].power_off()
+    world.net.clock.sleep(60)
+    world.etcd.settle()
+    return "a"
+
+
+def quorum_lost_and_etcd_down(world):
+    quorum_lost(world)
+    world.net.nodes["a"].units.stop("etcd.service")
+    return "a"
+
+
+def etcd_of_another_down(world):
+    formed(world)
+    world.net.nodes["c"].units.stop("etcd.service")
+    world.etcd.settle()
+    return "a"
+
+
+def cut_off_from_raft(world):
+    """Its node is heard, and a firewall shuts etcd's own port."""
+    formed(world)
+    cut = next(name for name in "cba" if name != leader(world))
+    world.etcd.shut.add(cut)
+    world.etcd.settle()
+    return cut
+
+
+def others_etcd_down(world):
+    """Every node is up, and only one etcd."""
+    formed(world)
+    for name in "bc":
+        world.net.nodes[name].units.stop("etcd.service")
+    world.etcd.settle()
+    return "a"
+
+
+def full(world):
+    """c's database reached its quota, by a's word."""
+    formed(world)
+    world.etcd.full.add("c")
+    return "a"
+
+
+def corrupt(world):
+    formed(world)
+    world.etcd.corrupt.add("c")
+    return "c"
+
+
+def corrupt_and_gone(world):
+    """The alarm of a member that has been replaced or taken out since."""
+    formed(world)
+    (cluster,) = world.etcd.births()
+    cluster.alarms.add(81985529216486895)
+    return "a"
+
+
+def two_voters(world):
+    formed(world)
+    world.net.nodes["c"].units.stop("etcd.service")
+    take_out(world, "c")
+    return "a"
+
+
+def one_voter(world):
+    two_voters(world)
+    world.net.nodes["b"].units.stop("etcd.service")
+    take_out(world, "b")
+    return "a"
+
+
+def out_of_the_list(world):
+    """c's etcd was taken out of the list; c is a member of the mesh still."""
+    two_voters(world)
+    return "c"
+
+
+def fourth(world):
+    formed(world)
+    world.node("d")
+    world.join("d", world.invite("a"))
+    for name in "ad":
+        world.tend(name)
+    for name in "abcd":
+        world.sync(name)
+
+
+def learner(world):
+    fourth(world)
+    return "d"
+
+
+def learner_by_another(world):
+    fourth(world)
+    return "a"
+
+
+def learner_cut(world):
+    """It does not say its list without a leader; the signer's record does."""
+    fourth(world)
+    for other in "abc":
+        world.net.cut("d", other)
+    world.net.clock.sleep(60)
+    world.etcd.settle()
+    return "d"
+
+
+def in_line(world):
+    """A fifth while the fourth is a learner."""
+    world.etcd.catch_up_seconds = 600.0
+    fourth(world)
+    world.node("e")
+    world.join("e", world.invite("a"))
+    for name in "abcde":
+        world.sync(name)
+    for name in "ae":
+        world.tend(name)
+    return "e"
+
+
+def signer_gone_and_in_line(world):
+    in_line(world)
+    world.off("a")
+    world.etcd.settle()
+    return "e"
+
+
+def failed(world):
+    """Something that the tend cannot do, kept until it is gone."""
+    formed(world)
+    host = world.host("a")
+    store.save_anyway(
+        host,
+        host.paths.etcd_failures,
+        etcdstate.fail(
+            files.load_failures(host),
+            code="etcd-stray-foreign",
+            subject="etcd",
+            text="/var/lib/etcd/default has a member that keel did not make",
+            remedy="move it away by hand",
+            now=host.clock.now(),
+        ),
+    )
+    return "a"
+
+
+def data_lost(world):
+    """Stopped, and its data directory gone."""
+    formed(world)
+    node = world.net.nodes["c"]
+    node.units.stop("etcd.service")
+    node.host.files.remove(node.paths.etcd_data)
+    return "c"
+
+
+def data_lost_and_tended(world):
+    """Its tend has failed of that, too."""
+    data_lost(world)
+    world.tend("c")
+    return "c"
+
+
+def starting(world):
+    """Just booted: systemd has started it, and it does not serve yet."""
+    formed(world)
+    world.net.nodes["c"].units.stop("etcd.service")
+    comes_up(world, "c")
+    return "c"
+
+
+def starting_without_quorum(world):
+    quorum_lost_and_etcd_down(world)
+    comes_up(world, "a")
+    return "a"
+
+
+def comes_up(world, name):
+    unit = world.net.nodes[name].units.unit("etcd.service")
+    unit.active = unit.comes_up = True
+
+
+STATES: dict[str, Callable[[World], str]] = {
+    "two-ready": two_ready,
+    "no-root": no_root,
+    "forming": forming,
+    "follower-cut": follower_cut,
+    "follower-cut-by-the-others": follower_cut_by_the_others,
+    "leader-cut": leader_cut,
+    "leader-cut-by-the-others": leader_cut_by_the_others,
+    "quorum-lost": quorum_lost,
+    "half-lost": half_lost,
+    "quorum-lost-etcd-down": quorum_lost_and_etcd_down,
+    "other-etcd-down": etcd_of_another_down,
+    "cut-off-from-raft": cut_off_from_raft,
+    "others-etcd-down": others_etcd_down,
+    "two-voters": two_voters,
+    "one-voter": one_voter,
+    "out-of-the-list": out_of_the_list,
+    "learner": learner,
+    "learner-by-another": learner_by_another,
+    "learner-cut": learner_cut,
+    "in-line": in_line,
+    "in-line-holder-gone": signer_gone_and_in_line,
+    "failed": failed,
+    "full": full,
+    "corrupt": corrupt,
+    "corrupt-and-gone": corrupt_and_gone,
+    "data-lost": data_lost,
+    "starting": starting,
+    "starting-without-quorum": starting_without_quorum,
+    "data-lost-and-tended": data_lost_and_tended,
+}
+
+
+def diff(world, name):
+    """`keel diff`: its exit status and what it prints, or why it says nothing."""
+    try:
+        found = cli_spec.diff.run(world.host(name))
+    except KeelError as error:
+        return f"exit {int(error.exit)}: {error.summary()}"
+    return f"exit {int(found.exit)}\n{found.text}".rstrip()
+
+
+@pytest.mark.parametrize("state", STATES)
+def test_status_tells_the_truth_about_the_cluster(state, world):
+    name = STATES[state](world)
+    found = cli.collect_document(world.host(name))
+    check = cli.status.run(world.host(name), check=True).exit
+    more = (f"status --check: exit {int(check)}", f"diff: {diff(world, name)}")
+    expect(f"etcd-{state}", found, *more)
+
+
+def test_the_list_is_asked_of_a_voter_that_answers(world):
+    """The first one's keel answered and its etcd has stopped since."""
+    formed(world)
+    world.net.nodes["b"].units.stop("etcd.service")
+    voters = [world.loaded(name).address for name in "bc"]
+    found = member_list.best_known(world.host("a"), None, voters)
+    assert found.source is Source.ETCD
+    assert len(found.members) == 3
+    assert member_list.best_known(world.host("a"), None, voters[:1]).source is Source.RECORD
+    own = world.host("a").etcd_at(LOCALHOST).status()
+    world.net.nodes["a"].units.stop("etcd.service")
+    assert member_list.best_known(world.host("a"), own, ()).source is Source.RECORD
+
+
+def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_it(world):
+    formed(world)
+    host = world.host("b")
+    starting = replace(files.load_cluster(host), stage=etcdstate.Stage.STARTING)
+    host.save(host.paths.etcd_cluster, starting)
+    assert cli.collect_document(host)["etcd"]["phase"] == "voter"  # type: ignore[index]
+    world.net.nodes["b"].units.stop("etcd.service")
+    assert cli.collect_document(host)["etcd"]["phase"] == "forming"  # type: ignore[index]
+
+
+def test_the_cluster_s_own_status_shows_what_failed(world):
+    failed(world)
+    text = cli.etcd_status.run(world.host("a")).text
+    assert "failed since" in text
+    assert "(etcd-stray-foreign)" in text
+
+
+def seen_from_a(world):
+    spec = world.spec("a")
+    return spec, *status.collect_all(State(world.host("a"), spec=spec))
+
+
+def told(world, spec, seen, etcd):
+    found = status_document.warnings(spec, seen, etcd, world.host("a").clock.now())
+    return [(one.code, one.text.partition("; ")[2]) for one in found]
+
+
+def test_a_voter_that_is_down_is_no_word_of_fault_tolerance_while_others_are_to_spare(world):
+    down(world)
+    spec, seen, etcd = seen_from_a(world)
+    assert told(world, spec, seen, etcd) == [("member-down", SPARE)]
+    serving = [member for member in etcd.members if member.name != "c"]
+    five = replace(etcd, members=(*etcd.members, *serving))
+    assert told(world, spec, seen, five) == [("member-down", "")]
+
+
+def test_who_waits_for_a_voter_that_is_down_says_only_that_it_is(world):
+    formed(world)
+    waiting = (Waiting(what="a renewal", waiting_for="c", why="it does not answer"),)
+    spec, seen, etcd = seen_from_a(world)
+    assert told(world, spec, seen, replace(etcd, waiting=waiting)) == [("etcd-waits", "")]
+    for name in "ab":
+        world.net.cut(name, "c")
+    world.net.clock.sleep(60)
+    spec, seen, etcd = seen_from_a(world)
+    assert told(world, spec, seen, replace(etcd, waiting=waiting)) == [("member-down", SPARE)]
+
+
+def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
+    data_lost(world)
+    comes_up(world, "c")
+    (told,) = cli.collect_document(world.host("c"))["warnings"]
+    assert (told["code"], "data is gone" in told["text"]) == ("etcd-down", True)
+
+
+def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
+    data_lost_and_tended(world)
+    spec = world.spec("c")
+    seen, etcd = status.collect_all(State(world.host("c"), spec=spec))
+    assert told(world, spec, seen, etcd) == [("etcd-down", SPARE)]
+    (failure,) = etcd.failures
+    other = replace(failure, code="odd", text="it is odd")
+    found = told(world, spec, seen, replace(etcd, failures=(failure, other)))
+    assert found == [("etcd-down", SPARE), ("etcd-failed", "")]
+
+
+def test_what_keeps_etcd_down_is_alerted_at_once_as_what_its_tend_fails_of(world):
+    data_lost_and_tended(world)
+    world.net.clock.sleep(61)
+    world.tend("c")
+    lines = [one for one in world.net.nodes["c"].console.said if one.startswith("alert: ")]
+    assert [one.partition(": the cluster was")[0] for one in lines] == [
+        "alert: critical: etcd: etcd failed"
+    ]
+
+
+def test_a_voter_that_is_no_node_of_the_mesh_is_told_as_such_alone(world):
+    formed(world)
+    (cluster,) = world.etcd.births()
+    cluster.members[7] = Member(7, "https://[fd00::7]:2380")
+    assert told(world, *seen_from_a(world)) == [("etcd-stranger", LISTED)]
+    names = [one["name"] for one in cli.collect_document(world.host("a"))["etcd"]["members"]]  # type: ignore[index]
+    assert names == ["a", "b", "c", "fd00::7"]
+
+
+def test_who_joins_while_a_look_is_taken_is_no_stranger(world):
+    """The signer's record of the cluster is newer than the members that were asked."""
+    world.mesh("ab", spare="c")
+    spec, before, _ = seen_from_a(world)
+    for name in "ab":
+        world.etcd.guards[name] = lambda: False
+    world.join("c", world.invite("a"))
+    world.settle()
+    _, _, etcd = seen_from_a(world)
+    assert len(etcd.known.members) == 3
+    assert "etcd-stranger" not in dict(told(world, spec, before, etcd))
+
+
+def test_a_silent_voter_behind_a_path_that_is_too_narrow_is_told_by_that_alone(world):
+    formed(world)
+    cli.collect_document(world.host("a"))
+    world.net.narrow("a", "c")
+    world.net.nodes["c"].units.stop("etcd.service")
+    world.etcd.settle()
+    assert told(world, *seen_from_a(world)) == [("path-mtu", SPARE)]
+
+
+def test_what_waits_for_the_operator_says_why_and_what_to_type_and_once(world):
+    formed(world)
+    spec, seen, etcd = seen_from_a(world)
+    waiting = Waiting(what="etcd here", waiting_for="the operator", why="it is odd", remedy="mend")
+    waits = replace(etcd, waiting=(waiting,))
+    (one,) = status_document.warnings(spec, seen, waits, world.net.clock.now())
+    assert one.text == "etcd: etcd here waits for the operator: it is odd"
+    assert one.remedy == "mend"
+    now = world.net.clock.now()
+    failure = Failure(
+        code="odd", subject="etcd", text="it is odd", remedy="mend", since=now, last=now
+    )
+    assert told(world, spec, seen, replace(waits, failures=(failure,))) == [("etcd-failed", "")]

@@ -1,0 +1,61 @@
+"""Helpers that test_pending_change.py shares with other tests."""
+
+import json
+
+from keel.mesh.reconcile import apply
+from keel.outcome import Incomplete
+from tests.flow.arranged import arranged
+from tests.flow.world import World
+
+
+def mesh_of(world, names):
+    world.mesh(names, mode="cloud")
+    world.timers(seconds=1)
+
+
+@arranged
+def three_members(scratch):
+    made = World(scratch)
+    mesh_of(made, "abc")
+    return made
+
+
+def edit(world, name, old, new):
+    spec = world.net.nodes[name].paths.spec
+    assert old in spec.read_text()
+    spec.write_text(spec.read_text().replace(old, new))
+
+
+def seen(world, name):
+    """Port, MTU and peers of the interface."""
+    (device,) = world.net.nodes[name].wireguard.devices.values()
+    return device.port, device.mtu, world.peers(name)
+
+
+def over_ssh(world, name, *far_ends):
+    world.net.nodes[name].machine.sessions = far_ends
+
+
+def open_removal(world):
+    """a removes b over an SSH session from b: only the operator may confirm."""
+    over_ssh(world, "a", world.loaded("b").address)
+    assert isinstance(world.remove("a", "b"), Incomplete)
+
+
+def open_reset(world):
+    over_ssh(world, "a", world.loaded("b").address)
+    edit(world, "a", "port: 51820", "port: 51999, mtu: 1300")
+    assert apply.apply(world.host("a")).value.waiting is not None
+
+
+def settled_and_dead(world):
+    """The confirmation died when all but the window's end was on disk."""
+    node = world.net.nodes["a"]
+    node.effects.crash_on = lambda text: text.endswith("unlink var/lib/keel/mesh/window.json")
+    assert node.dies(lambda: world.confirm("a"))
+    node.new_life()
+
+
+def left_by_last_release(world, stage):
+    path = world.net.nodes["a"].paths.pending_change
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"stage": stage}))

@@ -1,0 +1,257 @@
+"""State that earlier releases wrote (tests/state): each mesh of three and its etcd cluster
+continue with it, and nothing is lost when it is written again."""
+
+import copy
+import json
+import re
+import tarfile
+from datetime import UTC, datetime, timedelta
+from ipaddress import IPv4Address
+from pathlib import Path
+
+import pytest
+
+from keel import codec
+from keel.cli import status
+from keel.mesh import etcd
+from keel.mesh.etcd.backup.copy_names import DirectoryResult
+from keel.mesh.etcdpki import bundle, certs
+from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.invite.files import load_invites, save_invite
+from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.token import Token
+from keel.mesh.monitoring import alert_state
+from keel.mesh.node import last_pass, net_settings, store
+from keel.mesh.reconcile import apply
+from keel.system.files import DurableFiles
+from keel.types import Secret
+from tests.fakes.clock import START
+from tests.fakes.etcd import Cluster, Member
+from tests.flow.node.kept_state_kit import STATE
+from tests.flow.world import World
+
+SAVED = {
+    "d75afd2": datetime(2026, 12, 24, 2, 21, tzinfo=UTC),
+    "324e4f8": datetime(2026, 12, 26, 2, 0, tzinfo=UTC),
+}
+"""When each was kept: its open invites last a day from then, its leaves 30 days."""
+UNUSED = {
+    "d75afd2": r"/(pinned|nonces)$",
+    "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
+}
+"""Files that a healthy node does not read: what served the first join, what a rotation replaced,
+and a spare copy."""
+OWNERS = {101: "etcd", 65534: "nobody"}
+MEMBERS = "abc"
+SIGNER = "a"
+
+
+def warned(found):
+    """But for what the release before had no command for."""
+    codes = [one["code"] for one in found["warnings"]]
+    return [code for code in codes if code != "signer-unexported"]
+
+
+class WatchedFiles(DurableFiles):
+    """Remembers what was read."""
+
+    def __init__(self, node):
+        super().__init__(node.disk)
+        self.opened: set[Path] = set()
+
+    def read(self, path, *, max_bytes=1 << 20):
+        self.opened.add(path)
+        return super().read(path, max_bytes=max_bytes)
+
+
+@pytest.fixture(params=SAVED)
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def world(tmp_path, release):
+    """The three as their disks were, switched off."""
+    world = World(tmp_path)
+    world.net.clock.leap((SAVED[release] - START).total_seconds())
+    with tarfile.open(STATE / f"keel-{release}.tar.gz") as archive:
+        for number, name in enumerate(MEMBERS, 1):
+            node = world.node(name)
+            node.move(IPv4Address(f"198.51.100.{number}"))
+            node.files = WatchedFiles(node)
+            # One spec has a directory for copies; test_copies.py writes into real ones.
+            node.proc.answers["systemd-run",] = codec.dumps(DirectoryResult())
+            unpack(archive, f"state-{release}/{name}/", node)
+    give_data(world)
+    return world
+
+
+def unpack(archive, below, node):
+    """All but etcd's own data, which is large and which the fake one could not read."""
+    # The archive is the project's own. Debian 12's Python has no filters; later ones want one.
+    archive.extraction_filter = lambda member, _: member
+    for found in archive:
+        if found.name.startswith(below) and "/data/member" not in found.name:
+            inside = copy.copy(found)
+            inside.name = found.name.removeprefix(below)
+            archive.extract(inside, node.root)
+            if found.uid:
+                node.disk.owners[inside.name] = OWNERS[found.uid]
+
+
+def give_data(world):
+    """The fake etcds have the cluster that is in the state."""
+    cluster_id = files.load_cluster(world.host("a")).cluster_id
+    assert cluster_id is not None
+    cluster = Cluster(cluster_id, 1, {}, formed=True, data={b"greeting": b"hello"})
+    world.etcd.clusters.append(cluster)
+    for number, name in enumerate(MEMBERS, 1):
+        node = world.net.nodes[name]
+        lines = (node.paths.etcd_config / "etcd.env").read_text().splitlines()
+        env = dict(line.split("=", 1) for line in lines if "=" in line)
+        cluster.members[number] = Member(
+            number,
+            env["ETCD_INITIAL_ADVERTISE_PEER_URLS"],
+            name=env["ETCD_NAME"],
+            client_urls=(env["ETCD_ADVERTISE_CLIENT_URLS"],),
+            caught_up=True,
+        )
+        data = node.paths.etcd_log / "0.wal"
+        data.parent.mkdir(parents=True)
+        data.write_text(json.dumps({"serial": 1, "member": number, "had_leader": True}))
+
+
+def go_on(world):
+    """What puts a backup back (docs/install.md), and a pass of each timer."""
+    for name in MEMBERS:
+        world.up(name)
+        apply.apply(world.host(name))
+    world.timers()
+
+
+def state(node):
+    """What keel keeps of the mesh that the node is in."""
+    kept = (node.paths.mesh, node.paths.etcd, node.paths.etcd_marker, node.paths.spec)
+    found = [path for place in kept for path in (place, *place.rglob("*")) if path.is_file()]
+    return {str(path.relative_to(node.root)): path.read_bytes() for path in found}
+
+
+@pytest.mark.lives
+def test_the_three_go_on_as_one_mesh_with_one_cluster_and_nothing_to_warn_of(world):
+    go_on(world)
+    assert not world.refused
+    assert world.agree(MEMBERS)
+    assert world.formed(MEMBERS)
+    assert len(world.etcd.clusters) == 1
+    for name in MEMBERS:
+        found = status.collect_document(world.host(name))
+        assert [member["state"] for member in found["members"]] == ["up", "up"]
+        assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
+
+
+@pytest.mark.parametrize("name", MEMBERS)
+def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, release, name):
+    """Not even a field that only another release knows."""
+    node = world.net.nodes[name]
+    for path in (*node.paths.mesh.rglob("*.json"), *node.paths.etcd.glob("*.json")):
+        add_a_field(path)
+    add_a_field(node.paths.disk_age)
+    before = state(node)
+    status.collect_document(node.host)
+    assert (State(node.host).authority is not None) == (name == SIGNER)
+    write_again(node.host)
+    store.load_anyway(node.host, alert_state.Alerts, node.paths.alerts)
+    for program in files.load_credentials(node.host):
+        files.make_key(node.host, node.paths.credential_key(program))
+    after = state(node)
+    assert {path: after[path] for path in before} == before
+    assert isinstance(node.files, WatchedFiles)
+    opened = {str(path.relative_to(node.root)) for path in node.files.opened}
+    unread = before.keys() - opened
+    assert {path for path in unread if not re.search(UNUSED[release], path)} == set()
+
+
+def add_a_field(path):
+    found = {**json.loads(path.read_text()), "of_another_release": {"kept": True}}
+    path.write_text(json.dumps(found, sort_keys=True, separators=(",", ":")))
+
+
+def write_again(host):
+    """Each file by what writes it, with what was read."""
+    node = store.require(host)
+    store.save_trust(host, node.trust)
+    store.save_roster(host, node.roster)
+    store.save_genesis(host, node.roster.founding.raw)
+    settings = net_settings.load(host)
+    host.files.write(host.paths.settings, codec.dumps(settings))
+    for invite in load_invites(host):
+        save_invite(host, invite)
+    host.save(host.paths.etcd_cluster, files.load_cluster(host))
+    host.save(host.paths.disk_age, files.load_disk_age(host))
+    files.save_queue(host, files.load_queue(host))
+    host.save(host.paths.learner_log, files.load_learner_log(host))
+    host.save(host.paths.bootstrap_log, files.load_bootstrap_log(host))
+    ledger = files.load_ledger(host)
+    host.files.remove(host.paths.ledger)
+    for line in ledger.lines:
+        files.append_grant(host, line)
+    host.files.write(host.paths.etcd_trust, bundle.encode_bundle(files.load_roots(host)))
+    number, authority = files.load_intermediate(host) or pytest.fail("no intermediate")
+    host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(authority.certificate))
+    files.save_leaves(host, files.load_leaves(host) or pytest.fail("no leaves"))
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize("release", ["d75afd2"])  # the other one has no open invite
+def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
+    go_on(world)
+    inviter = world.loaded("a")
+    invite = next(one for one in load_invites(world.host("a")) if one.phase is Phase.UNUSED)
+    words = etcd.words(world.host("a"), inviter)
+    token = Token(
+        mesh=inviter.mesh,
+        invite=invite.invite,
+        secret=Secret(invite.secret),
+        inviter=inviter.key,
+        wireguard=inviter.identity.wireguard.public,
+        address=inviter.address,
+        expires=invite.expires,
+        endpoints=(world.net.nodes["a"].endpoint(51820),),
+        root=words.root,
+    )
+    world.node("d")
+    world.join("d", token)
+    world.settle()
+    assert {one.display for one in world.loaded("b").view.members} == {*MEMBERS, "d"}
+
+
+@pytest.mark.lives
+def test_its_certificates_are_renewed_in_time(world):
+    go_on(world)
+    for _ in range(3):
+        world.net.clock.leap(timedelta(days=12).total_seconds())
+        world.timers(rounds=2)
+    for name in MEMBERS:
+        found = status.collect_document(world.host(name))
+        assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
+        leaves = files.load_leaves(world.host(name))
+        assert leaves.number > 1
+
+
+@pytest.mark.lives
+def test_it_goes_on_after_months_in_which_its_leaves_ended(world):
+    world.net.clock.leap(timedelta(days=300).total_seconds())
+    go_on(world)
+    world.timers()
+    for name in MEMBERS:
+        found = status.collect_document(world.host(name))
+        assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
+
+
+def test_the_first_release_s_note_of_its_last_tend_counts(fresh):
+    host = fresh.node("a").host
+    host.clock.sleep(86400)
+    host.files.make_dir(host.paths.run)
+    host.paths.tended.write_text(f'{{"monotonic":{host.clock.monotonic()},"time":"2026"}}')
+    assert last_pass.silent_seconds(host) is None
