@@ -7,6 +7,7 @@ from msgspec import Struct
 from keel.types import Capability, Endpoint, Mode, NodeName
 
 DEFAULT_INTERFACE = "keel0"
+MAX_KEEP = 365
 MIN_MTU = 1280  # IPv6 does not work on a link below it
 MAX_MTU = 1420
 """1500 less WireGuard's 80 bytes over IPv6; more would be cut on every underlay we know."""

@@ -20,6 +20,7 @@ from keel import codec
 from keel.errors import SpecError
 from keel.record_types import replace
 from keel.spec import model
+from keel.spec.model import MAX_KEEP
 from keel.spec.recipient import parse_recipient
 from keel.types import Endpoint, Mode, NodeName, parse_name
 
@@ -268,7 +269,7 @@ READERS: Mapping[str, Reader] = {
     "network.tcp_bound": partial(_choice, model.TcpBound),
     "overlays.etcd": partial(_choice, model.Overlay),
     "monitor.channels": partial(_list, _channel),
-    "backup.keep": partial(_number, 1, 365),
+    "backup.keep": partial(_number, 1, MAX_KEEP),
     "backup.limit_mb": partial(_number, 1, 1 << 30),
     "backup.copies": partial(_list, _copy),
     "backup.recipient": _recipient,

@@ -24,7 +24,7 @@ from typing import IO
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.etcd.backup import protobuf
+from keel.mesh.etcd.backup import encryption, protobuf
 from keel.paths import Paths
 from keel.ports import Clock, Console, Files
 from keel.ports.etcd import KeyValue
@@ -122,8 +122,8 @@ class SnapshotReader(Struct, frozen=True):
                 target = stack.enter_context(tempfile.TemporaryFile(dir=directory))
             packed = stack.enter_context(gzip.GzipFile(fileobj=source))
             while piece := packed.read(PIECE):
-                if not target.tell() and not boltdb.is_database(piece):
-                    raise _no_snapshot(name)
+                if not target.tell():
+                    _require_database(piece, name)
                 if target.tell() + len(piece) > room:
                     raise Refused(
                         "snapshot-no-room",
@@ -223,6 +223,16 @@ def _errors(name: Path) -> Iterator[None]:
 def _truncated(name: Path, detail: str) -> Refused:
     remedy = f"copy the file again, or use another. {OTHERS}"
     return _unreadable(f"{name} is truncated: {detail}", remedy)
+
+
+def _require_database(unpacked: bytes, name: Path) -> None:
+    if unpacked.startswith(tuple(encryption.FIRST_LINES)):
+        raise _unreadable(
+            f"{name} is an encrypted copy that was compressed afterwards",
+            "unpack it with `gunzip`, then restore the result with --key FILE",
+        )
+    if not boltdb.is_database(unpacked):
+        raise _no_snapshot(name)
 
 
 def _no_snapshot(name: Path) -> Refused:

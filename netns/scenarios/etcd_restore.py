@@ -99,7 +99,9 @@ def terminal(lab: Lab, report: Report) -> None:
     for answer, status, value in (("n", REFUSED, "kept"), ("y", 0, None)):
         argv = ["python3", "-c", ON_A_TERMINAL, answer, *RESTORE, "/root/plain.db"]
         done = lab.exec(A, argv, check=False)
-        asked = "delete newer: written since" in done.stderr and "Continue?" in done.stderr
+        asked = (
+            "delete newer: created after the snapshot" in done.stderr and "Continue?" in done.stderr
+        )
         result = (asked, done.returncode, etcdcluster.get(lab, B, "newer"))
         report.expect(result == (True, status, value), f"asked on a terminal, answered {answer}")
 

@@ -12,8 +12,10 @@ from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
 from keel.mesh.etcd.backup.restore import LEASED, Request, Survey, count_of
 from keel.mesh.node import store
+from keel.outcome import Plan
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
+from keel.record_types import replace
 
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40
@@ -22,18 +24,19 @@ CONTEXT_BYTES = 10
 
 @reads("keel mesh etcd compare b", argument("name", "NAME", "the other member"))
 def compare(host: Host, *, name: str) -> Report:
-    """For two voters of which one is corrupt: nobody but you knows whose data is right. Shows each
-    key that differs with both values, from where they differ."""
+    """Shows each key that differs between this member and another one. Both values are shown from
+    where they differ. Use it to decide which of two voters is corrupt."""
     node = store.require(host)
     differences = compare_flow.with_member(host, node, name)
     rows = [
-        (compare_flow.key_name(pair.key), *_excerpts(pair.then, pair.now))
+        (compare_flow.printable(pair.key), *_excerpts(pair.then, pair.now))
         for pair in islice(differences, MAX_KEYS_SHOWN)
     ]
     more = sum(1 for _ in differences)
+    lines = [(compare_flow.one_line(key), *values) for key, *values in rows]
     return report(
         "keel.compare/1",
-        render.table(("KEY", node.name, name), rows) if rows else "every key is the same",
+        render.table(("KEY", node.name, name), lines) if rows else "every key is the same",
         members=(node.name, name),
         keys=[{"key": key, "values": values} for key, *values in rows],
         more=more,
@@ -78,17 +81,25 @@ def restore(
         file=file, key=key, without_checksum=without_checksum, leased_keys=leased_keys
     )
     if dry_run:
-        return render.plan_report(restore_flow.plan(host, request))
+        plan = restore_flow.plan(host, request)
+        return replace(render.plan_report(plan), text=_plan_text(plan))
 
-    def confirm(survey: Survey) -> None:
-        if survey.counts["deleted"] and not yes and sys.stdin and sys.stdin.isatty():
-            _ask(host, survey)
+    def confirm(survey: Survey) -> bool:
+        if yes or not survey.counts["deleted"] or not (sys.stdin and sys.stdin.isatty()):
+            return False
+        _ask(host, survey)
+        return True
 
     return _restored(restore_flow.restore(host, request, confirm), request)
 
 
+def _plan_text(plan: Plan) -> str:
+    steps = (replace(step, subject=compare_flow.one_line(step.subject)) for step in plan.steps)
+    return render.plan_text(replace(plan, steps=tuple(steps)))
+
+
 def _ask(host: Host, survey: Survey) -> None:
-    host.console.say(render.plan_text(survey.plan()))
+    host.console.say(_plan_text(survey.plan()))
     deleted = count_of(survey.counts["deleted"])
     sys.stderr.write(f"keel: the restore deletes {deleted}. Continue? [y/N] ")
     sys.stderr.flush()
@@ -107,10 +118,16 @@ def _ask(host: Host, survey: Survey) -> None:
 def _restored(result: restore_flow.Restored, request: Request) -> Report:
     counts = result.survey.counts
     totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
-    text = (
-        f"keys restored: {totals['back']} deleted since, {totals['changed']} changed since;"
-        f" keys deleted: {totals['deleted']}"
-    )
+    if result.survey.writes:
+        text = (
+            f"restored {count_of(totals['back'], 'deleted key')} and"
+            f" {count_of(totals['changed'], 'changed key')};"
+            f" deleted {count_of(totals['deleted'], 'newer key')}"
+        )
+    elif counts[LEASED]:
+        text = "no key was restored: only keys with a lease differ"
+    else:
+        text = "no key was restored: the cluster already has the snapshot's data"
     notes = []
     if counts[LEASED]:
         notes.append(f"skipped {count_of(counts[LEASED], 'leased key')}; see --leased-keys")
@@ -121,7 +138,7 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
         notes.append(f"to undo the restore, run `keel mesh etcd restore {result.undo}{option}`")
     return report(
         "keel.restore/1",
-        text if result.survey.writes else "already so",
+        text,
         **totals,
         skipped=counts[LEASED],
         before=result.undo,

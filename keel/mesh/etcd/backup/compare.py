@@ -12,7 +12,7 @@ from keel.ports.etcd import KeyValue
 from keel.ports.pace import Pace
 from keel.types import LOCALHOST
 
-MAX_NAME_BYTES = 200
+MAX_NAME_CHARS = 200
 
 
 class Change(Struct, frozen=True):
@@ -80,7 +80,7 @@ def printable(raw: bytes) -> str:
     return raw.decode("utf-8", "backslashreplace")
 
 
-def key_name(key: bytes) -> str:
-    """A key for one line of a terminal: shortened, and with control characters escaped."""
-    text = printable(key[:MAX_NAME_BYTES]) + ("..." if len(key) > MAX_NAME_BYTES else "")
+def one_line(name: str) -> str:
+    """A key's name for one line of a terminal: shortened, and with control characters escaped."""
+    text = name[:MAX_NAME_CHARS] + ("..." if len(name) > MAX_NAME_CHARS else "")
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

@@ -12,6 +12,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -25,7 +26,7 @@ from keel.mesh.etcd.backup import (
     retention,
     snapshots,
 )
-from keel.mesh.etcd.backup.compare import Change, Progress, differences, key_name
+from keel.mesh.etcd.backup.compare import Change, Progress, differences, printable
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -36,7 +37,10 @@ from keel.types import LOCALHOST
 
 MAX_SHOWN = 20
 LEASED = "leased"
-LOSSES = {"deleted": ("delete", "written since"), "changed": ("set-back", "changed since")}
+LOSSES = {
+    "deleted": ("delete", "created after the snapshot"),
+    "changed": ("set-back", "changed after the snapshot"),
+}
 """The kinds of change that lose newer data, with the action and the reason in the plan."""
 
 
@@ -58,7 +62,7 @@ class Survey(Struct):
     def add(self, kind: str, key: bytes) -> None:
         self.counts[kind] += 1
         if self.counts[kind] <= MAX_SHOWN:
-            self.examples.setdefault(kind, []).append(key_name(key))
+            self.examples.setdefault(kind, []).append(printable(key))
 
     @property
     def writes(self) -> int:
@@ -74,7 +78,7 @@ class Survey(Struct):
         back, leased = self.counts["back"], self.counts[LEASED]
         return Plan.of(
             *rows,
-            (back > 0, "write-back", count_of(back), "deleted since"),
+            (back > 0, "write-back", count_of(back), "deleted after the snapshot"),
             (leased > 0, "skip", count_of(leased, "leased key"), "--leased-keys includes them"),
         )
 
@@ -95,18 +99,18 @@ def plan(host: Host, request: Request) -> Plan:
     """What `restore` would do. Refused if `restore` would be refused (R1)."""
     node = store.require(host)
     with _opened(host, request) as snapshot:
-        if undo := restore_record.unfinished(host, node.mesh):
+        if undo := restore_record.unfinished(host, node.mesh, request.file):
             host.console.say(f"a restore was interrupted; the data from before it is in {undo}")
         return _check(host, node, request, snapshot).plan()
 
 
-def restore(host: Host, request: Request, confirm: Callable[[Survey], None]) -> Restored:
-    """`confirm` is called after the checks and before any change. It raises to cancel."""
+def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> Restored:
+    """`confirm` is called after the checks and before any change. It returns whether it asked the
+    operator, and raises to cancel."""
     node = store.require(host)
     with _opened(host, request) as snapshot:
-        earlier = restore_record.unfinished(host, node.mesh)
-        expected = _check(host, node, request, snapshot)
-        confirm(expected)
+        earlier = restore_record.unfinished(host, node.mesh, request.file)
+        expected = _confirmed(partial(_check, host, node, request, snapshot), confirm)
         host.files.make_dir(host.paths.snapshots)
         protected = snapshots.protected(host)
         snapshots.protect(host, {*protected, request.file.name})
@@ -116,7 +120,7 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], None]) -> 
         current = snapshots.path(host, snapshots.take(host))
         undo, done = earlier or current, Survey()
         if expected.writes:
-            restore_record.begin(host, node.mesh, undo)
+            restore_record.begin(host, node.mesh, request.file, undo)
             host.console.say(f"the data from before the restore is in {undo}")
             changes = _compare(host, snapshot, live, "restoring")
             for batch in restore_writes.batches(_wanted(request, changes, done)):
@@ -127,6 +131,17 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], None]) -> 
             snapshots.protect(host, protected)
     survey = done if expected.writes else expected
     return Restored(survey=survey, undo=undo, interrupted=current if earlier else None)
+
+
+def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -> Survey:
+    """Programs may write while the question is open. So the checks are repeated after the answer,
+    and so is the question if more keys would be deleted than the operator confirmed."""
+    survey = check()
+    while confirm(survey):
+        confirmed, survey = survey, check()
+        if survey.counts["deleted"] <= confirmed.counts["deleted"]:
+            break
+    return survey
 
 
 def _check(host: Host, node: Node, request: Request, snapshot: SnapshotContent) -> Survey:

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 
 from keel.errors import EtcdError, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.etcd.backup.compare import key_name
+from keel.mesh.etcd.backup.compare import one_line, printable
 from keel.mesh.etcd.backup.restore_writes import OPERATION_BYTES, Batch
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
@@ -165,7 +165,7 @@ def _rehearse(host: Host, batch: Batch) -> None:
         host.etcd_at(LOCALHOST).rehearse_write(puts, batch.deletes)
     except EtcdError as error:
         if cause_of(error) is Cause.TOO_LARGE:
-            first = key_name(puts[0].key if puts else batch.deletes[0])
+            first = one_line(printable(puts[0].key if puts else batch.deletes[0]))
             what = f"the key {first}" if len(batch) == 1 else f"{len(batch)} keys at once"
             problem = f"writing {what} takes {batch.size} bytes, more than etcd accepts"
             setting = f"ETCD_MAX_REQUEST_BYTES={(batch.size + OPERATION_BYTES) // MB * MB + MB}"

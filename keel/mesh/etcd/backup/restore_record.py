@@ -1,27 +1,37 @@
 """Remembers the snapshot that undoes a restore, and protects the snapshots that a restore needs.
 
-(R1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
-(R2) Until a restore completes, every further restore in this mesh names that same snapshot.
-(R3) That snapshot is never deleted before a later restore has completed.
+(U1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
+(U2) Until a restore completes, a further restore in this mesh names that same snapshot, if it is of
+     the same file or follows within a day. A later restore of another file is a new one: another
+     member may have completed the interrupted restore, and the cluster has been in use since.
+(U3) That snapshot is never deleted before a later restore has completed.
 """
 
+from datetime import datetime, timedelta
 from pathlib import Path
 
+from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh.etcd.backup import snapshots
 from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.types import MeshId
 
+CONTINUES_WITHIN = timedelta(days=1)
+
 
 class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
     mesh: MeshId
     undo: str
     """The name of the snapshot that has the data from before the first write."""
+    source: str
+    """The name of the file that was being restored."""
+    time: datetime
 
 
-def unfinished(host: Host, mesh: MeshId) -> Path | None:
-    """The snapshot that undoes an interrupted restore; None if there is no such restore (R2)."""
+def unfinished(host: Host, mesh: MeshId, source: Path) -> Path | None:
+    """The snapshot that undoes an interrupted restore which a restore of `source` continues; None
+    if there is no such restore (U2)."""
     path = host.paths.unfinished_restore
     try:
         record = host.load(UnfinishedRestore, path)
@@ -39,16 +49,24 @@ def unfinished(host: Host, mesh: MeshId) -> Path | None:
     if not host.files.exists(undo):
         host.console.say(f"the snapshot from before the interrupted restore is missing: {undo}")
         return None
+    if record.source != source.name and host.clock.now() - record.time > CONTINUES_WITHIN:
+        host.console.say(
+            f"a restore of {record.source} was interrupted at {codec.format_time(record.time)};"
+            f" the data from before it is in {undo}"
+        )
+        return None
     return undo
 
 
-def begin(host: Host, mesh: MeshId, undo: Path) -> None:
-    """Call this before the first write (R1)."""
+def begin(host: Host, mesh: MeshId, source: Path, undo: Path) -> None:
+    """Call this before the first write (U1)."""
     snapshots.protect(host, {*snapshots.protected(host), undo.name})
-    host.save(host.paths.unfinished_restore, UnfinishedRestore(mesh=mesh, undo=undo.name))
+    now = host.clock.now().replace(microsecond=0)
+    record = UnfinishedRestore(mesh=mesh, undo=undo.name, source=source.name, time=now)
+    host.save(host.paths.unfinished_restore, record)
 
 
 def complete(host: Host, *kept: Path) -> None:
-    """Call this after the last write. Only these snapshots stay protected (R3)."""
+    """Call this after the last write. Only these snapshots stay protected (U3)."""
     snapshots.protect(host, {snapshot.name for snapshot in kept})
     host.files.remove(host.paths.unfinished_restore)

@@ -175,10 +175,14 @@ def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
 
 
 def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
-    """None during a corruption alarm, when a new one may be bad; never one that a restore needs."""
+    """None during a corruption alarm, when a new one may be bad; never one that a restore needs;
+    and never the newest one of an earlier cluster, which may be about to be restored."""
     if any(f"alarm:{Alarm.CORRUPT}" in error for error in status.errors):
         return ()
-    kept = protected(host)
+    notes = {old.taken: load_note(host, old.taken) for old in reversed(stored(host))}
+    newest_of = {note.cluster_id: taken for taken, note in notes.items() if note}
+    earlier = (taken for cluster, taken in newest_of.items() if cluster != status.cluster_id)
+    kept = protected(host) | {path(host, taken).name for taken in earlier}
     return tuple(old for old in stored(host) if path(host, old.taken).name not in kept)
 
 

@@ -15,7 +15,7 @@ def cluster(world):
 
 
 def restored(host, file, **options):
-    return restore.restore(host, restore.Request(file=file, **options), lambda survey: None)
+    return restore.restore(host, restore.Request(file=file, **options), lambda survey: False)
 
 
 def fill(world, count=300):

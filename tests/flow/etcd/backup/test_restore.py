@@ -10,7 +10,7 @@ import pytest
 
 from keel.cli.etcd import restore as cli_restore
 from keel.errors import EtcdError, LockHeld, Refused
-from keel.mesh.etcd.backup import retention, snapshots
+from keel.mesh.etcd.backup import restore, retention, snapshots
 from keel.ports.etcd import KeyValue
 from keel.spec.model import Backup
 from tests.cli.typed import Typed, streams
@@ -45,9 +45,12 @@ def test_every_key_is_as_it_was(world):
     file = snapshot(world)
     live_on(world)
     report = cli_restore.restore.run(world.host("a"), file=file, dry_run=False)
-    assert report.text == "keys restored: 150 deleted since, 100 changed since; keys deleted: 2"
+    assert report.text == "restored 150 deleted keys and 100 changed keys; deleted 2 newer keys"
     assert cluster(world).data == held
-    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=False).text == "already so"
+    assert (
+        cli_restore.restore.run(world.host("a"), file=file, dry_run=False).text
+        == "no key was restored: the cluster already has the snapshot's data"
+    )
 
 
 def test_the_one_that_is_restored_makes_no_room_for_the_snapshot_before_it(world):
@@ -107,10 +110,13 @@ def test_the_dry_run_names_what_is_newer_and_changes_nothing(world):
     live_on(world)
     before = dict(cluster(world).data)
     lines = cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text.splitlines()
-    assert lines[:2] == ["delete a: written since", "delete z\\xff: written since"]
-    assert lines[2] == "set-back key-0200: changed since"
-    assert lines[-2] == "set-back 80 more keys: changed since"
-    assert lines[-1] == "write-back 150 keys: deleted since"
+    assert lines[:2] == [
+        "delete a: created after the snapshot",
+        "delete z\\xff: created after the snapshot",
+    ]
+    assert lines[2] == "set-back key-0200: changed after the snapshot"
+    assert lines[-2] == "set-back 80 more keys: changed after the snapshot"
+    assert lines[-1] == "write-back 150 keys: deleted after the snapshot"
     assert cluster(world).data == before
     restored(world.host("a"), file)
     assert cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text == "nothing to do"
@@ -212,6 +218,23 @@ def test_after_an_interruption_the_first_snapshot_still_undoes_the_restore(world
     assert cluster(world).data == before
 
 
+def test_a_restore_of_another_file_weeks_later_is_undone_by_a_new_snapshot(world):
+    fill(world)
+    host, file = world.host("a"), snapshot(world)
+    live_on(world)
+    interrupt(world, file, after=1)
+    first = host.console.said[-1].split()[-1]
+    world.net.clock.sleep(20 * 86400)
+    other = snapshot(world)
+    etcd(world).put(b"weeks later", b"x")
+    before = dict(cluster(world).data)
+    result = restored(host, other)
+    assert result.interrupted is None
+    assert any("was interrupted at" in line and first in line for line in host.console.said)
+    restored(host, result.undo)
+    assert cluster(world).data == before
+
+
 def test_a_restore_that_dies_after_its_last_write_is_undone_by_the_first_snapshot(world):
     fill(world)
     node, file = world.net.nodes["a"], snapshot(world)
@@ -220,7 +243,7 @@ def test_a_restore_that_dies_after_its_last_write_is_undone_by_the_first_snapsho
     assert node.dies(lambda: restored(node.host, file))
     node.new_life()
     _, out, err = typed(world, "a", f"mesh etcd restore {file}")
-    assert out == "already so"
+    assert out == "no key was restored: the cluster already has the snapshot's data"
     assert typed(world, "a", re.search("`keel (.*)`", err[-1])[1])[0] == 0
     assert cluster(world).data[b"new"] == b"x"
 
@@ -314,7 +337,7 @@ def test_leased_keys_are_left_alone_and_the_plan_says_so(world):
     file = change_of_leader(world)
     plan = typed(world, "a", f"mesh etcd restore {file} --dry-run")[1].splitlines()
     assert plan == [
-        "write-back 1 key: deleted since",
+        "write-back 1 key: deleted after the snapshot",
         "skip 4 leased keys: --leased-keys includes them",
     ]
     _, result = document(world, "a", f"mesh etcd restore {file}")
@@ -383,3 +406,33 @@ def test_a_restore_that_deletes_nothing_does_not_ask(world):
     etcd(world).write_keys([KeyValue(key=b"key-0001")], [b"key-0002"])
     with streams(Typed("n\n")):
         assert typed(world, "a", f"mesh etcd restore {file}")[0] == 0
+
+
+def test_keys_that_are_written_while_the_question_is_open_are_asked_about(world):
+    host, file, asked = world.host("a"), snapshot(world), []
+    etcd(world).put(b"first", b"x")
+
+    def confirm(survey):
+        asked.append(survey.counts["deleted"])
+        etcd(world).put(b"meanwhile", b"x")
+        return True
+
+    restore.restore(host, restore.Request(file=file), confirm)
+    assert asked == [1, 2]
+
+
+def test_json_has_a_key_s_whole_name(world):
+    file, key = snapshot(world), 300 * "k" + "\n"
+    etcd(world).put(key.encode(), b"x")
+    _, found = document(world, "a", f"mesh etcd restore {file} --dry-run")
+    assert [step["subject"] for step in found["steps"]] == [key]
+
+
+def test_a_new_cluster_keeps_the_newest_snapshot_of_the_old_one(world):
+    host = world.host("a")
+    older, newest = snapshot(world), snapshot(world)
+    cluster(world).id += 1
+    for _ in range(3):
+        world.net.clock.sleep(86400)
+        snapshots.take(host, Backup(keep=1))
+    assert (older.exists(), newest.exists(), len(snapshots.stored(host))) == (False, True, 2)

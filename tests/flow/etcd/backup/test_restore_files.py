@@ -146,3 +146,9 @@ def test_a_page_that_refers_to_itself_is_refused(world, tmp_path):
     struct.pack_into("<QHHIIIQ", raw, 3 * boltdb.PAGE, 3, 1, 1, 0, 0, 0, 3)
     file.write_bytes(raw)
     assert "referenced twice" in refusal(world, f"{file} --without-checksum")
+
+
+def test_a_gzipped_encrypted_copy_is_refused_with_what_to_do(world, tmp_path):
+    file = tmp_path / "copy.age.gz"
+    file.write_bytes(gzip.compress(b"age-encryption.org/v1\n" + bytes(100)))
+    assert "unpack it with `gunzip`" in refusal(world, file)
