@@ -1,13 +1,15 @@
 """`keel mesh etcd backup`."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
-from keel.errors import Exit
+from keel.errors import Exit, LockHeld
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
 from keel.mesh.node import spec_file, store
+from keel.mesh.reconcile import tend
 from keel.ports import Host
 from keel.record_types import replace
 
@@ -33,6 +35,8 @@ def now(host: Host, *, if_due: bool) -> Report:
     path = str(snapshots.path(host, taken))
     without_leader = note is not None and note.without_leader
     copied = _copy_newest(host)
+    if not if_due:
+        _update_warnings(host)
     return report(
         "keel.snapshot/1",
         "\n".join(filter(None, (path, copied.text))),
@@ -69,17 +73,28 @@ def copy(host: Host) -> Report:
     A directory is pruned to backup.keep copies of this node, mesh and cluster. A copy that fails is
     retried every hour."""
     copied = _copy_newest(host)
-    return copied if spec_file.load(host).backup.copies else replace(copied, notes=(_NOWHERE,))
+    _update_warnings(host)
+    spec = spec_file.load(host)
+    return copied if spec.backup.copies or spec.unread else replace(copied, notes=(_NOWHERE,))
+
+
+def _update_warnings(host: Host) -> None:
+    """Status shows what the tend's step last found. A tend that is running does the same."""
+    if not host.dry_run:
+        with suppress(LockHeld), host.locks.hold(host.paths.tend_lock, what="the tend"):
+            tend.Pass(host).run("snapshot")
 
 
 def _copy_newest(host: Host) -> Report:
-    backup = spec_file.load(host).backup
-    if not backup.copies:
-        return report("keel.copied/1", "", took=(), missing=())
-    outcome = copies.copy(host, backup, store.require(host))
+    spec = spec_file.load(host)
+    outcome = copies.Outcome()
+    if spec.backup.copies:
+        outcome = copies.copy(host, spec.backup, store.require(host))
     notes = [f"not copied to {failure}" for failure in outcome.missing]
     if notes:
         notes.append(f"hint: {copies.REMEDY}")
+    if spec.unread:
+        notes.append(f"the spec is not valid, so its last valid backup.copies apply: {spec.unread}")
     return report(
         "keel.copied/1",
         "\n".join(f"copied to {place}" for place in outcome.took),

@@ -14,8 +14,19 @@ from msgspec import Struct
 from keel.errors import SpecError, StateCorrupt
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
+from keel.record_types import replace
 from keel.spec import model, parse
-from keel.spec.model import Installation, Monitor, Network, Overlay, Overlays, Spec, TcpBound
+from keel.spec.model import (
+    MAX_KEEP,
+    Backup,
+    Installation,
+    Monitor,
+    Network,
+    Overlay,
+    Overlays,
+    Spec,
+    TcpBound,
+)
 from keel.text_input import UnreadableFile, read_file
 from keel.types import Mode
 
@@ -55,6 +66,7 @@ def _from_state(host: Host, error: SpecError) -> Spec:
         network=Network(tcp_bound=TcpBound.OFF),  # leaves the host as it is
         overlays=Overlays(etcd=Overlay.ENABLED if capable else Overlay.DISABLED),
         monitor=cached_monitor(host),  # so that the error is alerted
+        backup=_cached_backup(host),
         unread=error.summary(),
     )
     return net_settings.with_settings(spec, settings)
@@ -91,6 +103,12 @@ def update_cache(host: Host) -> None:
 
 def cached_monitor(host: Host) -> Monitor:
     return (_load_cached(host) or Spec()).monitor
+
+
+def _cached_backup(host: Host) -> Backup:
+    """Copies continue as they were last configured. Old ones are kept: the operator may have been
+    raising backup.keep."""
+    return replace((_load_cached(host) or Spec()).backup, keep=MAX_KEEP)
 
 
 def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:

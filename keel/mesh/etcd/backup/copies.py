@@ -300,9 +300,9 @@ def _notes_on_unencrypted(host: Host, wanted: Backup) -> Iterator[str]:
             yield f"hint: {refusal.remedy()}"
         if last.last_unencrypted and host.clock.now() - last.last_unencrypted < REMINDER:
             yield (
-                f"{last.place} got unencrypted copies (*{copy_names.PLAIN}) until"
-                f" {codec.format_time(last.last_unencrypted)}. Encrypted copies have other names"
-                " and do not replace them"
+                f"the command {last.place} got unencrypted copies until"
+                f" {last.last_unencrypted:%Y-%m-%d}. Encrypted copies do not replace them: look for"
+                f" *{copy_names.PLAIN} at the destination"
             )
 
 

@@ -28,6 +28,7 @@ from tests.flow.etcd.backup.snapshots_kit import pass_day, step, taken, wants
 from tests.flow.etcd.signer.move_and_replace_kit import exported, offline
 from tests.flow.faults import stories_reset
 from tests.flow.growing import three_in_a_cluster
+from tests.flow.held import warned
 from tests.flow.node.kept_state_kit import STATE
 from tests.raises import raises
 
@@ -389,3 +390,22 @@ def test_a_user_s_own_files_need_no_root(world, far, key):
     assert not node.proc.calls  # nothing is logged as a change of this node
     for line in ("backup now", "credentials", f"credentials x --out {home}/x"):
         assert typed(world, "a", f"mesh etcd {line}")[0] == Exit.NOT_ROOT
+
+
+def test_copies_continue_while_the_spec_has_a_typing_error(world, far):
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    world.sync("a")
+    wants(world, f"{{kep: 3, copies: [{COMMAND}]}}")
+    status, _, said = typed(world, "a", "mesh etcd backup now")
+    assert (status, len(far.took)) == (0, 1)
+    assert any("the spec is not valid" in line and "kep" in line for line in said)
+
+
+def test_status_shows_the_result_of_a_copy_by_hand_at_once(world, far):
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    far.status = 1
+    assert typed(world, "a", "mesh etcd backup now")[0] == Exit.INCOMPLETE
+    assert "snapshot-not-copied" in {one["code"] for one in warned(world, "a")}
+    far.status = 0
+    assert typed(world, "a", "mesh etcd backup copy")[0] == Exit.DONE
+    assert "snapshot-not-copied" not in {one["code"] for one in warned(world, "a")}
