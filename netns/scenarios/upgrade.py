@@ -71,7 +71,7 @@ def newer_etcd(lab: Lab, report: Report) -> None:
     report.expect(status == 0, output)
     package = lab.exec(name, ["dpkg-query", "-W", "-f=${Version}", "etcd-server"]).stdout
     program = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]["version"]
-    runs = f"etcd here is {package}; next:" in output and package.startswith(f"{program}-")
+    runs = f"this member runs etcd {package}; next:" in output and package.startswith(f"{program}-")
     report.expect(runs, f"{package} runs")
     report.expect(starts(lab, name) == before + 1, "apt did not restart it, and keel did once")
     report.expect(etcdcluster.get(lab, name, "before") == "kept", "and it serves")

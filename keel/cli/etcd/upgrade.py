@@ -1,11 +1,12 @@
 """`keel mesh etcd upgrade`."""
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 
 from keel.cli import render
 from keel.cli.command_types import RESUME, Report, argument, changes, report
-from keel.errors import Exit
+from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import upgrade as upgrade_flow
 from keel.mesh.etcd.cluster.version_policy import version_text
 from keel.mesh.node import store
@@ -34,6 +35,10 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     node = store.require(host)
     # apt runs in another working directory
     wanted = [str(Path(name).absolute()) if name.endswith(".deb") else name for name in packages]
+    for name in wanted:
+        if name.endswith(".deb") and not os.path.isfile(name):
+            remedy = "check the path; the manual's page upgrade.md says where to get the packages"
+            raise Refused("upgrade-no-file", f"there is no file {name}", remedy)
     survey = upgrade_flow.survey_versions(host, node, wanted)
     notes = () if survey.is_due or packages else (NO_UPDATE,)
     if dry_run:
@@ -53,7 +58,7 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     after = f"; next: {', '.join(survey.next)}" if survey.next else ""
     return report(
         "keel.upgrade/1",
-        f"etcd here is {result}{after}",
+        f"this member runs etcd {result}{after}",
         runs=_upstream(result),
         runs_package=result,
         next=survey.next,

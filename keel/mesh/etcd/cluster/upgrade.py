@@ -23,7 +23,7 @@ from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
-from keel.types import parse_version
+from keel.types import LOCALHOST, parse_version
 
 PACKAGES = ("etcd-server", "etcd-client")
 COUNT_LEARNERS = (
@@ -124,7 +124,12 @@ def plan(host: Host, node: Node, survey: Upgrade) -> Plan:
     heir = survey.heir
     return Plan.of(
         (True, "take-snapshot", "etcd's data", "it is the way back"),
-        (bool(survey.packages), "install", f"etcd {survey.gets}", "it starts with the restart"),
+        (
+            bool(survey.packages),
+            "install",
+            f"etcd {survey.gets}",
+            "it is newer than the installed version",
+        ),
         (heir is not None, "move-leader", heir or "", "etcd here leads, and is the last"),
         restart.preview(host, node),
     )
@@ -135,9 +140,8 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
     steps = plan(host, node, survey)
     if steps.waiting:
         raise restart.not_now(steps.waiting[0])
-    etcd_package.refresh(
-        host
-    )  # after an interruption, only this record shows that a restart is due
+    # After an interruption, only this record shows that a restart is due.
+    etcd_package.refresh(host)
     if not steps:
         return survey.running[survey.own.name]
     daily.before_change(host)
@@ -148,7 +152,20 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
         leadership.move(host, node, survey.heir)
     waiting = restart.restart(host, node)
     etcd_package.refresh(host)
-    return waiting or survey.gets
+    if waiting:
+        return waiting
+    _require_running(host, survey.gets)
+    return survey.gets
+
+
+def _require_running(host: Host, package: str) -> None:
+    runs = host.etcd_at(LOCALHOST).status().version
+    if parse_version(runs) != parse_version(package):
+        raise Refused(
+            "upgrade-not-running",
+            f"etcd was restarted for {package}, but reports version {runs}",
+            "run `dpkg --verify etcd-server` and `systemctl cat etcd` to see which program starts",
+        )
 
 
 def _install(host: Host, packages: Sequence[str]) -> None:

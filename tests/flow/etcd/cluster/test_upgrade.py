@@ -67,9 +67,9 @@ def test_the_leader_is_the_last_and_hands_over(world):
     had = len(snapshots.stored(world.host("a")))
     status, text = upgrade(world, "a")
     assert (status, text) == (3, "keel: error: etcd here leads, and is the last: b, c first")
-    assert upgrade(world, "b") == (0, "etcd here is 3.5.30-2; next: c, a")
-    assert upgrade(world, "c") == (0, "etcd here is 3.5.30-2; next: a")
-    assert upgrade(world, "a") == (0, "etcd here is 3.5.30-2")
+    assert upgrade(world, "b") == (0, "this member runs etcd 3.5.30-2; next: c, a")
+    assert upgrade(world, "c") == (0, "this member runs etcd 3.5.30-2; next: a")
+    assert upgrade(world, "a") == (0, "this member runs etcd 3.5.30-2")
     assert runs(world) == [NEWEST] * 3
     assert world.etcd.processes["b"].cluster.leader == world.etcd.processes["b"].member
     assert [len(snapshots.stored(world.host(name))) for name in "abc"] == [had + 1] * 3
@@ -126,7 +126,7 @@ def test_what_is_installed_already_is_started(world):
     world.net.nodes["c"].proc.calls.clear()
     assert upgrade(world, "c")[0] == 0
     assert not [call for call in world.net.nodes["c"].proc.calls if call.argv[0] == "env"]
-    assert upgrade(world, "c") == (0, "etcd here is 3.5.30-2; next: b, a")
+    assert upgrade(world, "c") == (0, "this member runs etcd 3.5.30-2; next: b, a")
     assert typed(world, "c", "mesh etcd upgrade --dry-run")[1].endswith("nothing to do")
 
 
@@ -169,8 +169,8 @@ def test_a_security_revision_is_installed_on_one_member_after_the_other(world):
     offer(world, "3.5.16", SECURITY)
     before = starts(world)
     assert upgrade(world, "a") == (3, "keel: error: etcd here leads, and is the last: b, c first")
-    assert upgrade(world, "b") == (0, f"etcd here is {FIXED}; next: c, a")
-    assert upgrade(world, "c") == (0, f"etcd here is {FIXED}; next: a")
+    assert upgrade(world, "b") == (0, f"this member runs etcd {FIXED}; next: c, a")
+    assert upgrade(world, "c") == (0, f"this member runs etcd {FIXED}; next: a")
     found = document(world, "a", "mesh etcd upgrade")[1]
     assert (found["runs"], found["runs_package"], found["next"]) == ("3.5.16", FIXED, [])
     status, _, notes = typed(world, "a", "mesh etcd upgrade")
@@ -249,4 +249,15 @@ def test_a_member_that_does_not_tell_its_revision_does_not_hold_the_leader_back(
     offer(world, "3.5.16", SECURITY)
     for name in "bc":
         world.host(name).paths.etcd_package.unlink()
-    assert upgrade(world, "a") == (0, f"etcd here is {FIXED}")
+    assert upgrade(world, "a") == (0, f"this member runs etcd {FIXED}")
+
+
+def test_an_etcd_that_still_runs_the_old_version_is_no_success(world):
+    world.net.nodes["b"].proc.answers["env",] = b""  # apt leaves the old program in place
+    status, text = upgrade(world, "b")
+    assert (status, text.endswith("but reports version 3.5.16")) == (3, True)
+
+
+def test_a_missing_package_file_is_refused(world, tmp_path):
+    file = tmp_path / "etcd-server.deb"
+    assert upgrade(world, "b", str(file)) == (3, f"keel: error: there is no file {file}")
