@@ -27,6 +27,7 @@ from keel.types import Endpoint, Mode, NodeName, parse_name
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
 _NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of an address
+_ADDRESS_LITERAL = re.compile(r"\[[\w.:]+\]")  # as in ops@[192.0.2.1]
 MAX_KEEPALIVE = 25  # a member is suspect at 25 s without a packet
 
 S = TypeVar("S", bound=Struct)
@@ -241,7 +242,8 @@ def _mail_address(value: object, path: str) -> str:
     if text.startswith("<") and text.endswith(">"):
         text = text[1:-1]
     local, at, domain = text.rpartition("@")
-    unsafe = text.startswith("-") or not text.isprintable() or _NOT_IN_MAIL.search(text)
+    checked = local if _ADDRESS_LITERAL.fullmatch(domain) else text
+    unsafe = text.startswith("-") or not text.isprintable() or _NOT_IN_MAIL.search(checked)
     if unsafe or not (local and at and domain):
         raise SpecError(path, "expected a mail address, such as ops@example.org or root@localhost")
     return text

@@ -152,3 +152,9 @@ def test_no_typing_error_and_no_truncation_ends_in_a_bug(slips, encoding, end):
     for at, slip in slips:
         text = text[:at] + slip + text[at:]
     use_or_refuse(text.encode(encoding, errors="replace")[:end])
+
+
+@pytest.mark.parametrize("address", ["ops@[192.0.2.1]", "ops@[IPv6:2001:db8::1]"])
+def test_a_mail_address_may_name_its_server_by_address(address):
+    spec = parse_spec(f'monitor: {{channels: [{{type: mail, to: "{address}"}}]}}'.encode())
+    assert spec.monitor.channels[0].to == address
