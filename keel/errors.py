@@ -277,7 +277,7 @@ class DiskTrouble(KeelError):
             case errno.EROFS:
                 remedy = f"see why it is read-only (`findmnt -T {path.parent}`), then run it again"
             case errno.EACCES | errno.EPERM:
-                remedy = f"look at the rights (`namei -l {path}`); keel's state belongs to root"
+                remedy = f"check the permissions (`namei -l {path}`), or run the command as root"
             case _:
                 remedy = f"look at `namei -l {path}` and `dmesg`, then run the same command again"
         super().__init__(f"{path}: {os.strerror(error_number).lower()}", remedy)

@@ -105,7 +105,7 @@ def _check_words(parser: Parser, argv: Sequence[str]) -> None:
     for previous, word in pairwise(("", *argv)):
         # An unset shell variable must not pass for an omitted option: that may be another command.
         if not word or re.fullmatch("--[^=]*=", word):
-            parser.error(f"nothing stands after `{word or previous}`: is a variable not set?")
+            parser.error(f"the value after `{word or previous}` is empty: is a variable not set?")
         # A word processor changes the hyphens of --dry-run, which then passes for a file's name.
         if option := _TYPOGRAPHIC_DASH.fullmatch(word):
             parser.error(f"`{word}` begins with a typographic dash: type `--{option[1]}`")

@@ -176,7 +176,7 @@ USAGE = {
     "cut-short": (("group", "act", "--dry"), "unrecognized arguments: --dry"),
     "unknown-option": (("group", "act", "--loud"), "unrecognized arguments: --loud"),
     "color": (("--color", "pink", "group", "act"), "--color"),
-    "variable-not-set": (("group", "act", ""), "nothing stands after `act`"),
+    "variable-not-set": (("group", "act", ""), "the value after `act` is empty"),
     "option-of-a-variable-not-set": (("group", "act", "--color="), "--color"),
 }
 

@@ -114,7 +114,7 @@ def test_a_script_opens_an_export_whose_passphrase_was_typed(world, way):
 def test_other_words_open_nothing(world):
     export(world, "file", PLAIN)
     status, error = unlock(world, "file", PLAIN.capitalize())
-    assert (status, "the passphrase does not open" in error) == (3, True)
+    assert (status, "the passphrase is wrong" in error) == (3, True)
 
 
 def test_two_typed_passphrases_must_be_the_same(world):

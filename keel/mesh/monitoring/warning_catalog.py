@@ -191,7 +191,7 @@ KINDS: Mapping[str, Kind] = {
     ),
     "restored": _critical(
         "this disk was put back or copied: its peers know a later state of it",
-        "put the newest disk back. If there is none, run `systemctl stop etcd` and then `keel mesh"
+        "restore the newest disk. If there is none, run `systemctl stop etcd` and then `keel mesh"
         " etcd recover --replace`",
     ),
     "etcd-still-listed": _warning(
@@ -200,7 +200,7 @@ KINDS: Mapping[str, Kind] = {
     ),
     "etcd-stranger": _warning(
         "etcd lists {subject}, and no member of the mesh knows it: member {detail}",
-        "keel added no such member; if nobody needs it,"
+        "keel did not add this member. If it is not needed, run"
         ' `eval "$(keel mesh etcd env)"; etcdctl member remove {detail}`',
     ),
     "etcd-unknown-here": _warning(

@@ -224,7 +224,7 @@ def decrypt(export: Encrypted, entered: Secret) -> signer_state.SignerState:
             return signer_state.parse(unseal(private, export.sealed))
     raise Refused(
         "passphrase-wrong",
-        f"the passphrase does not open {export.file}, or that is damaged",
+        f"the passphrase is wrong, or {export.file} is damaged",
         "type it again; `sha256sum` tells a damaged copy from a good one",
     )
 
