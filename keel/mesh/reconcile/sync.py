@@ -4,7 +4,7 @@ Runs every minute, and at once after a join. A pass may be killed at any point.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator
 from datetime import datetime, timedelta
 
 from msgspec import Struct
@@ -30,11 +30,12 @@ from keel.mesh.node import (
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.mesh.wireguard.endpoints import endpoints_of, next_endpoint
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
 from keel.record_types import replace
 from keel.spec.model import Spec
-from keel.types import Endpoint, RecordHash
+from keel.types import RecordHash
 from keel.unit_names import CHANNEL_SOCKET
 
 ROUNDS = 8  # exchanges with one member in one pass; each carries 120 KiB of records
@@ -155,19 +156,6 @@ def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
         broadcast.push_records(host, node, members, records)
 
 
-def next_endpoint(
-    endpoints: Sequence[Endpoint], state: WgPeerState, *, heard_at: Endpoint | None = None
-) -> Endpoint | None:
-    """Cycle through a silent member's endpoints and the source of its last packet: two peers that
-    each have a wrong endpoint never find each other. None when there is no other to try."""
-    known = [*endpoints, *([] if heard_at is None or heard_at in endpoints else [heard_at])]
-    if not known or known == [state.endpoint]:
-        return None
-    if state.endpoint not in known:
-        return known[0]
-    return known[(known.index(state.endpoint) + 1) % len(known)]
-
-
 def is_silent(state: WgPeerState, sample: PeerSample, *, now: datetime, monotonic: float) -> bool:
     """Whether both the last answer and the last handshake are old. Either alone may mislead: the
     answer's time is lost with /run, the handshake's is wrong once the clock was set."""
@@ -185,7 +173,7 @@ def _peers_to_renew(
     now, monotonic = host.clock.now(), host.clock.monotonic()
     states = {state.key: state for state in device.peers}
     samples = liveness_file.load(host).peers
-    endpoints = {member.wireguard: tunnel.endpoints_of(node, member) for member in others(node)}
+    endpoints = {member.wireguard: endpoints_of(node, member) for member in others(node)}
     temporary = {tunnel.temporary_peer(node, invite).key for invite in invites}
     for peer in tunnel.wanted_peers(spec, node, invites, now):
         state, sample = states.get(peer.key), samples.get(peer.key)

@@ -9,15 +9,15 @@ from datetime import datetime
 from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InviteState, claimed_members
-from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import CRL, REMOVAL, RESET, SIGNING, VOTE
 from keel.mesh.node import net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import firewall, wgconf
+from keel.mesh.wireguard.endpoints import endpoints_of
 from keel.outcome import Plan
 from keel.ports import Host, WgDevice, WgPeer
 from keel.spec.model import Spec, TcpBound
-from keel.types import Endpoint, RecordHash, SigningKey, WgKey
+from keel.types import RecordHash, SigningKey, WgKey
 
 Invites = tuple[InviteState, ...]
 URGENT = (CRL, REMOVAL, RESET, SIGNING, VOTE)  # these take away access, and wait for no timer
@@ -147,12 +147,6 @@ def temporary_peer(node: Node, invite: InviteState) -> WgPeer:
     return WgPeer(
         key=keys.pair.public, allowed=keys.address, keepalive_seconds=0, preshared=keys.preshared
     )
-
-
-def endpoints_of(node: Node, member: Member) -> tuple[Endpoint, ...]:
-    """A member's usable endpoints. The first is set; the sync tries the rest if it is silent."""
-    routable = (endpoint for endpoint in member.endpoints if not endpoint.is_special())
-    return tuple(endpoint for endpoint in routable if endpoint.host not in node.prefix)
 
 
 def _wants_tcp_bound(host: Host, spec: Spec) -> bool:

@@ -2,22 +2,17 @@
 it right, and status says what is wrong until then.
 """
 
-from ipaddress import IPv4Address
-
 import pytest
 
 from keel.errors import ProcFailed
 from keel.mesh.monitoring.status import collect
 from keel.mesh.monitoring.status_document import mesh_warnings
 from keel.mesh.reconcile import apply
-from keel.outcome import Done
-from keel.types import Endpoint, Secret
+from keel.types import Secret
 from keel.unit_names import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
 from tests.cases import cases
+from tests.flow.network.peers_kit import device, hears
 from tests.flow.world import World
-
-NOWHERE = Endpoint.parse("203.0.113.9:9999")
-ELSEWHERE = Endpoint(host=IPv4Address("198.51.100.77"), port=51820)
 
 
 @pytest.fixture
@@ -27,14 +22,6 @@ def world(tmp_path):
     return world
 
 
-def device(world, name):
-    return world.net.nodes[name].wireguard.devices["keel0"]
-
-
-def peer(world, name, of):
-    return device(world, name).peers[device(world, of).key]
-
-
 def warnings(world, name):
     seen = collect(world.host(name), world.spec(name))
     return mesh_warnings(world.spec(name), seen, world.net.clock.now())
@@ -42,42 +29,6 @@ def warnings(world, name):
 
 def codes(world, name):
     return [one.code for one in warnings(world, name)]
-
-
-def hears(world, name):
-    return isinstance(world.sync(name), Done)
-
-
-def test_two_that_have_each_other_at_a_wrong_place_find_each_other_again(world):
-    """Neither hears the other, so neither's WireGuard learns where the other is."""
-    peer(world, "a", "b").endpoint = peer(world, "b", "a").endpoint = NOWHERE
-    assert not hears(world, "a")
-    world.timers(seconds=60)
-    assert peer(world, "a", "b").endpoint == NOWHERE  # a moment's silence moves nothing
-    world.timers(seconds=60, rounds=4)
-    assert hears(world, "a")
-    assert hears(world, "b")
-
-
-def test_where_a_silent_peer_was_heard_last_is_tried_again_by_turns(world):
-    """b roamed, and only there it can be found: its record names an endpoint that leads nowhere."""
-    own = peer(world, "a", "b").endpoint
-    assert own is not None
-    b = world.net.nodes["b"]
-    b.outside = b.inside = IPv4Address("198.51.100.77")
-    world.sync("b")
-    world.sync("a")
-    assert peer(world, "a", "b").endpoint == ELSEWHERE
-    world.net.cut("a", "b")
-    peer(world, "b", "a").endpoint = NOWHERE
-    tried = set()
-    for _ in range(8):
-        world.timers("a", seconds=60)
-        tried.add(peer(world, "a", "b").endpoint)
-    assert tried == {own, ELSEWHERE}
-    world.net.heal()
-    world.timers("a", seconds=60, rounds=2)
-    assert hears(world, "a")
 
 
 def test_a_channel_whose_socket_failed_listens_again_after_the_next_pass(world):
