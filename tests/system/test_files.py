@@ -156,7 +156,7 @@ def test_rename_moves_a_tree_and_never_over_another(tmp_path, files):
     {
         "full": (errno.ENOSPC, "make room"),
         "read-only": (errno.EROFS, "read-only"),
-        "not permitted": (errno.EACCES, "rights"),
+        "not permitted": (errno.EACCES, "permissions"),
         "broken": (errno.EIO, "dmesg"),
     },
 )

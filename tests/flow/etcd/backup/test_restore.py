@@ -374,7 +374,9 @@ def test_the_plan_calls_every_deletion_delete_and_prints_no_control_characters(w
     etcd(world).put(b"\x1b[2J\n", b"x")
     steps = document(world, "a", f"mesh etcd restore {file} --dry-run")[1]["steps"]
     assert {step["action"] for step in steps} == {"delete"}
-    assert (steps[0]["subject"], steps[-1]["subject"]) == ("\\x1b[2J\\n", "31 more keys")
+    lines = typed(world, "a", f"mesh etcd restore {file} --dry-run")[1].splitlines()
+    assert lines[0].startswith("delete \\x1b[2J\\n: ")
+    assert lines[-1].startswith("delete 31 more keys: ")
 
 
 @pytest.mark.parametrize(
