@@ -156,11 +156,12 @@ class GatewayClient:
         """Shrink this member's database. The member does not answer meanwhile."""
         self._post("maintenance/defragment", {}, timeout_seconds)
 
-    def data_hash(self, *, timeout_seconds: float = 20.0) -> DataHash:
-        """The hash of this member's keys and values. Learners refuse this call. etcd's other hash
-        also covers its list of members, which differs between healthy members after an upgrade."""
-        answer = self._post("maintenance/hashkv", {"revision": "0"}, timeout_seconds)
-        return answer.header.revision, answer.compact_revision, answer.hash
+    def data_hash(self, *, revision: int = 0, timeout_seconds: float = 20.0) -> DataHash:
+        """The hash of this member's keys and values at a revision; 0 is the newest. Learners refuse
+        this call. etcd's other hash also covers its list of members, which differs between healthy
+        members after an upgrade."""
+        answer = self._post("maintenance/hashkv", {"revision": str(revision)}, timeout_seconds)
+        return revision or answer.header.revision, answer.compact_revision, answer.hash
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 20.0) -> None:
         self._post("kv/put", {"key": key, "value": value}, timeout_seconds)

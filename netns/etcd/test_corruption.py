@@ -24,6 +24,9 @@ def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_lis
     kept.write_bytes(kept.read_bytes().replace(RIGHT, WRONG))
     b.start("abc")
     until(lambda: cluster.client("b").get(b"key") == WRONG)
+    voters = {name: address(name) for name in "abc"}
+    assert data_hash.find_disagreement(host(cluster), [voters["a"], voters["c"]]) is None
+    assert voters["b"] in (data_hash.find_disagreement(host(cluster), voters.values()) or ())
     cluster.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
     found = member_list.read_list(host(cluster))
     assert isinstance(found, member_list.MemberList)

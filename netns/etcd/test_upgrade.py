@@ -114,6 +114,7 @@ def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
             cluster.members[one.name].kill()
             cluster.members[one.name].program = tmp_path / "newer/usr/bin/etcd"
             restart(cluster, one.name)
+            assert data_hash.find_disagreement(host(cluster), map(address, EVERYONE)) is None
         enough = len(acknowledged) + 20
         until(lambda: len(acknowledged) > enough)
     held = cluster.client("e").read_keys(b"key-", limit=2 * len(acknowledged), revision=0)

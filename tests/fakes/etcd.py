@@ -698,10 +698,10 @@ class FakeGateway:
         with self._change("defragment", self._address.compressed, timeout_seconds):
             self._world.free.pop(self._reached(timeout_seconds).node.name, None)
 
-    def data_hash(self, *, timeout_seconds: float = 20.0) -> DataHash:
+    def data_hash(self, *, revision: int = 0, timeout_seconds: float = 20.0) -> DataHash:
         process = self._serving(timeout_seconds)
-        wrong = process.node.name in self._world.corrupt
-        return len(process.cluster.data), 0, int(wrong)
+        wrong = process.node.name in {*self._world.corrupt, *self._world.wrong}
+        return revision or len(process.cluster.data), 0, int(wrong)
 
     def put(self, key: bytes, value: bytes) -> None:
         with self._change("put", key.decode("utf-8", "replace")) as process:

@@ -25,6 +25,7 @@ from keel.mesh.etcd.cluster.quorum_policy import (
     impact_of,
     unhealthy_voters,
 )
+from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer
 from keel.mesh.etcdpki.ledger import live_grant
@@ -213,6 +214,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     refuse_replacing(host, serves=False)
     snapshot = _require_snapshot(host, node)
     old = _check_replacement(host, snapshot, asker)
+    _refuse_disagreement(host, snapshot, asker)
     with contextlib.suppress(PeerError, EtcdError):  # an unknown version must not block a repair
         newcomer.refuse_version(host, node, asker, snapshot.etcd)
     name = asker.display
@@ -384,6 +386,21 @@ def _check_replacement(
     if impact_of(view.members, old.address) is not QuorumImpact.OPEN:
         raise _no_quorum(unhealthy_voters(view.members, but=old.address) or old.name)
     return old
+
+
+def _refuse_disagreement(host: Host, snapshot: ClusterSnapshot, asker: Member) -> None:
+    """The asker would copy the leader's data. If the other voters differ, that may be the wrong
+    data, and the asker's own may be what decides."""
+    voters = (m for m in snapshot.view.members if m.healthy and not m.learner)
+    names = {voter.address: voter.name for voter in voters if voter.address != asker.address}
+    if pair := data_hash.find_disagreement(host, names):
+        one, other = sorted(names[address] for address in pair)
+        raise Refused(
+            "replace-voters-differ",
+            f"{one} and {other} have different data, so {asker.display} might copy corrupt data",
+            f"run `keel mesh etcd compare {other}` on {one} to see which is wrong; docs/trouble.md"
+            " has the next steps under replace-voters-differ",
+        )
 
 
 def _no_quorum(missing: str) -> Refused:

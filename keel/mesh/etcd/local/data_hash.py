@@ -1,4 +1,4 @@
-"""Finds the corrupt member by comparing hashes: etcd 3.5's alarm does not name it.
+"""Compares the voters' data by hashes. etcd 3.5's alarm does not name the corrupt member.
 
 The alarm is an entry of the raft log, and no write is applied after it. So all healthy members that
 have applied the alarm have the same hash. A member that has not applied it may merely lag behind,
@@ -7,7 +7,9 @@ and counts as silent.
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from ipaddress import IPv6Address
+from itertools import combinations
 
 from keel.errors import EtcdError
 from keel.ports import Host
@@ -44,6 +46,32 @@ def _fetch_hash(host: Host, address: IPv6Address) -> DataHash | None:
         return etcd.data_hash(timeout_seconds=HASH_SECONDS)
     except EtcdError:
         return None
+
+
+def find_disagreement(
+    host: Host, voters: Iterable[IPv6Address]
+) -> tuple[IPv6Address, IPv6Address] | None:
+    """Two voters whose data differs. This needs no alarm: writes may continue, so the hashes are of
+    a revision that all have. A voter that is silent, or is compacting just now, proves nothing."""
+    newest = _hashes_at(host, voters, 0)
+    common = min((revision for revision, _, _ in newest.values()), default=0)
+    ahead = [address for address, (revision, _, _) in newest.items() if revision > common]
+    hashes = newest | _hashes_at(host, ahead, common)
+    for one, other in combinations(hashes, 2):
+        if hashes[one][:2] == hashes[other][:2] and hashes[one] != hashes[other]:
+            return one, other
+    return None
+
+
+def _hashes_at(
+    host: Host, voters: Iterable[IPv6Address], revision: int
+) -> dict[IPv6Address, DataHash]:
+    hashes = {}
+    for address in voters:
+        with suppress(EtcdError):
+            etcd = host.etcd_at(address)
+            hashes[address] = etcd.data_hash(revision=revision, timeout_seconds=HASH_SECONDS)
+    return hashes
 
 
 def differing(hashes: Mapping[int, DataHash | None]) -> frozenset[int]:

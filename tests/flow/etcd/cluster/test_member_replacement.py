@@ -496,3 +496,11 @@ def test_a_pass_of_the_signer_just_before_the_old_id_goes_loses_no_replacement(w
     assert effects.crash_on is None
     world.timers(*"abc", seconds=7.0, rounds=8)
     assert voters(world) == "abc"
+
+
+def test_no_member_is_replaced_while_the_other_voters_have_different_data(world):
+    world.etcd.wrong["b"] = {b"key": b"wrong"}
+    lose(world, "c")
+    before = set(the_cluster(world).members)
+    assert refused(lambda: recover(world, "c")) == "replace-voters-differ"
+    assert set(the_cluster(world).members) == before

@@ -1,0 +1,67 @@
+"""One member's data is wrong, and etcd has raised no alarm. A good member then fails etcd's check
+at its start. It must not be replaced by a copy of the wrong data, and the manual's steps lead back
+to a healthy cluster.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from netns import etcdcluster
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Report
+from netns.topology import Name, names
+
+NAME = "etcd_diverged"
+LINK = "5ms,0ms,0%"
+JOINED = True
+LONG = True
+
+A, B, C = EVERYONE = names(3)
+RIGHT, WRONG = "the-right-value", "a-wrong-value.."
+MEMBER = "/var/lib/keel-etcd/data/member"
+RECOVER = ("keel", "mesh", "etcd", "recover", "--replace")
+
+
+def run(lab: Lab, report: Report) -> None:
+    diverge(lab, report)
+    lab.exec(C, ["systemctl", "restart", "etcd"], check=False)
+    failed = "found data inconsistency with peers"
+    lab.wait(lambda: failed in lab.journal(C, "-u", "etcd"), PATIENCE_SECONDS, "c's check to fail")
+    done = lab.exec(C, RECOVER, check=False)
+    refused = done.returncode == 3 and "a and b have different data" in done.stderr
+    report.expect(refused, f"the good member is not replaced: {done.stderr.strip()}")
+    compared = lab.exec(A, ["keel", "mesh", "etcd", "compare", B]).stdout
+    report.expect(RIGHT in compared and WRONG in compared, "compare shows both values")
+
+    lab.exec(B, ["systemctl", "mask", "--now", "etcd"])
+    etcdcluster.wait_for_voters(lab, (A, C))
+    lab.wait(partial(is_replaced, lab, B), PATIENCE_SECONDS, "b to be replaced")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    for name in EVERYONE:
+        report.expect(etcdcluster.get(lab, name, "value") == RIGHT, f"{name} has the right value")
+
+
+def diverge(lab: Lab, report: Report) -> None:
+    """etcd compares the members' data at a start only once it has written a raft snapshot."""
+    etcdcluster.wait_for_write(lab, A, "value", RIGHT, PATIENCE_SECONDS)
+    lab.wait(lambda: etcdcluster.get(lab, B, "value") == RIGHT, PATIENCE_SECONDS, "b to have it")
+    database = f"{MEMBER}/snap/db"
+    etcdcluster.restart_around(
+        lab, B, f"LC_ALL=C sed -i s/{RIGHT}/{WRONG}/ {database}; chown etcd: {database}"
+    )
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    lab.wait(partial(writes_until_snapshot, lab), 2 * PATIENCE_SECONDS, "a raft snapshot on c")
+    report.expect(etcdcluster.get(lab, B, "value") == WRONG, "b serves a wrong value")
+
+
+def writes_until_snapshot(lab: Lab) -> bool:
+    """A minute of writes. Their verdict on this machine's speed does not matter."""
+    etcdcluster.etcdctl(lab, A, "check", "perf", "--load=m", check=False)
+    return ".snap" in lab.exec(C, ["ls", f"{MEMBER}/snap"]).stdout
+
+
+def is_replaced(lab: Lab, name: Name) -> bool:
+    """The command is refused until the two others have a leader."""
+    return lab.exec(name, RECOVER, check=False).returncode in (0, 4)
