@@ -132,7 +132,7 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
     if counts[LEASED]:
         notes.append(f"skipped {count_of(counts[LEASED], 'leased key')}; see --leased-keys")
     if result.interrupted:
-        notes.append(f"the partly restored data that this run found is in {result.interrupted}")
+        notes.append(f"the data that this run found is in {result.interrupted}")
     if result.survey.writes or result.interrupted:
         option = " --leased-keys" if request.leased_keys else ""
         notes.append(f"to undo the restore, run `keel mesh etcd restore {result.undo}{option}`")

@@ -146,7 +146,8 @@ def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -
 
 def _check(host: Host, node: Node, request: Request, snapshot: SnapshotContent) -> Survey:
     restore_checks.refuse_alarms(snapshots.etcd_status(host))
-    snapshots.require_room(host, keep=request.file)
+    for old in snapshots.require_room(host, keep=request.file):
+        host.console.say(f"the disk is almost full: the restore deletes the old snapshot {old}")
     survey, demand = Survey(), restore_checks.Demand()
     changes = _compare(host, snapshot, host.etcd_at(LOCALHOST).count_keys(), "comparing")
     for batch in restore_writes.batches(_wanted(request, changes, survey)):

@@ -1,13 +1,13 @@
 """Remembers the snapshot that undoes a restore, and protects the snapshots that a restore needs.
 
 (U1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
-(U2) Until a restore completes, a further restore in this mesh names that same snapshot, if it is of
-     the same file or follows within a day. A later restore of another file is a new one: another
-     member may have completed the interrupted restore, and the cluster has been in use since.
+(U2) Until a restore completes, a further restore of the same file in this mesh names that same
+     snapshot. A restore of another file is a new one, and only mentions the interrupted one:
+     another member may have completed that, and the cluster has been in use since.
 (U3) That snapshot is never deleted before a later restore has completed.
 """
 
-from datetime import datetime, timedelta
+from datetime import datetime
 from pathlib import Path
 
 from keel import codec
@@ -16,8 +16,6 @@ from keel.mesh.etcd.backup import snapshots
 from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.types import MeshId
-
-CONTINUES_WITHIN = timedelta(days=1)
 
 
 class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
@@ -49,7 +47,7 @@ def unfinished(host: Host, mesh: MeshId, source: Path) -> Path | None:
     if not host.files.exists(undo):
         host.console.say(f"the snapshot from before the interrupted restore is missing: {undo}")
         return None
-    if record.source != source.name and host.clock.now() - record.time > CONTINUES_WITHIN:
+    if record.source != source.name:
         host.console.say(
             f"a restore of {record.source} was interrupted at {codec.format_time(record.time)};"
             f" the data from before it is in {undo}"

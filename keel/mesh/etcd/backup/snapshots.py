@@ -93,11 +93,13 @@ def take(
         return taken
 
 
-def require_room(host: Host, *, keep: Path) -> None:
-    """Refused if `take` would find no room without deleting the snapshot `keep`."""
+def require_room(host: Host, *, keep: Path) -> tuple[Path, ...]:
+    """The snapshots that `take` would delete to make room. Refused if it would find no room without
+    deleting the snapshot `keep`."""
     status = etcd_status(host)
     old = [one for one in _deletable(host, status) if path(host, one.taken).name != keep.name]
-    retention.make_room(old, status.db_size_bytes, _free_bytes(host))
+    doomed = retention.make_room(old, status.db_size_bytes, _free_bytes(host))
+    return tuple(path(host, snapshot.taken) for snapshot in doomed)
 
 
 def _free_bytes(host: Host) -> int:

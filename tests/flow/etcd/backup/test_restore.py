@@ -218,15 +218,14 @@ def test_after_an_interruption_the_first_snapshot_still_undoes_the_restore(world
     assert cluster(world).data == before
 
 
-def test_a_restore_of_another_file_weeks_later_is_undone_by_a_new_snapshot(world):
+def test_a_restore_of_another_file_is_undone_by_a_new_snapshot(world):
     fill(world)
     host, file = world.host("a"), snapshot(world)
     live_on(world)
     interrupt(world, file, after=1)
     first = host.console.said[-1].split()[-1]
-    world.net.clock.sleep(20 * 86400)
     other = snapshot(world)
-    etcd(world).put(b"weeks later", b"x")
+    etcd(world).put(b"later", b"x")
     before = dict(cluster(world).data)
     result = restored(host, other)
     assert result.interrupted is None
