@@ -72,10 +72,12 @@ def _missing_mount(directory: Path, proc: Processes) -> Path | None:
     ends = (Path(os.path.normpath(directory)), Path(os.path.realpath(directory)))
     above = sorted({path for end in ends for path in (end, *end.parents)} - {Path("/")})
     in_fstab, mounted = _mount_points(proc, "--fstab"), _mount_points(proc, "--kernel")
+    # A mount point in fstab may be a link. Mounted ones are not touched: a share may be hanging.
+    in_fstab = [Path(os.path.realpath(path)) for path in in_fstab if path not in mounted]
     for path in above:
         if Path(os.path.realpath(path)) in mounted:
             continue
-        if path in in_fstab or _has_mount_unit(path, proc):
+        if Path(os.path.realpath(path)) in in_fstab or _has_mount_unit(path, proc):
             return path
     return None
 

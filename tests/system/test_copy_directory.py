@@ -113,6 +113,12 @@ def test_nothing_is_written_below_a_mount_point_that_is_not_mounted(tmp_path, jo
     assert not copy_directory.store(job, proc).problem
 
 
+def test_a_mount_point_that_fstab_names_by_a_link_must_be_mounted(tmp_path, share, job):
+    (tmp_path / "link").symlink_to(share)
+    proc = with_fstab(tmp_path / "fstab", f"nas:/x {tmp_path}/link nfs noauto 0 0\n")
+    assert copy_directory.store(job, proc).problem == f"{share} is not mounted"
+
+
 def test_the_program_writes_a_copy_that_only_its_owner_reads(share, job):
     argv = SnapshotDisk().directory_program()
     environment = {"PYTHONPATH": str(Path(keel.__file__).parent.parent)}

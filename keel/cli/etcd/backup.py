@@ -16,6 +16,9 @@ from keel.record_types import replace
 _WITHOUT_LEADER = (
     "etcd has no leader: this is what this member holds, and the newest writes may be missing"
 )
+_COPIED_BEFORE = (
+    "the newest snapshot was already copied; `keel mesh etcd backup now` takes and copies a new one"
+)
 _NOWHERE = "nothing is copied: the spec names no place for it in backup.copies"
 
 
@@ -74,8 +77,10 @@ def copy(host: Host) -> Report:
     retried every hour."""
     copied = _copy_newest(host)
     _update_warnings(host)
+    if copied.text or copied.notes:
+        return copied
     spec = spec_file.load(host)
-    return copied if spec.backup.copies or spec.unread else replace(copied, notes=(_NOWHERE,))
+    return replace(copied, notes=(_COPIED_BEFORE if spec.backup.copies else _NOWHERE,))
 
 
 def _update_warnings(host: Host) -> None:

@@ -197,6 +197,8 @@ def _series(host: Host, node: Node, taken: datetime) -> Series:
 def _prepare(host: Host, wanted: Backup, taken: datetime) -> tuple[Path, str]:
     """The file to send (C1), and the problem if it could not be made."""
     plain = snapshots.path(host, taken)
+    if not host.snapshots.sync_and_verify(plain):  # it would replace or prune a good copy
+        return plain, f"{plain} is damaged; `keel mesh etcd backup now` takes a new snapshot"
     if wanted.recipient is None:
         return plain, ""
     encrypted = snapshots.path(host, taken, snapshots.ENCRYPTED)  # the same name for either format

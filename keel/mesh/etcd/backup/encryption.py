@@ -63,7 +63,7 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
             f" `keel mesh etcd restore {_quote(file)} --dry-run` reads it",
         )
     text = _read_key(key)
-    partial = to.with_name(f".{to.name}.keel")
+    partial = to.with_name(f"{to.name}.keel-part")  # not hidden: a kill leaves secret data in it
     host.console.waiting(f"decrypting {file}")
     host.files.remove(partial)  # left by an interrupted run
     try:

@@ -409,3 +409,13 @@ def test_status_shows_the_result_of_a_copy_by_hand_at_once(world, far):
     far.status = 0
     assert typed(world, "a", "mesh etcd backup copy")[0] == Exit.DONE
     assert "snapshot-not-copied" not in {one["code"] for one in warned(world, "a")}
+
+
+def test_a_snapshot_that_was_damaged_on_disk_is_not_copied(world, far):
+    host = world.host("a")
+    file = snapshots.path(host, snapshots.take(host))
+    file.write_bytes(file.read_bytes()[:-512])
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    status, _, said = typed(world, "a", "mesh etcd backup copy")
+    assert (status, far.took) == (Exit.INCOMPLETE, {})
+    assert f"{file} is damaged" in said[0]
