@@ -20,6 +20,7 @@ LOOPBACK = "127.0.0.1"
 
 
 def run(lab: Lab, report: Report) -> None:
+    etcdcluster.wait_for_voters(lab, EVERYONE)
     underlay = str(node(B, lab.state().family).hosts[0])
     start_other_etcd(lab, underlay)
     watchers = {B: LOOPBACK, C: underlay}
