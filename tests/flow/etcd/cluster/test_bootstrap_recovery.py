@@ -6,7 +6,7 @@ from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
-from keel.types import FormationId
+from keel.types import LOCALHOST, FormationId
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.bootstrap_kit import one_cluster, three_formed, two_and_one_invited
 from tests.records import replace
@@ -90,3 +90,22 @@ def test_three_wiped_members_start_no_second_cluster(formed):
     refusals = {(name, error.rule) for name, error in formed.refused}
     assert refusals >= {(name, "start-data-missing") for name in "abc"}
     assert not formed.etcd.processes
+
+
+def test_a_join_beside_a_running_tend_still_bootstraps(world):
+    host = world.host("c")
+    with host.locks.hold(host.paths.tend_lock, what="the tend"):
+        world.join("c", world.tokens["c"])
+    world.rest(*"abc")
+    one_cluster(world, *"abc")
+
+
+def test_all_three_members_come_back_after_a_power_cut(formed):
+    formed.host("a").etcd_at(LOCALHOST).put(b"key", b"kept")
+    for name in "abc":
+        formed.net.nodes[name].power_off()
+    for name in "abc":
+        formed.boot(name)
+    formed.rest(*"abc")
+    one_cluster(formed, *"abc")
+    assert formed.host("c").etcd_at(LOCALHOST).get(b"key") == b"kept"

@@ -10,7 +10,7 @@ from keel.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
 from tests.flow.growing import four_voters, learners, off, the_cluster, three_voters, voters
-from tests.flow.removing import finish, sign
+from tests.flow.removing import finish, remove, sign
 from tests.raises import raises
 
 pytestmark = pytest.mark.lives
@@ -86,3 +86,11 @@ def test_a_removed_member_without_etcd_is_told_by_its_tend(fresh):
         store.merge_into(host, fresh.loaded("b"), removals)
     assert fresh.tend_step("b", "removed").result is Result.FAILED
     assert [failure.code for failure in files.load_failures(host).entries] == ["node-removed"]
+
+
+def test_a_removed_leader_is_taken_out_and_the_other_members_serve(world):
+    world.etcd.lead("c")
+    remove(world, "a", "c")
+    world.timers("a", "b", seconds=10.0)
+    assert voters(world) == "ab"
+    assert world.formed("ab")
