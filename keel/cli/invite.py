@@ -53,7 +53,7 @@ def invite(
 
 
 def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
-    etcd_fields = etcd_hooks.words(host, store.require(host))
+    etcd_fields = etcd_hooks.token_info(host, store.require(host))
     spec = spec_file.load(host)
     created = inviter.make_invite(host, spec, etcd_fields, life=life)
     token, expires = created.token.reveal().decode(), codec.format_time(created.state.expires)

@@ -1,6 +1,5 @@
 """`keel mesh create|join|leave|up|doctor|log`."""
 
-from functools import partial
 from typing import Any
 
 from keel import codec
@@ -58,11 +57,11 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
         text = "\n".join(discarded.changed) or "no join is under way here"
         return report("keel.discard/1", text, discarded=discarded.value)
     token = prompt.read_token(token_file)
-    ask_etcd = partial(etcd_hooks.enrolment, host, spec, token)
-    prepare = partial(etcd_hooks.before_confirmation, host, lambda: spec, None)
-    redeem = partial(joiner.join, host, spec, token, ask_etcd=ask_etcd, prepare=prepare)
-    done = retry.run_with_repair(host, partial(redeem, discard=discard_pending))
-    etcd_notes = etcd_hooks.after_join(host, lambda: spec, None, done.value)
+    etcd = etcd_hooks.JoinSteps(host, spec, token)
+    done = retry.run_with_repair(
+        host, lambda: joiner.join(host, spec, token, etcd, discard=discard_pending)
+    )
+    etcd_notes = etcd_hooks.after_join(host, spec, done.value)
     return report(
         "keel.join/1",
         changes_text(done.changed),

@@ -15,10 +15,11 @@ from keel.entrypoints.composition_root import compose
 from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import worker_api
+from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import spec_file, store
 from keel.mesh.wireguard.firewall import invite_range
-from keel.ports import Host, WorkerCall, etcdids
+from keel.ports import Host, Units, WorkerCall
 from keel.record_types import replace
 from keel.system import dead_tcp
 from keel.system.channel_server import ChannelServer, inherited_sockets
@@ -35,7 +36,7 @@ def run() -> int:
     host = compose(verbose=False, stderr=sys.stderr)
     node = store.require(host)
     host = restrict_host(host, WorkerClient(host.paths.passes_socket))
-    handlers = etcd_hooks.doors()
+    handlers = etcd_hooks.handlers()
 
     def handle(path: str, source: IPv6Address, body: bytes) -> tuple[int, bytes]:
         return dispatch.receive(host, spec_file.load(host), handlers, path, source, body)
@@ -47,7 +48,7 @@ def run() -> int:
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
     host.worker(worker_api.WorkerRequest.READY)
-    watch(serving, lambda: dead_tcp.end_dead(host.proc, node.prefix, etcdids.PEER_PORT))
+    watch(serving, lambda: dead_tcp.end_dead(host.proc, node.prefix, etcd_ids.PEER_PORT))
     return 0
 
 
@@ -81,4 +82,5 @@ def restrict_host(host: Host, send: WorkerCall) -> Host:
         raw = send(request)
         return worker_api.open_answer(raw) if request in worker_api.ANSWERED else raw
 
-    return replace(host, units=WorkerUnits(ask, worker.KICKS), worker=ask)
+    units: Units = WorkerUnits(ask, worker.KICKS)
+    return replace(host, units=units, worker=ask)

@@ -7,8 +7,7 @@ import contextlib
 import os
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext
-from types import SimpleNamespace
+from contextlib import AbstractContextManager, nullcontext
 from typing import TextIO
 
 from keel.cli import completion, parser, render
@@ -16,7 +15,7 @@ from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Group, Report
 from keel.errors import Exit, KeelError, NotRoot, OutputLost, UsageError
 from keel.outcome import Plan, Planned
-from keel.ports import Host
+from keel.ports import Host, Locks
 from keel.record_types import replace
 
 SIGINT_STATUS = 128 + 2
@@ -87,9 +86,16 @@ def _execute(call: parser.Invocation, host: Host) -> Iterable[Report]:
         return [render.plan_report(stop.plan)]
 
 
+class _NoLocks:
+    """A dry run changes nothing, so it must neither wait for a lock nor hold one."""
+
+    def hold(self, *_: object, **__: object) -> AbstractContextManager[None]:
+        return nullcontext()
+
+
 def plan_command(host: Host, command: Callable[[Host], object]) -> Plan:
     """Run a command up to its first change, without taking locks, and return its plan."""
-    no_locks = SimpleNamespace(hold=lambda *_, **__: nullcontext())
+    no_locks: Locks = _NoLocks()
     try:
         command(replace(host, dry_run=True, locks=no_locks))
     except Planned as stop:

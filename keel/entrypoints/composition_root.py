@@ -9,7 +9,7 @@ from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.mesh.etcdstate.numbered import newest_complete
 from keel.paths import Paths
 from keel.ports import Host
-from keel.ports.etcd import SnapshotContent
+from keel.ports.snapshots import SnapshotContent
 from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
 from keel.system.console import StderrConsole
@@ -56,17 +56,8 @@ def compose(
 
         return SnapshotReader(paths, files, machine, clock, console).open_snapshot(file, name)
 
-    def client_files() -> ClientFiles:
-        """The newest complete pair of leaves."""
-        number = newest_complete(host, "leaf")
-        return ClientFiles(
-            client=paths.client_credential(number),
-            member=paths.member_credential(number),
-            trust=paths.etcd_trust,
-        )
-
     def private_client(port: int) -> tuple[GatewayClient, Path]:
-        pems = client_files()
+        pems = newest_client_files(host)
         return GatewayClient(LOCALHOST, pems, clock, ports=Ports(client=port)), pems.member
 
     private_etcd = SnapshotEtcd(paths, proc, clock, private_client)
@@ -83,7 +74,7 @@ def compose(
         machine=machine,
         console=console,
         channel=HttpChannel(clock),
-        etcd_at=lambda address: GatewayClient(address, client_files(), clock),
+        etcd_at=lambda address: GatewayClient(address, newest_client_files(host), clock),
         alerts=Notifiers(proc),
         snapshots=SnapshotDisk(),
         open_snapshot=open_snapshot,
@@ -92,3 +83,13 @@ def compose(
         worker=run_here,
     )
     return host
+
+
+def newest_client_files(host: Host) -> ClientFiles:
+    """The newest complete pair of this node's certificates, and the trusted roots."""
+    number = newest_complete(host, "leaf")
+    return ClientFiles(
+        client=host.paths.client_credential(number),
+        member=host.paths.member_credential(number),
+        trust=host.paths.etcd_trust,
+    )

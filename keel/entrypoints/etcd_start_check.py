@@ -5,9 +5,9 @@ import os
 import sys
 from functools import partial
 
-from keel.entrypoints import etcdguard
 from keel.errors import KeelError
 from keel.mesh.etcd.cluster.disk_age import ask_remembered_age
+from keel.mesh.etcd.local import start_permit
 from keel.mesh.etcd.local.start_guard import PeerChecks, encode_loaded, guard
 from keel.mesh.etcdclient import those_with_leader
 from keel.mesh.reconcile.repair.retry import run_with_repair
@@ -31,8 +31,10 @@ def check(host: Host) -> None:
 def permit(host: Host, peers: PeerChecks) -> None:
     """Check a bootstrap's start now and leave the guard a permit. After a refusal there is none, so
     the guard repeats the check and logs the refusal."""
-    boot = etcdguard.this_boot(host.files, host.paths)
+    boot = start_permit.this_boot(host.files, host.paths)
     with contextlib.suppress(KeelError):
         guard(host, peers, invocation="", address_seconds=0.0)
         loads = encode_loaded(host, "")
-        etcdguard.issue(host.files, host.paths, boot=boot, now=host.clock.monotonic(), loads=loads)
+        start_permit.issue(
+            host.files, host.paths, boot=boot, now=host.clock.monotonic(), loads=loads
+        )

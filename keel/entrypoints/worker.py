@@ -113,7 +113,8 @@ def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
     """A host whose sync and tend run in this process, and its units."""
     jobs: dict[str, Job] = {}
     units = InProcessUnits(host.units, jobs)
-    host = replace(host, units=units)
+    as_port: Units = units
+    host = replace(host, units=as_port)
 
     def run_tend() -> None:
         # wait for a timer's pass: it may have read the state before the message came

@@ -1,7 +1,8 @@
 """What create, invite and join do about etcd. They know no other module of the etcd cluster."""
 
 import contextlib
-from collections.abc import Callable
+
+from msgspec import Struct
 
 from keel import codec
 from keel.errors import KeelError, LockHeld
@@ -29,11 +30,8 @@ from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import Capability
 
-JOIN = "join"  # the code under which the previous release kept a join's failures in failures.json
-LoadSpec = Callable[[], Spec]
 
-
-def doors() -> Handlers:
+def handlers() -> Handlers:
     """The channel's handlers for messages about etcd."""
     return Handlers(
         etcd=etcd.kinds(),
@@ -61,7 +59,7 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     return () if before else ("etcd/root g1 created",)
 
 
-def words(host: Host, node: Node) -> TokenEtcdInfo:
+def token_info(host: Host, node: Node) -> TokenEtcdInfo:
     """What a new token says about the etcd cluster. Asks no other member."""
     state = State(host, node)
     signer = signer_member(state)
@@ -80,6 +78,20 @@ def _hint(state: State) -> EtcdHint:
     return EtcdHint.FORMS if len(ready) == 1 else EtcdHint.WAITING
 
 
+class JoinSteps(Struct, frozen=True):
+    """etcd's steps in one join of this node (keel.mesh.lifecycle.joiner.EtcdSteps)."""
+
+    host: Host
+    spec: Spec
+    token: Token
+
+    def enrolment(self, identity: store.Identity) -> bytes | None:
+        return enrolment(self.host, self.spec, self.token, identity)
+
+    def before_confirmation(self, node: Node, part: EtcdPart) -> None:
+        before_confirmation(self.host, self.spec, node, part)
+
+
 def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) -> bytes | None:
     """The certificate request that a capable node sends with its join. The token's root is kept
     beside the pending key, because the grant may come from another node than the inviter."""
@@ -94,15 +106,9 @@ def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) ->
     return savereceived.enrolment(host, token.mesh, identity.signing, key)
 
 
-def before_confirmation(
-    host: Host,
-    load_spec: LoadSpec,
-    enable_spec: object,  # noqa: ARG001  # other programs pass it
-    node: Node,
-    part: EtcdPart,
-) -> None:
+def before_confirmation(host: Host, spec: Spec, node: Node, part: EtcdPart) -> None:
     """Store the grant and prepare etcd ahead of a bootstrap. Errors are left to after_join."""
-    if part.grant is None or not self_record.is_capable(host, load_spec()):
+    if part.grant is None or not self_record.is_capable(host, spec):
         return
     with contextlib.suppress(KeelError):
         _store_grant(host, node, part.grant)
@@ -110,15 +116,10 @@ def before_confirmation(
             local_etcd.reconcile(host, node)
 
 
-def after_join(
-    host: Host,
-    load_spec: LoadSpec,
-    enable_spec: object,  # noqa: ARG001  # other programs pass it
-    joined: Joined,
-) -> tuple[str, ...]:
+def after_join(host: Host, spec: Spec, joined: Joined) -> tuple[str, ...]:
     """Store the inviter's grant and record, and run a tend. Returns sentences on what waits or
     failed; never raises, because the timer tries again."""
-    if not self_record.is_capable(host, load_spec()):
+    if not self_record.is_capable(host, spec):
         return ()
     notes: list[str] = []
     try:

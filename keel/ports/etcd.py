@@ -1,21 +1,34 @@
-"""The records of etcd's gateway, and the states of etcd's data on this machine."""
+"""The API of a running etcd, and the records that it returns."""
 
-from __future__ import annotations
-
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 from ipaddress import IPv6Address
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import Protocol
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from keel.ports.etcdids import address_of_url
 from keel.record_types import public_record
 
-if TYPE_CHECKING:
-    from keel.mesh.etcdclient import GatewayClient
+DataHash = tuple[int, int, int]
+"""The revision, the compacted revision and the hash. keel only compares these values."""
+
+
+def address_of_url(url: str) -> IPv6Address | None:
+    """The IPv6 address in a URL. keel compares addresses, because URLs have many spellings."""
+    try:
+        return IPv6Address(urlsplit(url).hostname or "")
+    except ValueError:
+        return None
+
+
+class Alarm(StrEnum):
+    """Each member's status lists the alarms of all members."""
+
+    FULL = "NOSPACE"  # a database reached the quota: writes that add data are refused
+    CORRUPT = "CORRUPT"
+    """A member's data differs. All writes are refused, even after that member is removed."""
 
 
 @public_record
@@ -72,57 +85,69 @@ class KeyPage(Struct, frozen=True, kw_only=True):
     count: int
 
 
-class SnapshotContent(Protocol):
-    """The keys and leases of an open snapshot file."""
+class EtcdApi(Protocol):
+    """One member's etcd. Every failure raises EtcdError. A change that failed with a timeout may
+    still be committed."""
 
-    verified: bool
-    """False for a database without a checksum."""
+    def status(self, *, credential: Path | None = None, timeout_seconds: float = ...) -> EtcdStatus:
+        """`credential` is a PEM file with a certificate and a key, to use instead of keel's own."""
 
-    def __len__(self) -> int:
-        """The number of keys."""
+    def look(self, *, timeout_seconds: float = ...) -> EtcdStatus:
+        """The status. It includes the members if this etcd is a voter and has a leader."""
 
-    def __iter__(self) -> Iterator[KeyValue]:
-        """Every key, in order."""
+    def members(self, *, timeout_seconds: float = ...) -> tuple[EtcdMember, ...]:
+        """The members, read through the leader."""
 
-    def lease_seconds(self, lease: int) -> int:
-        """The TTL that the lease was granted with."""
+    def listed(self, *, timeout_seconds: float = ...) -> tuple[EtcdMember, ...]:
+        """This etcd's own copy of the member list. It needs no quorum, and may be stale."""
+
+    def add_learner(self, peer_url: str) -> EtcdMember: ...
+
+    def promote(self, member_id: int) -> None: ...
+
+    def remove(self, member_id: int) -> None: ...
+
+    def move_leader(self, member_id: int) -> None:
+        """Transfer the leadership to that voter. Only the leader accepts this call."""
+
+    def raise_corruption_alarm(self, member_id: int) -> None: ...
+
+    def disarm(self, member_id: int, alarm: Alarm = Alarm.CORRUPT) -> None:
+        """Clear a member's alarm, if it is raised."""
+
+    def compact(self, revision: int, *, timeout_seconds: float = ...) -> None: ...
+
+    def defragment(self, *, timeout_seconds: float = ...) -> None: ...
+
+    def data_hash(self, *, revision: int = 0, timeout_seconds: float = ...) -> DataHash:
+        """The hash of this member's keys and values. Revision 0 is the newest."""
+
+    def quota(self) -> int | None:
+        """The limit of the database's size in bytes, or None if there is no limit."""
+
+    def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
+        """Revision 0 is the newest. The count is read through the leader unless `local`."""
+
+    def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
+        """Up to `limit` keys from `start` to before `end`, from this member's own data."""
+
+    def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
+        """Write and delete keys in one transaction."""
+
+    def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
+        """Fail if `write_keys` would exceed one of etcd's limits. No key is changed."""
+
+    def grant_lease(self, lease: int, seconds: int) -> None: ...
+
+    def had_leader(self, *, timeout_seconds: float = ...) -> bool:
+        """Whether this etcd has ever seen a leader."""
+
+    def served(self, *, timeout_seconds: float = ...) -> tuple[bytes, bytes]:
+        """The unverified certificates (DER) of the client port and of the peer port."""
+
+    def accepts(self, *, timeout_seconds: float = ...) -> frozenset[bytes]:
+        """The names (DER) of the CAs that the running etcd accepts on both ports."""
 
 
-DataHash = tuple[int, int, int]  # only compared: revision, compacted revision, hash
-EtcdApi: TypeAlias = "GatewayClient"
-EtcdAt: TypeAlias = "Callable[[IPv6Address], GatewayClient]"
-"""The gateway of the member with that overlay address; ::1 is this node's own."""
-
-OpenSnapshot: TypeAlias = "Callable[[Path, Path], AbstractContextManager[SnapshotContent]]"
-"""Opens a snapshot file, which messages call by the second path. Refused if the file is bad."""
-
-OpenMember: TypeAlias = "Callable[[Path], AbstractContextManager[GatewayClient]]"
-"""Runs a private etcd as the only member over a copy of a voter's data. It answers once the
-committed log is applied to the database, which is kept."""
-
-
-class StrayMember(StrEnum):
-    """What is in the data directory of Debian's own unit."""
-
-    NONE = "none"
-    MARKED = "marked"
-    """keel-overlay-etcd found it empty, stopped it and marked it as etcd-server's own."""
-    FOREIGN = "foreign"  # somebody else's data: never touched
-
-
-class DataState(StrEnum):
-    """What is in the data directory of keel's etcd."""
-
-    ABSENT = "absent"
-    EMPTY = "empty"
-    NO_LOG = "no-log"  # files but no WAL: etcd would start as a new member
-    PRESENT = "present"
-
-
-class ForeignEtcd(StrEnum):
-    """An etcd on a member that is not keel's."""
-
-    NONE = "none"
-    STRAY = "stray"  # data in Debian's own place that nobody marked
-    DATA = "data"  # data in keel's own place, of no formation that this member knows
-    RUNNING = "running"  # etcd.service runs, and not with keel's files
+EtcdAt = Callable[[IPv6Address], EtcdApi]
+"""Returns the etcd of the member with that overlay address. ::1 is this node's own etcd."""

@@ -12,7 +12,7 @@ from ipaddress import IPv6Address
 from keel.errors import PeerError
 from keel.parallel import in_parallel
 from keel.ports import CHANNEL_PORT, Clock, Deadline, Meanwhile
-from keel.ports.httpanswer import TooLarge, read_answer
+from keel.system.http_answer import TooLarge, read_answer
 
 MAX_ANSWER_BYTES = 1 << 20
 CONNECT_SECONDS = 10.0

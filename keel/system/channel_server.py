@@ -27,7 +27,8 @@ from keel.errors import KeelError, UsageError
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO_PATH, JOIN_PATH, ROSTER_PATH
 from keel.mesh.channel.limits import Buckets, Limits
 from keel.mesh.channel.refusals import plain
-from keel.ports import Clock, httpanswer
+from keel.ports import Clock
+from keel.system import http_answer
 
 log = logging.getLogger(__name__)
 
@@ -220,13 +221,13 @@ def _read_request(file: BufferedReader, max_body_bytes: int) -> tuple[str, bytes
     """A request's path and body, or the reply that rejects it."""
     head = b""
     while not head.endswith(b"\r\n\r\n"):
-        if len(head) == httpanswer.MAX_HEAD_BYTES:
+        if len(head) == http_answer.MAX_HEAD_BYTES:
             return _plain(431, "too-large", "its head is too large")
-        line = file.readline(httpanswer.MAX_HEAD_BYTES - len(head))
+        line = file.readline(http_answer.MAX_HEAD_BYTES - len(head))
         if not line:
             raise ConnectionAbortedError
         head += line
-    first, length = _FIRST_LINE.match(head), httpanswer.LENGTH.search(head)
+    first, length = _FIRST_LINE.match(head), http_answer.LENGTH.search(head)
     if first is None or len(_FRAMING.findall(head)) != (1 if length else 0):
         return _plain(400, "not-http", "not a request of HTTP/1.1 that says its length")
     if first[1] != b"POST":

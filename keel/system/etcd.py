@@ -15,10 +15,10 @@ from pathlib import Path
 
 from keel.errors import Refused
 from keel.mesh.etcd.backup import raft_log
+from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
-from keel.ports.etcd import DataState, StrayMember
-from keel.ports.etcdids import CLIENT_PORT, PEER_PORT, DataIdentity
+from keel.ports.local_etcd import DataIdentity, DataState, StrayMember
 from keel.spec.etcd_overrides import ENV_FILE, find_unit_override
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT

@@ -1,4 +1,4 @@
-"""A private etcd over a copy of a member's data (keel.ports.etcd.OpenMember).
+"""A private etcd over a copy of a member's data (keel.ports.snapshots.OpenMember).
 
 It runs in a transient unit confined to loopback, with the member's certificate and trusted roots.
 """
@@ -10,10 +10,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from keel.errors import DeadlinePassed, EtcdError
+from keel.mesh.etcd.errors import Cause, cause_of
 from keel.paths import Paths
 from keel.ports import Clock, Processes, attempts
 from keel.ports.etcd import EtcdApi
-from keel.ports.etcderrors import Cause, cause_of
 from keel.types import LOCALHOST
 
 PORT = 2399

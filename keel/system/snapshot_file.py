@@ -26,12 +26,10 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.etcd.backup import encryption, protobuf
 from keel.paths import Paths
-from keel.ports import Clock, Console, Files
+from keel.ports import Clock, Console, Files, Machine, Pace
 from keel.ports.etcd import KeyValue
-from keel.ports.pace import Pace
 from keel.system import boltdb
 from keel.system.files import disk_errors
-from keel.system.machine import LinuxMachine
 
 PIECE = 1 << 20
 DIGEST_BYTES = hashlib.sha256().digest_size
@@ -88,7 +86,7 @@ class SnapshotKeys:
 class SnapshotReader(Struct, frozen=True):
     paths: Paths
     files: Files
-    machine: LinuxMachine
+    machine: Machine
     clock: Clock
     console: Console
 

@@ -22,6 +22,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdclient import ClientFiles, GatewayClient
 from keel.mesh.etcdconf import DATA_DIR, LAID_DIR, EtcdSettings, render_env
 from keel.mesh.etcdpki import Credential, client_leaf, encode_credential, member_leaf
@@ -30,8 +32,6 @@ from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.crls import Revoked, new_crl
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import EtcdMember
-from keel.ports.etcderrors import GrpcCode
-from keel.ports.etcdids import cluster_token
 from keel.system.clock import SystemClock
 from keel.types import LOCALHOST, FormationId
 from netns import image

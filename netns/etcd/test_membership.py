@@ -14,6 +14,8 @@ from keel.errors import EtcdError
 from keel.mesh.etcd.cluster import learner_plan, member_list
 from keel.mesh.etcd.cluster.learner_plan import ScaleView
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.ids import member_id
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdmsg import ClusterRecord
@@ -21,8 +23,6 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
 from keel.outcome import Waiting
 from keel.ports import Host
-from keel.ports.etcderrors import GrpcCode
-from keel.ports.etcdids import member_id
 from keel.types import LOCALHOST, EtcdMemberId, SigningKey
 from netns.etcd.cluster import ELECTIONS, NOW, TOKEN, Network, address, panics, until
 

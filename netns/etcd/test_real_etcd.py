@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd.ids import bootstrap_cluster_id, member_id, member_name, peer_url
 from keel.mesh.etcd.local.start_guard import is_awaited
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdconf import EtcdSettings, render_env
@@ -23,9 +25,7 @@ from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
 from keel.paths import Paths
-from keel.ports.etcd import DataState
-from keel.ports.etcderrors import Cause, cause_of
-from keel.ports.etcdids import bootstrap_cluster_id, member_id, member_name, peer_url
+from keel.ports.local_etcd import DataState
 from keel.system.clock import SystemClock
 from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles

@@ -17,6 +17,8 @@ from keel.errors import EtcdError, PkiRejected
 from keel.mesh.etcd.cluster import member_list, quorum_policy
 from keel.mesh.etcd.cluster.member_list import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, QuorumImpact
+from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.ids import member_id
 from keel.mesh.etcdclient import GatewayClient
 from keel.mesh.etcdpki.bundle import encode_bundle, parse_bundle
 from keel.mesh.etcdpki.certs import serial_of
@@ -24,8 +26,6 @@ from keel.mesh.etcdpki.crls import Reason, Revoked, new_crl, read_crl
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.outcome import Waiting
 from keel.ports import Host
-from keel.ports.etcderrors import GrpcCode
-from keel.ports.etcdids import member_id
 from keel.system.clock import SystemClock
 from keel.types import LOCALHOST, EtcdMemberId
 from netns.etcd.cluster import (

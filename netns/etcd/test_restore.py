@@ -16,10 +16,11 @@ from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.backup import restore_checks, restore_writes
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.key_reader import NARROW, read_all
+from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdclient import GatewayClient
 from keel.paths import Paths
-from keel.ports.etcd import KeyValue, SnapshotContent
-from keel.ports.etcderrors import Cause, cause_of
+from keel.ports.etcd import KeyValue
+from keel.ports.snapshots import SnapshotContent
 from netns import image
 from netns.etcd.cluster import Member, Network, until
 from netns.process import PATIENCE_SECONDS

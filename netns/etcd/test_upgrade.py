@@ -11,9 +11,9 @@ from pathlib import Path
 from keel.errors import EtcdError
 from keel.mesh.etcd.cluster import member_list, upgrade
 from keel.mesh.etcd.cluster.defragmentation import Database
+from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import RecordState
-from keel.ports.etcderrors import NAMELESS
 from netns import image
 from netns.etcd.cluster import Network, address, until
 from netns.etcd.test_membership import add, host, why_not

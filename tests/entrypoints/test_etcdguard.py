@@ -4,6 +4,7 @@ import pytest
 
 from keel.entrypoints import etcdguard
 from keel.errors import Refused
+from keel.mesh.etcd.local import start_permit
 from keel.paths import Paths
 from keel.system.clock import SystemClock
 from keel.system.files import DurableFiles
@@ -16,8 +17,8 @@ def test_a_permit_lets_start_only_with_keel_s_settings(tmp_path, monkeypatch):
     files.write(paths.etcd_config / "etcd.env", b"ETCD_NAME=c\nETCD_PEER_CLIENT_CERT_AUTH=true\n")
 
     def started():
-        boot, now = etcdguard.this_boot(files, paths), SystemClock().monotonic()
-        etcdguard.issue(files, paths, boot=boot, now=now, loads=b"{}")
+        boot, now = start_permit.this_boot(files, paths), SystemClock().monotonic()
+        start_permit.issue(files, paths, boot=boot, now=now, loads=b"{}")
         return etcdguard.run(paths)
 
     monkeypatch.setenv("ETCD_NAME", "c")

@@ -9,19 +9,11 @@ import pytest
 
 from keel.errors import EtcdError, Internal
 from keel.mesh import etcdclient
+from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, alarm_in, cause_of, corrupt_members
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
-from keel.ports.etcd import EtcdMember, EtcdStatus, KeyCount, KeyValue
-from keel.ports.etcderrors import (
-    NAMELESS,
-    Alarm,
-    Cause,
-    GrpcCode,
-    alarm_in,
-    cause_of,
-    corrupt_members,
-)
+from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyValue
 from keel.types import LOCALHOST, Secret
 from tests.etcdclient.gateway import serve, write_files
 from tests.fakes.clock import VirtualClock

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdconf import EtcdSettings, render_drop_in, render_env, state_of_env
 from keel.mesh.etcdstate import RecordState
-from keel.ports.etcdids import cluster_token
 from keel.types import FormationId, MeshId
 
 GOLDEN = Path(__file__).parent / "golden" / "etcd"

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 
+from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.profile import Kind
-from keel.ports.etcdids import member_name
 from keel.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes

@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from keel.errors import Internal, PkiRejected
+from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
-from keel.ports.etcdids import member_name
 from keel.types import Secret
 from tests.cases import cases
 from tests.etcdpki import make

@@ -7,6 +7,7 @@ from datetime import timedelta
 from functools import cache
 from ipaddress import IPv6Address
 
+from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdmsg import KIND_CLUSTER, ClusterRecord, Grant, new_record, seal_by_root
 from keel.mesh.etcdpki import encode_credential
 from keel.mesh.etcdpki.bundle import encode_bundle
@@ -18,7 +19,6 @@ from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.key_pairs import SigningPair, signing_pair
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
-from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import FormationId, MeshId, Nonce, RecordHash, Secret, SigningKey
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import MESH, NOW

@@ -24,17 +24,18 @@ from functools import partial
 from ipaddress import IPv6Address
 from math import inf
 from pathlib import Path
+from typing import Any
 
 from cryptography import x509
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.backup.raft_log import read
+from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.bundle import parse_bundle
 from keel.mesh.etcdpki.certs import der
 from keel.ports import Completed
-from keel.ports.etcd import DataHash, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
-from keel.ports.etcderrors import Alarm, GrpcCode
+from keel.ports.etcd import Alarm, DataHash, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
 from tests.fakes import boltdb, raftlog
@@ -352,7 +353,7 @@ class FakeEtcd:
     def start_again(self, node: FakeNode) -> bool:
         """Restart=on-failure."""
 
-        def retry():
+        def retry() -> None:
             if node.alive and node.units.unit(UNIT).failed:
                 node.units.unit(UNIT).failed = False
                 node.units.start_without_effect(UNIT)
@@ -847,9 +848,10 @@ def _database(cluster: Cluster) -> bytes:
     return boltdb.database(cluster.data, cluster.leased, cluster.leases, raw)
 
 
-def _held(file: Path) -> dict:
+def _held(file: Path) -> dict[str, Any]:
     raw = file.read_bytes()
-    return json.loads(raw[raw.rindex(b'{"revision"') : len(raw) // 512 * 512])
+    held: dict[str, Any] = json.loads(raw[raw.rindex(b'{"revision"') : len(raw) // 512 * 512])
+    return held
 
 
 def _restored(snapshot: Path, cluster: Cluster) -> Cluster:

@@ -2,17 +2,17 @@
 
 import shutil
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
+from typing import NoReturn
 
 from keel.errors import EtcdError, KeelError
 from keel.mesh.channel.refusals import plain
 from keel.mesh.handlers import worker
 from keel.paths import Paths
-from keel.ports import Host
-from keel.ports.etcd import EtcdApi, EtcdAt, OpenMember, OpenSnapshot
-from keel.system.channel_client import HttpChannel
+from keel.ports import Channel, Host
+from keel.ports.etcd import EtcdApi, EtcdAt
+from keel.ports.snapshots import OpenMember, OpenSnapshot
 from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles
 from keel.system.snapshots import SnapshotDisk
@@ -87,7 +87,7 @@ class FakeNode:
         self.open_member: OpenMember = _no_snapshot
         self.alerts = FakeAlerts(self.effects)
         self.overlay_etcd_installed = False
-        self._channel: HttpChannel | None = None
+        self._channel: Channel | None = None
         self.overheard: list[str] = []
         """The requests that its channel sent to the worker."""
 
@@ -116,7 +116,7 @@ class FakeNode:
             worker=lambda word: worker.answer(self.host, word),
         )
 
-    def connect(self, channel: HttpChannel) -> None:
+    def connect(self, channel: Channel) -> None:
         self._channel = channel
 
     def serve(self, path: str, source: IPv6Address, body: bytes) -> bytes:
@@ -200,5 +200,5 @@ def _no_etcd(address: IPv6Address) -> EtcdApi:
     raise EtcdError(14, f"no etcd at {address}")
 
 
-def _no_snapshot(file: Path) -> AbstractContextManager[EtcdApi]:
+def _no_snapshot(file: Path, *_: Path) -> NoReturn:
     raise AssertionError(f"no etcd reads {file}")

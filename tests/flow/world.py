@@ -9,7 +9,7 @@ from pathlib import Path
 
 from keel.entrypoints.command import plan_command
 from keel.errors import EtcdError, KeelError
-from keel.mesh import etcd
+from keel.mesh import etcd, etcd_hooks
 from keel.mesh.etcd.backup import copies, daily
 from keel.mesh.etcd.cluster import disk_age
 from keel.mesh.etcd.cluster.quorum_policy import Override
@@ -147,17 +147,9 @@ class World:
     def joined(self, name: str, token: Token, *, discard: bool = False) -> Done[Joined]:
         """Like `join`, but returns the changes as well."""
         host = self.host(name)
-        done = join.join(
-            host,
-            self.spec(name),
-            token,
-            ask_etcd=lambda identity: etcd.enrolment(host, self.spec(name), token, identity),
-            prepare=lambda node, part: etcd.before_confirmation(
-                host, lambda: self.spec(name), None, node, part
-            ),
-            discard=discard,
-        )
-        etcd.after_join(host, lambda: self.spec(name), None, done.value)
+        steps = etcd_hooks.JoinSteps(host, self.spec(name), token)
+        done = join.join(host, self.spec(name), token, steps, discard=discard)
+        etcd_hooks.after_join(host, self.spec(name), done.value)
         return done
 
     def admit(self, name: str, by: str = "a", *, mode: str = "cloud_advanced") -> None:

@@ -95,6 +95,33 @@ def test_the_contracts_hold(copy):
     assert done.returncode == 0, done.stdout
 
 
+def test_no_contract_has_an_exception():
+    contracts = PYPROJECT["tool"]["importlinter"]["contracts"]
+    assert not [contract["name"] for contract in contracts if "ignore_imports" in contract]
+    assert not [layer for layer in contracts[0]["layers"] if ":" in layer], "may import each other"
+
+
+IMPORT_ORDER = """
+import graphlib, grimp
+graph = grimp.build_graph("keel", cache_dir=None)
+imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+graphlib.TopologicalSorter(imports).prepare()
+"""
+
+
+@pytest.mark.tools
+def test_there_is_no_import_cycle_and_a_planted_one_is_found(copy):
+    """The layers say nothing about imports within one package."""
+
+    def sort():
+        argv = [sys.executable, "-c", IMPORT_ORDER]
+        return subprocess.run(argv, cwd=copy, capture_output=True, text=True).stderr
+
+    assert sort() == ""
+    plant(copy, "keel.ports.clock", "def later():\n    import keel.ports.host")
+    assert "CycleError" in sort()
+
+
 VIOLATIONS = {
     "pure-imports-a-flow": (
         "keel.mesh.membership.roster",

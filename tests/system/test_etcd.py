@@ -7,7 +7,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.ports import UnitRuns
-from keel.ports.etcd import DataState, StrayMember
+from keel.ports.local_etcd import DataState, StrayMember
 from keel.system.etcd import EtcdUnit
 from keel.types import LOCALHOST, Secret
 from keel.unit_names import ETCD_UNIT

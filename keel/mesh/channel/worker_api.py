@@ -11,7 +11,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import BadValue, Refused
 from keel.mesh.channel.refusals import Refusal
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 
 MAX_REQUEST_BYTES = 16
 MAX_ANSWER_BYTES = 1 << 15

@@ -1,6 +1,6 @@
 """etcd's flows, one package for each subject.
 
-Other programs import the names in `__all__` from here. keel.mesh.etcd_hooks defines them, and is
+Other programs import the names in `__all__` from here. keel.mesh.etcd_public defines them, and is
 loaded on first use: it imports most of keel, which a command that needs one subject must not load.
 """
 
@@ -21,4 +21,4 @@ __all__ = [  # __init__.pyi has their types
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module("keel.mesh.etcd_hooks"), name)
+    return getattr(import_module("keel.mesh.etcd_public"), name)

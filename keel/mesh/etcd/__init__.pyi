@@ -1,4 +1,4 @@
-from keel.mesh.etcd_hooks import (
+from keel.mesh.etcd_public import (
     JOIN as JOIN,
     LoadSpec as LoadSpec,
     after_create as after_create,

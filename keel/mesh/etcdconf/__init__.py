@@ -1,5 +1,6 @@
 """Renders etcd's settings and the drop-in of its unit. Other programs import the names below."""
 
+from keel.mesh.etcd.ids import METRICS_PORT as METRICS_PORT
 from keel.mesh.etcdconf.dropin import (
     PROXY_VARIABLES as PROXY_VARIABLES,
     render_drop_in as render_drop_in,
@@ -19,5 +20,4 @@ from keel.mesh.etcdconf.envfile import (
     with_state as with_state,
 )
 from keel.mesh.etcdstate import RecordState as RecordState
-from keel.ports.etcdids import METRICS_PORT as METRICS_PORT
 from keel.spec.etcd_overrides import ENV_FILE as ENV_FILE, GUARD as GUARD

@@ -8,8 +8,9 @@ gateway) or cipher suites (fatal with TLS 1.3 alone).
 import re
 from ipaddress import IPv6Address
 
+from keel.mesh.etcd.ids import METRICS_PORT, client_url, member_name, peer_url
 from keel.mesh.etcdstate import RecordState
-from keel.ports.etcdids import METRICS_PORT, address_of_url, client_url, member_name, peer_url
+from keel.ports.etcd import address_of_url
 from keel.record_types import public_record
 from keel.types import LOCALHOST
 

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 from keel.types import Capability, Fingerprint, Mode
 
 REPORT = "report"

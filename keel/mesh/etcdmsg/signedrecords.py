@@ -4,13 +4,13 @@ from collections.abc import Iterable
 from datetime import datetime
 from ipaddress import IPv6Address
 
+from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdpki.certs import Authority, fingerprint, sign_with_root
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
 from keel.mesh.membership import dsse, records
 from keel.mesh.membership.key_pairs import SigningPair
-from keel.ports.etcdids import cluster_token
 from keel.record_types import public_record
 from keel.types import (
     EtcdClusterId,

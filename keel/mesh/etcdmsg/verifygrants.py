@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, PkiRejected, Refused
+from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant
 from keel.mesh.etcdmsg.signedrecords import Enrolment, Revocation
 from keel.mesh.etcdpki import bundle, certs, chain, crls
@@ -19,7 +20,6 @@ from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, Generation, ResetRecord, SignerRecord
 from keel.mesh.node import clock_skew
-from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import Fingerprint, MeshId
 
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)

@@ -7,10 +7,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
 from keel.errors import Internal, PkiRejected
+from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
 from keel.mesh.etcdpki.profile import BACKDATED, Kind, Template, profile_check, template_for
-from keel.ports.etcdids import member_name
 from keel.record_types import public_record
 from keel.types import MeshId, Secret
 

@@ -13,8 +13,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from msgspec import Struct
 
 from keel.errors import Internal, PkiRejected
+from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
-from keel.ports.etcdids import member_name
 from keel.types import LOCALHOST, MeshId
 
 ROOT_LIFE = timedelta(days=3650)

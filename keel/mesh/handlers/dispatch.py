@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from functools import partial
 from ipaddress import IPv6Address
 
 from keel.errors import KeelError, Refused
@@ -32,11 +31,21 @@ class Handlers:
     the limits of all kinds."""
 
     etcd: Mapping[str, Handler]
-    give_etcd_part: inviter.GiveEtcdPart
-    confirming: inviter.RelayEnrolment
+    give_etcd_part: Callable[[Host, Node, Claim], EtcdPart]
+    confirming: Callable[[Host, Claim], None]
     joined: Callable[[Host, SigningKey], None]
     own_role: Callable[[Host], str]
     limits: ConcurrencyLimits = field(default_factory=ConcurrencyLimits)
+
+    # inviter.EtcdSteps
+
+    def part_for(self, host: Host, node: Node, claim: Claim) -> EtcdPart:
+        """A node that the limit refuses still becomes a member. Its tend asks for the rest."""
+        with self.limits.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
+            return self.give_etcd_part(host, node, claim)
+
+    def relay_enrolment(self, host: Host, claim: Claim) -> None:
+        self.confirming(host, claim)
 
 
 def receive(
@@ -46,9 +55,7 @@ def receive(
     serves: dict[str, type]
     match path:
         case exchange.JOIN_PATH:
-            return 200, inviter.redeem_request(
-                host, spec, source, body, partial(_etcd_part, handlers)
-            )
+            return 200, inviter.redeem_request(host, spec, source, body, handlers)
         case exchange.HELLO_PATH:
             serves = {exchange.HELLO: Hello}
         case exchange.ROSTER_PATH:
@@ -106,17 +113,11 @@ def _handle(
         return handlers.etcd[kind].handle(request)
 
 
-def _etcd_part(handlers: Handlers, host: Host, node: Node, claim: Claim) -> EtcdPart:
-    """A joiner that the limit refuses becomes a member anyway, and its tend asks for the rest."""
-    with handlers.limits.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
-        return handlers.give_etcd_part(host, node, claim)
-
-
 def _hello(
     host: Host, spec: Spec, handlers: Handlers, sender: SigningKey, body: Hello
 ) -> HelloAnswer:
     """A claimant's first hello confirms its join; a member's brings its newest self record."""
-    if inviter.confirm(host, spec, sender, body.record, handlers.confirming):
+    if inviter.confirm(host, spec, sender, body.record, handlers):
         handlers.joined(host, sender)
         units.kick_sync(host)
     elif body.record is not None:

@@ -8,9 +8,10 @@
      after this disk is restored from an older backup.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -38,8 +39,15 @@ NTP_SECONDS = 3600.0
 ANSWER_RECORDS_BYTES = 320 << 10
 """Records in the answer to a join: base64 twice, the genesis and certificates stay below 1 MiB."""
 
-GiveEtcdPart = Callable[[Host, Node, Claim], messages.EtcdPart]
-RelayEnrolment = Callable[[Host, Claim], None]
+
+class EtcdSteps(Protocol):
+    """What etcd adds to a join, on the inviter. The join knows nothing else about etcd."""
+
+    def part_for(self, host: Host, node: Node, claim: Claim) -> messages.EtcdPart:
+        """The new node's certificate, and the cluster record if that node starts the cluster."""
+
+    def relay_enrolment(self, host: Host, claim: Claim) -> None:
+        """Queue the new node's certificate request for the signer, if it is still unanswered."""
 
 
 @public_record
@@ -152,7 +160,7 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
 
 
 def redeem_request(
-    host: Host, spec: Spec, source: IPv6Address, raw: bytes, give_etcd_part: GiveEtcdPart
+    host: Host, spec: Spec, source: IPv6Address, raw: bytes, etcd: EtcdSteps
 ) -> bytes:
     """Answer a request to /v1/join (A1)."""
     with store.locked_node(host) as node:
@@ -178,14 +186,12 @@ def redeem_request(
         admission=claim.admission,
         genesis=node.roster.founding.raw,
         roster=_records(node),
-        etcd=_etcd_part(host, node, state.invite, claim, give_etcd_part),
+        etcd=_etcd_part(host, node, state.invite, claim, etcd),
     )
     return messages.seal_answer(admitted, raw, frame.keys, pair, mesh=mesh, now=now)
 
 
-def confirm(
-    host: Host, spec: Spec, key: SigningKey, record: bytes | None, relay: RelayEnrolment
-) -> bool:
+def confirm(host: Host, spec: Spec, key: SigningKey, record: bytes | None, etcd: EtcdSteps) -> bool:
     """Take a hello as a joiner's confirmation (A2). False if the key has no open claim."""
     with store.locked(host):
         node, now = store.require(host), host.clock.now()
@@ -196,7 +202,7 @@ def confirm(
             records = (claim.admission,) if record is None else (claim.admission, record)
             node, _ = store.merge_locked(host, node, records)
             try:
-                relay(host, claim)
+                etcd.relay_enrolment(host, claim)
             except KeelError as error:  # A3
                 host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
             files.save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
@@ -291,13 +297,13 @@ def _new_claim(node: Node, request: messages.JoinRequest, now: datetime) -> Clai
 
 
 def _etcd_part(
-    host: Host, node: Node, invite: InviteId, claim: Claim, give: GiveEtcdPart
+    host: Host, node: Node, invite: InviteId, claim: Claim, etcd: EtcdSteps
 ) -> messages.EtcdPart:
     """Made once, and kept in the claim. If that fails, the part has only the reason (A3)."""
     if claim.etcd != messages.EtcdPart():
         return claim.etcd
     try:
-        part = give(host, node, claim)
+        part = etcd.part_for(host, node, claim)
     except KeelError as error:
         return messages.EtcdPart(note=refusals.refusal_of(error).text)
     with store.locked(host):

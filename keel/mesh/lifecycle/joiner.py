@@ -9,10 +9,10 @@ After an interruption the same command goes on. From step 4 on, the sync does to
 """
 
 import contextlib
-from collections.abc import Callable
 from contextlib import AbstractContextManager
 from datetime import datetime
 from functools import partial
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -42,10 +42,15 @@ CONFIRM_SECONDS = 60.0
 RETRY_SECONDS = 1.0
 KEY_REMOVED = "join-key-removed"
 
-AskEtcd = Callable[[Identity], bytes | None]
-"""Makes the request's enrolment, or None on a node that cannot run etcd."""
-Prepare = Callable[[Node, EtcdPart], None]
-"""Prepares etcd before the confirmation, after which others wait for this node. Never fails."""
+
+class EtcdSteps(Protocol):
+    """What etcd adds to a join, on the new node. The join knows nothing else about etcd."""
+
+    def enrolment(self, identity: Identity) -> bytes | None:
+        """The certificate request to send to the inviter, or None if this node cannot run etcd."""
+
+    def before_confirmation(self, node: Node, part: EtcdPart) -> None:
+        """Prepare etcd, because the other members may wait for it afterwards. Never fails."""
 
 
 class Joined(Struct, frozen=True, kw_only=True):
@@ -54,9 +59,7 @@ class Joined(Struct, frozen=True, kw_only=True):
     etcd: EtcdPart
 
 
-def join(
-    host: Host, spec: Spec, token: Token, *, ask_etcd: AskEtcd, prepare: Prepare, discard: bool
-) -> Done[Joined]:
+def join(host: Host, spec: Spec, token: Token, etcd: EtcdSteps, *, discard: bool) -> Done[Joined]:
     with locked(host):
         with store.locked(host):
             before = store.load(host)
@@ -75,10 +78,10 @@ def join(
         if before is None and pending and pending.invite == token.invite and pending.admitted:
             admitted = pending.admitted
         else:
-            admitted = _first_contact(host, spec, token, before, ask_etcd)
+            admitted = _first_contact(host, spec, token, before, etcd)
         node = _save_membership(host, spec, token, admitted)
         _bring_up(host, spec, node)
-        prepare(node, admitted.etcd)
+        etcd.before_confirmation(node, admitted.etcd)
         deadline = Deadline.after(host.clock, CONFIRM_SECONDS)
         joined = confirm(host, token.inviter, admitted.etcd, deadline=deadline)
         return Done(value=joined, changed=(f"member/{node.address} joined",))
@@ -139,7 +142,7 @@ def _confirm_again(
 
 
 def _first_contact(
-    host: Host, spec: Spec, token: Token, before: Node | None, ask_etcd: AskEtcd
+    host: Host, spec: Spec, token: Token, before: Node | None, etcd: EtcdSteps
 ) -> Admitted:
     """Redeem the token over its temporary tunnel; the machine is as before after a refusal."""
     wanted, prefix = spec.network.wireguard, addressing.prefix_of(token.mesh)
@@ -158,7 +161,7 @@ def _first_contact(
             name=create.own_name(host, spec),
             capability=self_record.own_capability(host, spec),
             endpoints=self_record.own_endpoints(host, spec)[: messages.MAX_ENDPOINTS],
-            enrolment=ask_etcd(identity),
+            enrolment=etcd.enrolment(identity),
         )
         host.wireguard.raise_interface(
             wanted.interface, port=wanted.port, mtu=wanted.mtu, private=keys.pair.private

@@ -8,11 +8,11 @@ from collections.abc import Collection, Iterable
 from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
+from keel.mesh.etcd.errors import alarm_in
 from keel.mesh.monitoring import alert_state, warning_catalog
 from keel.mesh.node import last_pass, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.ports.etcderrors import alarm_in
 from keel.types import LOCALHOST
 
 TENDED = "keel_tend_last_success_timestamp_seconds"

@@ -12,6 +12,8 @@ from keel import codec
 from keel.mesh.etcd.cluster.etcd_package import Versions
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.errors import NAMELESS, alarm_in
+from keel.mesh.etcd.ids import PEER_PORT, id_text
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
@@ -23,8 +25,7 @@ from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warning_catalog import ALARMS, Warning, of_failure, warn
 from keel.mesh.node import clock_skew
 from keel.outcome import Waiting
-from keel.ports.etcderrors import NAMELESS, Alarm, alarm_in
-from keel.ports.etcdids import PEER_PORT, id_text
+from keel.ports.etcd import Alarm
 from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import Mode

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from keel import codec
+from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcdpki import certs
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import roster
@@ -15,7 +16,7 @@ from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warning_catalog import Warning, warn
 from keel.mesh.node import units
 from keel.mesh.node.pending_change import PendingChange
-from keel.ports import CHANNEL_PORT, etcdids
+from keel.ports import CHANNEL_PORT
 from keel.record_types import fields_of, replace
 from keel.spec.model import Spec
 from keel.types import Capability
@@ -109,10 +110,10 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
     listed = etcd.members
     return {
         "phase": etcd.phase,
-        "cluster_id": None if etcd.cluster_id is None else etcdids.id_text(etcd.cluster_id),
+        "cluster_id": None if etcd.cluster_id is None else etcd_ids.id_text(etcd.cluster_id),
         "formation": etcd.formation,
         "source": etcd.known.source,
-        "leader": etcdids.id_text(etcd.known.leader) if etcd.known.leader else None,
+        "leader": etcd_ids.id_text(etcd.known.leader) if etcd.known.leader else None,
         "voters": etcd.voters if listed else None,
         "learners": len(listed) - etcd.voters if listed else None,
         "quorum": etcd.quorum if listed else None,
@@ -122,7 +123,7 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
         "members": [
             {
                 "name": m.name,
-                "id": etcdids.id_text(m.id) if m.id else None,
+                "id": etcd_ids.id_text(m.id) if m.id else None,
                 "role": "learner" if m.learner else "voter",
                 "healthy": role in (Role.VOTER, Role.LEARNER) and m.id not in etcd.corrupt_ids,
                 "answers": role is not None,

@@ -7,10 +7,11 @@ from functools import partial
 
 from msgspec import Struct
 
+from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcdstate import Failure
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
-from keel.ports.etcderrors import DISABLE_USERS, Alarm
+from keel.ports.etcd import Alarm
 from keel.spec.model import MIN_MTU
 
 

@@ -21,7 +21,7 @@ from keel.mesh.etcd.cluster import (
     member_removal,
     reset,
 )
-from keel.mesh.etcd.credentials import programs as credentials
+from keel.mesh.etcd.credentials import client_port, programs as credentials
 from keel.mesh.etcd.local import corruption, service as local_etcd, status as local_status
 from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_record
@@ -226,7 +226,7 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     "credentials": lambda this: enrol.get_certificate(this.state),
     "claims": lambda this: revocation.revoke_unconfirmed(this.state),
     "renewal": lambda this: renew.renew(this.state),
-    "client-port": lambda this: renew.renew_client_port(this.state),
+    "client-port": lambda this: client_port.renew(this.state),
     "revocation": lambda this: revocation.revoke_removed(this.state),
     "crl": lambda this: revocation.refresh_crl(this.state),
     "reset": lambda this: reset.resume(this.state),

@@ -7,8 +7,8 @@ import pytest
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.backup.key_reader import MAX_PAGE, read_all
+from keel.mesh.etcd.errors import GrpcCode
 from keel.ports.etcd import KeyCount, KeyPage, KeyValue
-from keel.ports.etcderrors import GrpcCode
 
 READ_COST = 100
 """Reading a key costs etcd at least as much as counting this many."""

@@ -16,6 +16,7 @@ from keel.mesh.etcd.cluster.bootstrap_plan import (
     plan_bootstrap,
     reserve,
 )
+from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdstate.bootstraps import (
     RECORD_LIFE,
     BootstrapAttempt,
@@ -27,7 +28,6 @@ from keel.mesh.etcdstate.bootstraps import (
     note_given_up,
 )
 from keel.outcome import Waiting
-from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.types import FormationId, MeshId, Nonce, SigningKey
 from tests.records import replace
 

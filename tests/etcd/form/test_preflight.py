@@ -6,7 +6,7 @@ import pytest
 
 from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
 from keel.mesh.etcdmsg.formmessages import Link, Measure, Measured
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 from keel.types import Capability, Mode
 from tests.records import replace
 

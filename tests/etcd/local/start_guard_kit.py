@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from ipaddress import IPv6Address, IPv6Network
 
 from keel import codec
+from keel.mesh.etcd.ids import peer_url
 from keel.mesh.etcdstate import Marker
-from keel.ports.etcdids import peer_url
 from keel.types import Secret
 from tests.etcdpki import make as pki
 from tests.etcdstate import make

@@ -8,7 +8,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcd.local.plan import Action, MemberView, Unit, decide
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, mark_formed
-from keel.ports.etcd import DataState, StrayMember
+from keel.ports.local_etcd import DataState, StrayMember
 from tests.etcd.local.plan_kit import LED
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make

@@ -9,6 +9,7 @@ import pytest
 
 from keel import codec
 from keel.errors import EtcdError, Refused, StateCorrupt
+from keel.mesh.etcd.ids import client_url, peer_url
 from keel.mesh.etcd.local.start_guard import (
     guard,
     is_awaited,
@@ -20,7 +21,6 @@ from keel.mesh.etcdconf import state_of_env
 from keel.mesh.etcdstate import Lived, RecordState, Stage
 from keel.ports import UnitRuns
 from keel.ports.etcd import EtcdApi, EtcdMember
-from keel.ports.etcdids import client_url, peer_url
 from keel.unit_names import ETCD_UNIT
 from tests.etcd.local.plan_kit import LED
 from tests.etcd.local.start_guard_kit import (

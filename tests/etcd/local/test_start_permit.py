@@ -6,6 +6,7 @@ import pytest
 
 from keel.entrypoints import etcd_start_check, etcdguard
 from keel.errors import Exit
+from keel.mesh.etcd.local import start_permit
 from tests.etcd.local.start_guard_kit import Answers, at_its_address, install, marker_of, with_data
 from tests.etcdstate import make
 from tests.fakes.net import FakeNet
@@ -29,7 +30,7 @@ def permitted(node):
 
 def consume(node, *, boot=BOOT, later=1.0):
     now = node.clock.monotonic() + later
-    return etcdguard.consume(node.files, node.paths, boot=boot, now=now, invocation="abc")
+    return start_permit.consume(node.files, node.paths, boot=boot, now=now, invocation="abc")
 
 
 def test_a_bootstrap_that_was_judged_may_start_once(permitted):
@@ -84,7 +85,7 @@ def test_a_permit_is_good_for_nothing_else_than_was_judged(permitted, change):
 
 @pytest.mark.parametrize(
     ("boot", "later"),
-    [("other", 1.0), (BOOT, etcdguard.PERMIT_SECONDS + 1.0), (BOOT, -1.0)],
+    [("other", 1.0), (BOOT, start_permit.PERMIT_SECONDS + 1.0), (BOOT, -1.0)],
     ids=["another-boot", "late", "of-the-future"],
 )
 def test_a_permit_of_another_time_is_none(permitted, boot, later):

@@ -8,7 +8,7 @@ from keel.errors import Refused
 from keel.mesh.etcd.local.start_policy import StartView, judge_start
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdstate import Marker, RecordState, Stage
-from keel.ports.etcd import DataState
+from keel.ports.local_etcd import DataState
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make

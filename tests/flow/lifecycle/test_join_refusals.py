@@ -1,6 +1,7 @@
 """Every refusal of a token and of a join: its own reason, exit status 3, nothing changed."""
 
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 
@@ -370,7 +371,9 @@ def test_an_invite_that_is_cancelled_while_it_is_redeemed_admits_nobody(fresh):
 
     fresh.net.nodes["a"].handler = lambda _path, source, body: (
         200,
-        inviter.redeem_request(host, fresh.spec("a"), source, body, too_late),
+        inviter.redeem_request(
+            host, fresh.spec("a"), source, body, SimpleNamespace(part_for=too_late)
+        ),
     )
     with pytest.raises(PeerError):
         fresh.join("b", token)

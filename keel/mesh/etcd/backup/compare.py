@@ -7,9 +7,8 @@ from msgspec import Struct
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
-from keel.ports import Host
+from keel.ports import Host, Pace
 from keel.ports.etcd import KeyValue
-from keel.ports.pace import Pace
 from keel.types import LOCALHOST
 
 MAX_NAME_CHARS = 200

@@ -18,10 +18,10 @@ from keel import codec
 from keel.errors import DeadlinePassed, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import copy_names, encryption, retention, snapshots
 from keel.mesh.etcd.backup.copy_names import DirectoryRequest, DirectoryResult, Series
+from keel.mesh.etcd.ids import id_text
 from keel.mesh.node import launcher, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.ports.etcdids import id_text
 from keel.record_types import StateRecord, replace
 from keel.spec.model import Backup, CommandTarget, DirectoryCopy, SnapshotCopy
 from keel.spec.recipient import format_for

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from functools import cache
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.ports.etcd import EtcdApi, KeyPage, KeyValue
-from keel.ports.etcderrors import Cause, GrpcCode, cause_of
 
 FIRST = b"\0"
 OPEN = b"\0"

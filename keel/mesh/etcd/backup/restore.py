@@ -32,7 +32,8 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Row
 from keel.ports import Host
-from keel.ports.etcd import KeyCount, SnapshotContent
+from keel.ports.etcd import KeyCount
+from keel.ports.snapshots import SnapshotContent
 from keel.types import LOCALHOST
 
 MAX_SHOWN = 20

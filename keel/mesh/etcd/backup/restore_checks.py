@@ -15,12 +15,12 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup.compare import one_line, printable
 from keel.mesh.etcd.backup.restore_writes import OPERATION_BYTES, Batch
 from keel.mesh.etcd.ca.health_probe import capable_others
+from keel.mesh.etcd.errors import Cause, alarm_in, cause_of
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.node.store import Node
 from keel.parallel import in_parallel
 from keel.ports import Host
-from keel.ports.etcd import EtcdStatus, KeyValue
-from keel.ports.etcderrors import Alarm, Cause, alarm_in, cause_of
+from keel.ports.etcd import Alarm, EtcdStatus, KeyValue
 from keel.spec.model import MAX_QUOTA_MB
 from keel.types import LOCALHOST
 

@@ -9,9 +9,10 @@ from msgspec import Struct
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.backup.compare import Change
+from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.ports import Deadline, Host
-from keel.ports.etcd import KeyValue, SnapshotContent
-from keel.ports.etcderrors import Cause, GrpcCode, cause_of
+from keel.ports.etcd import KeyValue
+from keel.ports.snapshots import SnapshotContent
 from keel.types import LOCALHOST
 
 BATCH = 100  # etcd takes 128 changes at once

@@ -13,9 +13,9 @@ from typing import BinaryIO
 
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcd.backup import raft_log, snapshots
+from keel.mesh.etcd.ids import member_name, peer_url
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.ports import Host
-from keel.ports.etcdids import member_name, peer_url
 from keel.types import EtcdClusterId
 
 _LOG, _DATABASE = "member/wal", "member/snap/db"

@@ -16,11 +16,11 @@ from pathlib import Path
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.backup import retention
 from keel.mesh.etcd.backup.retention import Snapshot
+from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.node import store
 from keel.ports import Deadline, Host
-from keel.ports.etcd import EtcdStatus
-from keel.ports.etcderrors import DISABLE_USERS, Alarm, Cause, cause_of
+from keel.ports.etcd import Alarm, EtcdStatus
 from keel.record_types import StateRecord
 from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId

@@ -25,6 +25,8 @@ from keel.mesh.etcd.cluster.quorum_policy import (
     impact_of,
     unhealthy_voters,
 )
+from keel.mesh.etcd.errors import NAMELESS
+from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer
@@ -38,8 +40,6 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.ports.etcderrors import NAMELESS
-from keel.ports.etcdids import id_text
 from keel.record_types import replace
 from keel.types import EtcdMemberId, SigningKey
 

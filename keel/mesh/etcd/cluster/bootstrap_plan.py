@@ -8,10 +8,10 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdstate import bootstraps
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, BootstrapMember
 from keel.outcome import Waiting
-from keel.ports.etcdids import bootstrap_cluster_id, cluster_token
 from keel.record_types import replace
 from keel.types import FormationId, MeshId, Nonce, SigningKey
 

@@ -15,12 +15,12 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
+from keel.mesh.etcd.errors import alarm_in
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
 from keel.ports import Host, attempts
-from keel.ports.etcd import EtcdStatus
-from keel.ports.etcderrors import Alarm, alarm_in
+from keel.ports.etcd import Alarm, EtcdStatus
 from keel.spec.model import Spec
 from keel.types import LOCALHOST
 

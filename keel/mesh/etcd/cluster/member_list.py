@@ -15,6 +15,8 @@ from keel.errors import EtcdError
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import learner_plan, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.errors import NAMELESS, Cause, cause_of, corrupt_members
+from keel.mesh.etcd.ids import id_text, member_id, peer_url
 from keel.mesh.etcd.local import data_hash, plan as local_plan, status as local_status
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
@@ -25,8 +27,6 @@ from keel.mesh.node.store import Node
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
-from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
-from keel.ports.etcdids import id_text, member_id, peer_url
 from keel.types import LOCALHOST, EtcdMemberId
 
 MOST_ASKED = 2  # how many voters `best_known` tries when this node's etcd has no list

@@ -13,12 +13,14 @@ from msgspec import Struct
 
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast
+from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import revocation
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
 from keel.mesh.etcd.cluster import member_list, quorum_policy
 from keel.mesh.etcd.cluster.member_list import NoQuorum, Source, endpoints
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, Override, QuorumImpact
+from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcd.local import plan as local_plan, start_guard, status as local_status
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki.crls import Reason
@@ -31,9 +33,9 @@ from keel.mesh.node import store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
-from keel.ports import Deadline, Host, attempts, etcdids
-from keel.ports.etcd import DataState, EtcdMember
-from keel.ports.etcderrors import DISABLE_USERS
+from keel.ports import Deadline, Host, attempts
+from keel.ports.etcd import EtcdMember
+from keel.ports.local_etcd import DataState
 from keel.record_types import replace
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unit_names import ETCD_UNIT
@@ -321,7 +323,7 @@ def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMem
     if not any(answer.stage is Stage.FORMED for answer in answers.values()):
         return ()
     possible = [
-        EtcdMember(id=0, peer_urls=(etcdids.peer_url(member.address),))
+        EtcdMember(id=0, peer_urls=(etcd_ids.peer_url(member.address),))
         for member in node.view.members
         if member.capable
         and member.key != node.key

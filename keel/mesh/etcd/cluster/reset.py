@@ -18,6 +18,8 @@ from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
 from keel.mesh.etcd.cluster import member_list, reset_record
+from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
 from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
@@ -32,8 +34,6 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, StepResult, done
 from keel.ports import Deadline, Host
-from keel.ports.etcderrors import Cause, cause_of
-from keel.ports.etcdids import cluster_token
 from keel.types import LOCALHOST, FormationId
 from keel.unit_names import ETCD_UNIT
 

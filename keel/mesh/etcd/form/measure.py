@@ -19,7 +19,7 @@ from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.node import clock_skew, self_record
 from keel.mesh.node.store import Node, others
 from keel.ports import CHANNEL_PORT, Host
-from keel.ports.etcd import DataState, ForeignEtcd, StrayMember
+from keel.ports.local_etcd import DataState, ForeignEtcd, StrayMember
 from keel.spec.model import Spec
 from keel.unit_names import ETCD_UNIT
 

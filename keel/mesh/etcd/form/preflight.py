@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from keel.mesh.etcdmsg.formmessages import Link, Measured
 from keel.mesh.wireguard.wgconf import FULL_PACKET
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 from keel.record_types import replace
 from keel.spec.model import MIN_MTU
 from keel.types import parse_version

@@ -12,11 +12,11 @@ Invariants:
 A pass that is killed before the data has moved is followed by one that starts etcd and stops it.
 """
 
+from keel.mesh.etcd.errors import corrupt_members
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import Cluster, files
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
-from keel.ports.etcderrors import corrupt_members
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
 

@@ -12,9 +12,9 @@ from ipaddress import IPv6Address
 from itertools import combinations
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.errors import corrupt_members
 from keel.ports import Host
 from keel.ports.etcd import DataHash, EtcdMember
-from keel.ports.etcderrors import corrupt_members
 from keel.types import LOCALHOST
 
 HASH_SECONDS = 4.0  # enough to connect and to read 256 MiB

@@ -8,8 +8,9 @@ The marker lies beside the data directory, so it stays valid when somebody repla
   and members repeats both IDs, but writes a log without an election.
 """
 
+from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcdstate import Cluster
-from keel.ports.etcdids import DataIdentity, id_text
+from keel.ports.local_etcd import DataIdentity
 
 REPLACED = (
     "if the original /var/lib/keel-etcd/data still exists, move it back and run `keel mesh etcd"

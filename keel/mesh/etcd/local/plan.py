@@ -8,13 +8,13 @@ from ipaddress import IPv6Address
 from msgspec import Struct, field
 
 from keel.errors import Refused
+from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcd.local import data_identity
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, is_behind, matches, state_older
 from keel.outcome import Plan, Step, Waiting
-from keel.ports.etcd import DataState, EtcdStatus, StrayMember
-from keel.ports.etcderrors import DISABLE_USERS
-from keel.ports.etcdids import DataIdentity
+from keel.ports.etcd import EtcdStatus
+from keel.ports.local_etcd import DataIdentity, DataState, StrayMember
 from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 

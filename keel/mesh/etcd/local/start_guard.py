@@ -19,7 +19,8 @@ from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.ports import Host, UnitState, attempts
-from keel.ports.etcd import DataState, EtcdAt, EtcdMember
+from keel.ports.etcd import EtcdAt, EtcdMember
+from keel.ports.local_etcd import DataState
 from keel.record_types import StateRecord, replace
 from keel.spec import etcd_overrides
 from keel.types import Secret

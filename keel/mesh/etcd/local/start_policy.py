@@ -24,8 +24,7 @@ from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import Kind
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, marker_for, matches
 from keel.outcome import Waiting
-from keel.ports.etcd import DataState
-from keel.ports.etcdids import DataIdentity
+from keel.ports.local_etcd import DataIdentity, DataState
 
 RESTORED = (
     "put the newest disk back and `keel mesh etcd tend`; if there is none,"

@@ -5,13 +5,14 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import EtcdError, Refused
+from keel.mesh.etcd import ids as etcd_ids
+from keel.mesh.etcd.errors import NAMELESS, Cause, cause_of, corrupt_members
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.node import store
-from keel.ports import Host, etcdids
+from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
-from keel.ports.etcderrors import NAMELESS, Cause, cause_of, corrupt_members
 from keel.types import LOCALHOST, EtcdMemberId
 
 STATUS_SECONDS = 5.0
@@ -99,7 +100,7 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
     credential = str(host.paths.client_credential(leaves.number))  # certificate and key in one file
     return {
         "ETCDCTL_API": "3",
-        "ETCDCTL_ENDPOINTS": etcdids.client_url(LOCALHOST),
+        "ETCDCTL_ENDPOINTS": etcd_ids.client_url(LOCALHOST),
         "ETCDCTL_CACERT": str(host.paths.etcd_trust),
         "ETCDCTL_CERT": credential,
         "ETCDCTL_KEY": credential,

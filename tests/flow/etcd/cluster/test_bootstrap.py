@@ -108,16 +108,17 @@ def test_a_founder_that_cannot_run_etcd_joins_people_and_says_that_there_is_no_r
 # --- a join never fails because of its etcd part
 
 
+class Garbling:
+    def enrolment(self, identity):
+        return b"no envelope"
+
+    def before_confirmation(self, node, part):
+        """There is no certificate to store."""
+
+
 def test_a_garbled_request_for_a_certificate_does_not_stop_a_join(world):
     host = world.host("c")
-    joined = joiner.join(
-        host,
-        world.spec("c"),
-        world.tokens["c"],
-        ask_etcd=lambda _: b"no envelope",
-        prepare=lambda *_: None,
-        discard=False,
-    ).value
+    joined = joiner.join(host, world.spec("c"), world.tokens["c"], Garbling(), discard=False).value
     assert joined.etcd.grant is None
     assert joined.etcd.note == "value: not JSON"
     world.rest("a", "b", "c")

@@ -7,11 +7,11 @@ import pytest
 from keel import codec
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.cluster import restart
+from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
-from keel.ports.etcderrors import GrpcCode
 from keel.unit_names import ETCD_UNIT
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given

@@ -10,7 +10,7 @@ from keel.errors import Exit
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcdmsg.formmessages import Measure, Measured
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 from tests.cases import cases
 from tests.flow.etcd.form.form_kit import without_root
 

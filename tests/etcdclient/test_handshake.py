@@ -1,6 +1,6 @@
 """The names of CAs in a server's CertificateRequest."""
 
-from keel.ports.etcdhandshake import AUTHORITIES, authorities
+from keel.mesh.etcdclient.handshake import AUTHORITIES, authorities
 
 
 def vector(data, size=2):

@@ -8,23 +8,12 @@ that one is read from etcd's answer, and the cluster's ID is never computed agai
 import hashlib
 from collections.abc import Iterable
 from ipaddress import IPv6Address
-from urllib.parse import urlsplit
-
-from msgspec import Struct
 
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, MeshId
 
 PEER_PORT = 2380
 CLIENT_PORT = 2379
 METRICS_PORT = 2381
-
-
-class DataIdentity(Struct, frozen=True, kw_only=True):
-    """Whose data a directory holds, by its write-ahead log."""
-
-    cluster_id: int
-    member_id: int
-    is_unused: bool  # the log has never seen an election, as after `etcdutl snapshot restore`
 
 
 def peer_url(address: IPv6Address) -> str:
@@ -34,14 +23,6 @@ def peer_url(address: IPv6Address) -> str:
 
 def client_url(address: IPv6Address) -> str:
     return f"https://[{address.compressed}]:{CLIENT_PORT}"
-
-
-def address_of_url(url: str) -> IPv6Address | None:
-    """The address in a URL however it was typed: addresses are compared, never text."""
-    try:
-        return IPv6Address(urlsplit(url).hostname or "")
-    except ValueError:
-        return None
 
 
 def member_name(address: IPv6Address) -> str:

@@ -9,8 +9,8 @@ import msgspec
 from msgspec import Meta, Struct, field
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.errors import GrpcCode
 from keel.ports.etcd import EtcdMember, EtcdStatus, KeyValue
-from keel.ports.etcderrors import GrpcCode
 from keel.record_types import fields_of
 
 MAX_ERROR_WORDS = 300

@@ -7,8 +7,8 @@ import pytest
 from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
-from keel.mesh.etcd.ca import renew, revocation
-from keel.mesh.etcd.credentials import signing as credential_signing
+from keel.mesh.etcd.ca import revocation
+from keel.mesh.etcd.credentials import client_port, signing as credential_signing
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import certs
@@ -98,7 +98,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_agai
 
 def test_a_signer_of_the_last_release_is_not_asked(world):
     age(world, "a", CREDENTIALS, told="b")
-    found = renew.renew_client_port(State(world.host("b"), world.loaded("b")))
+    found = client_port.renew(State(world.host("b"), world.loaded("b")))
     assert found.result is Result.NOTHING
     assert "a keel that does not sign it yet" in found.text
 
@@ -116,16 +116,13 @@ def test_nothing_is_asked_for_by_a_clock_that_differs_or_that_nobody_vouched_for
     host.files.remove(host.paths.etcd / "server")
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     world.sync("b")
-    assert (
-        renew.renew_client_port(State(host, world.loaded("b"))).waiting[0].waiting_for
-        == "the clock"
-    )
+    assert client_port.renew(State(host, world.loaded("b"))).waiting[0].waiting_for == "the clock"
     world.net.nodes["b"].clock.wrong_by = timedelta()
     world.net.nodes["b"].power_off()
     world.net.cut("a", "b")
     world.net.cut("b", "c")
     world.boot("b")
-    found = renew.renew_client_port(State(world.host("b"), world.loaded("b")))
+    found = client_port.renew(State(world.host("b"), world.loaded("b")))
     assert "no member was heard" in found.waiting[0].why
 
 
@@ -148,7 +145,7 @@ def test_what_the_signer_refuses_stops_nothing(world):
         revocation.append_revocation(a, node.address, node.key, Reason.KEY_COMPROMISE, serial)
     days(world, 270)
     world.sync("b")
-    found = renew.renew_client_port(State(host, world.loaded("b")))
+    found = client_port.renew(State(host, world.loaded("b")))
     assert found.result is Result.WAITING
     assert "was revoked" in found.text
     assert signed(world, "b") == before
@@ -172,6 +169,6 @@ def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
     )
     files.append_grant(world.host("a"), line)
     world.sync("b")
-    found = renew.renew_client_port(State(host, world.loaded("b")))
+    found = client_port.renew(State(host, world.loaded("b")))
     assert found.result is Result.WAITING
     assert files.load_server(host) == (number - 1, before)

@@ -22,10 +22,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from keel.errors import EtcdError, Internal
-from keel.parallel import in_parallel
-from keel.ports import Clock, Deadline, etcdhandshake
-from keel.ports.etcd import DataHash, EtcdAt, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
-from keel.ports.etcdanswers import (
+from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
+from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
+from keel.mesh.etcdclient import handshake
+from keel.mesh.etcdclient.answers import (
     MAX_ERROR_WORDS,
     Answer,
     StatusAnswer,
@@ -33,10 +33,20 @@ from keel.ports.etcdanswers import (
     parse_error,
     parse_quota,
 )
-from keel.ports.etcderrors import Alarm, Cause, GrpcCode, cause_of
-from keel.ports.etcdids import CLIENT_PORT, PEER_PORT
-from keel.ports.httpanswer import TooLarge, read_answer
+from keel.parallel import in_parallel
+from keel.ports import Clock, Deadline
+from keel.ports.etcd import (
+    Alarm,
+    DataHash,
+    EtcdAt,
+    EtcdMember,
+    EtcdStatus,
+    KeyCount,
+    KeyPage,
+    KeyValue,
+)
 from keel.record_types import public_record, replace
+from keel.system.http_answer import TooLarge, read_answer
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
@@ -263,7 +273,7 @@ class GatewayClient:
             context.wrap_socket(plain) as secured,
         ):
             leaf = secured.getpeercert(binary_form=True) or b""
-        return leaf, etcdhandshake.authorities(messages.get(etcdhandshake.CERTIFICATE_REQUEST, b""))
+        return leaf, handshake.authorities(messages.get(handshake.CERTIFICATE_REQUEST, b""))
 
     def _post(
         self,

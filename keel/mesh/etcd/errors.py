@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from enum import IntEnum, StrEnum
 
 from keel.errors import EtcdError
+from keel.ports.etcd import Alarm
 
 
 class GrpcCode(IntEnum):
@@ -42,14 +43,6 @@ class Cause(StrEnum):
 
 DISABLE_USERS = '`eval "$(keel mesh etcd env)"; etcdctl --user root auth disable`'
 """The hint when etcd's users are enabled. Without that environment, etcdctl cannot connect."""
-
-
-class Alarm(StrEnum):
-    """Each member's status lists the alarms of all members."""
-
-    FULL = "NOSPACE"  # a database reached the quota: writes that add data are refused
-    CORRUPT = "CORRUPT"
-    """A member's data differs. All writes are refused, even after that member is removed."""
 
 
 NAMELESS = 0  # the member ID of an alarm that names nobody, as etcd 3.5's does when data differs

@@ -5,8 +5,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from keel.ports.etcdids import (
-    address_of_url,
+from keel.mesh.etcd.ids import (
     bootstrap_cluster_id,
     client_url,
     cluster_token,
@@ -15,6 +14,7 @@ from keel.ports.etcdids import (
     member_name,
     peer_url,
 )
+from keel.ports.etcd import address_of_url
 from keel.types import FormationId, MeshId
 
 A, B, C = (IPv6Address(f"fd00:1::{n}") for n in ("a", "b", "c"))

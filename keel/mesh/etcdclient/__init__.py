@@ -1,0 +1,40 @@
+"""A client of etcd's JSON gateway, for keel and for other programs.
+
+`gateway` makes the calls. `answers` and `handshake` parse what etcd sends.
+"""
+
+from keel.errors import EtcdError
+from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
+from keel.mesh.etcdclient.answers import MAX_ERROR_WORDS
+from keel.mesh.etcdclient.gateway import (
+    CONNECT_SECONDS,
+    GRPC_SHARE,
+    MAX_ANSWER_BYTES,
+    NOT_DECIDED,
+    ClientFiles,
+    GatewayClient,
+    Ports,
+    those_with_leader,
+)
+from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
+
+__all__ = [
+    "GatewayClient",
+    "ClientFiles",
+    "Ports",
+    "those_with_leader",
+    "Alarm",
+    "EtcdError",
+    "EtcdMember",
+    "EtcdStatus",
+    "KeyCount",
+    "KeyPage",
+    "KeyValue",
+    "CLIENT_PORT",
+    "PEER_PORT",
+    "CONNECT_SECONDS",
+    "GRPC_SHARE",
+    "MAX_ANSWER_BYTES",
+    "MAX_ERROR_WORDS",
+    "NOT_DECIDED",
+]

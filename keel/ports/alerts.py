@@ -1,0 +1,21 @@
+"""The delivery of alerts."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Protocol
+
+from keel.errors import AlertFailed
+
+
+class Alerts(Protocol):
+    """`webhook`, `mail` and `command` raise AlertFailed unless the message was accepted."""
+
+    def webhook(self, url: str, document: bytes, *, timeout_seconds: float) -> None: ...
+
+    def mail(self, to: str, subject: str, text: str, *, timeout_seconds: float) -> None: ...
+
+    def command(self, argv: Sequence[str], document: bytes, *, timeout_seconds: float) -> None: ...
+
+    def at_once(
+        self, sends: Mapping[str, Callable[[], None]], *, timeout_seconds: float
+    ) -> Iterator[tuple[str, AlertFailed | None]]:
+        """Run the deliveries in parallel. Yield each name when it ends, with its error if any."""

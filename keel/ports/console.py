@@ -1,0 +1,14 @@
+"""Messages for the person who runs a command. A service's messages go to the journal."""
+
+from typing import Protocol
+
+
+class Console(Protocol):
+    def say(self, text: str) -> None:
+        """Print a line that stays."""
+
+    def waiting(self, text: str) -> None:
+        """Show progress. On a terminal the next message replaces this line."""
+
+    def end(self) -> None:
+        """Erase the progress line."""

@@ -1,0 +1,56 @@
+"""Durable files, and locks between processes."""
+
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import BinaryIO, Protocol
+
+
+class Files(Protocol):
+    """A change survives a power cut once its call has returned. A failure raises DiskTrouble or
+    StateCorrupt, never OSError. Only regular files are read."""
+
+    @property
+    def changes(self) -> int:
+        """The number of writes, removals and renames that this process has made."""
+
+    def read(self, path: Path, *, max_bytes: int = ...) -> bytes | None:
+        """The content, or None if the file does not exist."""
+
+    def reading(self, path: Path) -> AbstractContextManager[BinaryIO]:
+        """Open a file that is too large for `read`."""
+
+    def write(self, path: Path, data: bytes, *, mode: int = ..., owner: str | None = None) -> None:
+        """Replace the file atomically. The directory must exist. The default mode is 0600."""
+
+    def create(self, path: Path, data: bytes, *, mode: int = ...) -> bool:
+        """Like `write`, but if the file exists, do nothing and return False."""
+
+    def replace_end(self, path: Path, offset: int, data: bytes) -> None:
+        """Write `data` at `offset`, and zeros after it. This is not atomic."""
+
+    def make_dir(self, path: Path, *, mode: int = ..., owner: str | None = None) -> None:
+        """Create a directory with its parents, or set its mode and owner. The default is 0700."""
+
+    def names(self, path: Path) -> tuple[str, ...]:
+        """The sorted names in a directory. A missing directory has none."""
+
+    def exists(self, path: Path) -> bool:
+        """Whether the name exists, even as a dangling symbolic link."""
+
+    def access(self, path: Path) -> tuple[int, str] | None:
+        """The mode and the owner, or None if the path does not exist."""
+
+    def remove(self, path: Path) -> None:
+        """Remove a file or a whole directory atomically, if it exists."""
+
+    def rename(self, source: Path, target: Path) -> None:
+        """Move a file or a directory. The target must not exist."""
+
+
+class Locks(Protocol):
+    """A lock is released when its process ends."""
+
+    def hold(
+        self, path: Path, *, what: str, wait_seconds: float = 0.0
+    ) -> AbstractContextManager[None]:
+        """Take the lock, or raise LockHeld after the wait. `what` names the lock in messages."""

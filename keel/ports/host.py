@@ -1,0 +1,66 @@
+"""Host: all the ports that a flow may use."""
+
+from pathlib import Path
+from typing import TypeVar
+
+from msgspec import Struct
+
+from keel import codec
+from keel.outcome import Plan, Planned, Row
+from keel.paths import Paths
+from keel.ports.alerts import Alerts
+from keel.ports.channel import Channel, WorkerCall
+from keel.ports.clock import Clock
+from keel.ports.console import Console
+from keel.ports.etcd import EtcdAt
+from keel.ports.files import Files, Locks
+from keel.ports.local_etcd import LocalEtcd
+from keel.ports.machine import Installation, Machine, Random
+from keel.ports.processes import Processes
+from keel.ports.snapshots import OpenMember, OpenSnapshot, SnapshotFiles
+from keel.ports.units import Units
+from keel.ports.wireguard import WireGuard
+from keel.types import Nonce
+
+T = TypeVar("T")
+
+
+class Host(Struct, frozen=True, kw_only=True):
+    """keel.entrypoints.composition_root builds the real Host, once for each process."""
+
+    paths: Paths
+    clock: Clock
+    random: Random
+    files: Files
+    locks: Locks
+    proc: Processes
+    wireguard: WireGuard
+    units: Units
+    installation: Installation
+    machine: Machine
+    console: Console
+    channel: Channel
+    etcd_at: EtcdAt
+    overlay: LocalEtcd
+    snapshots: SnapshotFiles
+    open_snapshot: OpenSnapshot
+    open_member: OpenMember
+    alerts: Alerts
+    worker: WorkerCall
+    dry_run: bool = False
+
+    def begin(self, *steps: Plan | Row) -> None:
+        """A command calls this after its checks and before its first change. A dry run ends here,
+        and shows these steps."""
+        if self.dry_run:
+            raise Planned(Plan.of(*steps))
+
+    def load(self, cls: type[T], path: Path) -> T | None:
+        """Read a state file. Returns None if it is missing; raises StateCorrupt if it is bad."""
+        return codec.read_state(cls, path, self.files.read(path))
+
+    def save(self, path: Path, record: object) -> None:
+        self.files.write(path, codec.dumps(record))
+
+    def nonce(self) -> Nonce:
+        return Nonce(self.random.bytes(16).hex())

@@ -1,0 +1,85 @@
+"""This machine's etcd: its systemd unit, its installed files and its data directory."""
+
+from collections.abc import Iterable, Mapping
+from enum import StrEnum
+from ipaddress import IPv6Address
+from pathlib import Path
+from typing import Protocol
+
+from msgspec import Struct
+
+from keel.types import Secret
+
+
+class StrayMember(StrEnum):
+    """What is in the data directory of Debian's own unit."""
+
+    NONE = "none"
+    MARKED = "marked"
+    """The empty member that etcd-server's installation starts. keel-overlay-etcd marked it."""
+    FOREIGN = "foreign"  # keel did not create this data, and never changes it
+
+
+class DataState(StrEnum):
+    """What is in the data directory of keel's etcd."""
+
+    ABSENT = "absent"
+    EMPTY = "empty"
+    NO_LOG = "no-log"  # files but no WAL: etcd would start as a new member
+    PRESENT = "present"
+
+
+class ForeignEtcd(StrEnum):
+    """An etcd that keel does not manage, on a member's machine."""
+
+    NONE = "none"
+    STRAY = "stray"  # unmarked data in the directory of Debian's unit
+    DATA = "data"  # data of an unknown cluster in keel's own directory
+    RUNNING = "running"  # etcd.service runs without keel's configuration
+
+
+class DataIdentity(Struct, frozen=True, kw_only=True):
+    """The cluster and the member that a data directory belongs to, by its write-ahead log."""
+
+    cluster_id: int
+    member_id: int
+    is_unused: bool  # the log has never seen an election, as after `etcdutl snapshot restore`
+
+
+class LocalEtcd(Protocol):
+    def installed(self) -> bool:
+        """Whether this machine has the software to run etcd for keel."""
+
+    def lay(self, files: Mapping[str, Secret]) -> tuple[str, ...]:
+        """Install exactly these files in /etc/etcd/keel. Returns the names that changed."""
+
+    def laid(self, name: str) -> Secret | None:
+        """The content of an installed file."""
+
+    def write_drop_in(self, text: bytes) -> bool:
+        """Write the unit's drop-in and reload systemd. Returns False if it was up to date."""
+
+    def start(self) -> None:
+        """Unmask, enable and start the unit. Does not wait until etcd is ready."""
+
+    def stop(self) -> None:
+        """Stop and mask the unit, so that neither a boot nor an upgrade starts it."""
+
+    def end_connections(self, others: Iterable[IPv6Address] = ()) -> None:
+        """Close the connections to this etcd, and from this machine to the etcd of the `others`."""
+
+    def address_usable(self, address: IPv6Address) -> bool:
+        """Whether etcd could listen on that address now."""
+
+    def data_state(self) -> DataState: ...
+
+    def data_identity(self) -> DataIdentity | None:
+        """None if there is no log, or if the beginning of the log is damaged."""
+
+    def set_data_aside(self, label: str) -> Path | None:
+        """Rename the data and its marker to NAME.label. Returns the new path, if any existed."""
+
+    def stray(self) -> StrayMember: ...
+
+    def remove_stray(self) -> None:
+        """Remove the member that Debian's package started. Refused unless that one is marked."""

@@ -1,0 +1,79 @@
+"""The machine that keel runs on: its facts, its source of randomness, and keel's installation."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from ipaddress import IPv4Address, IPv6Address
+from pathlib import Path
+from typing import Protocol
+
+from keel.types import Endpoint, Secret
+
+
+class Machine(Protocol):
+    def hostname(self) -> str: ...
+
+    def is_root(self) -> bool: ...
+
+    def underlay_endpoints(self, port: int) -> tuple[Endpoint, ...]:
+        """The machine's global addresses outside any tunnel, each with that port."""
+
+    def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
+        """The remote addresses of the open SSH connections."""
+
+    def clock_synchronized(self) -> bool:
+        """Whether NTP has synchronized the clock. False if that is unknown."""
+
+    def earliest_time(self) -> datetime:
+        """The time when keel was built. A clock that shows an earlier time is wrong."""
+
+    def bound_tcp(self) -> str:
+        """Limit TCP's retransmission backoff on the whole machine. Returns `tcp_bound_now()`."""
+
+    def tcp_bound_now(self) -> str:
+        """The limit in force, as `NAME=VALUE` or `off`."""
+
+    def unbound_tcp(self) -> None:
+        """Undo `bound_tcp`."""
+
+    def connect_times(
+        self, addresses: Sequence[IPv6Address], port: int, *, tries: int, timeout_seconds: float
+    ) -> Mapping[IPv6Address, tuple[float | None, ...]]:
+        """The seconds that each TCP connection took to open, or None for one that failed."""
+
+    def sync_seconds(self, directory: Path) -> float | None:
+        """The median time of a small durable write, or None if it cannot be measured."""
+
+    def free_bytes(self, directory: Path) -> int: ...
+
+    def etcd_version(self) -> str | None:
+        """The upstream version of the installed etcd, or None without one."""
+
+    def installed_version(self, package: str) -> str:
+        """The package's version with Debian's revision, or "" if it is not installed."""
+
+    def candidate_version(self, package: str) -> str:
+        """The version that apt would install, or "" if there is none."""
+
+    def is_newer(self, version: str, *, than: str) -> bool:
+        """Compare two package versions as dpkg does."""
+
+    def apt_stamp(self) -> str:
+        """A text that changes whenever an installed or a candidate version may have changed."""
+
+
+class Random(Protocol):
+    def bytes(self, size: int) -> bytes:
+        """Unpredictable bytes, fit for keys."""
+
+    def rsa_key(self, bits: int) -> Secret:
+        """A new RSA key as PKCS #8 PEM. This takes seconds."""
+
+
+class Installation(Protocol):
+    """keel's systemd units and launchers, where keel was installed by pip instead of apt."""
+
+    def complete(self, *, etcd: bool) -> None:
+        """Install the files unless the package has them. `etcd` includes the files for etcd."""
+
+    def clear(self) -> None:
+        """Remove the files that `complete` installed."""

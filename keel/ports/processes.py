@@ -1,0 +1,28 @@
+"""Other programs."""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from msgspec import Struct
+
+
+class Completed(Struct, frozen=True, kw_only=True):
+    returncode: int
+    stdout: bytes
+    stderr: bytes
+
+
+class Processes(Protocol):
+    def run(
+        self,
+        argv: Sequence[str],
+        *,
+        stdin: bytes = b"",
+        timeout_seconds: float = ...,
+        check: bool = True,
+    ) -> Completed:
+        """Run a program without a shell. Secrets go into `stdin`, never into `argv`.
+
+        Raises DeadlinePassed after the timeout. With `check`, raises ProcFailed for an exit status
+        other than 0.
+        """

@@ -1,0 +1,65 @@
+"""etcd's data while no cluster serves it: snapshot files, and copies of a member's data."""
+
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Protocol
+
+from keel.ports.etcd import KeyCount, KeyValue
+from keel.types import Secret, WgKey
+
+
+class SnapshotFiles(Protocol):
+    """Files that may be too large for memory. A failure raises DiskTrouble, never OSError."""
+
+    def size(self, path: Path) -> int: ...
+
+    def head(self, path: Path, size: int) -> bytes:
+        """The first bytes of a file that the operator named. It may be a symbolic link."""
+
+    def sync(self, path: Path) -> None: ...
+
+    def sync_and_verify(self, path: Path) -> bool:
+        """Sync the file, and check that it ends with its own SHA-256, as etcd's snapshots do."""
+
+    def finish(self, path: Path) -> None:
+        """Append the SHA-256 to a closed database, which makes the file a snapshot."""
+
+    def encrypt(self, source: Path, target: Path, recipient: WgKey) -> None: ...
+
+    def decrypt(self, source: Path, target: Path, private: Secret) -> bool:
+        """Returns False if the file is for another key. Raises BadSignature if it is damaged."""
+
+    def directory_program(self) -> tuple[str, ...]:
+        """The command that copies snapshots to a directory, outside keel's sandbox."""
+
+
+class SnapshotContent(Protocol):
+    """The keys and leases of an open snapshot file."""
+
+    verified: bool
+    """False for a database without a checksum."""
+
+    def __len__(self) -> int:
+        """The number of keys."""
+
+    def __iter__(self) -> Iterator[KeyValue]:
+        """Every key, in order."""
+
+    def lease_seconds(self, lease: int) -> int:
+        """The TTL that the lease was granted with."""
+
+
+OpenSnapshot = Callable[[Path, Path], AbstractContextManager[SnapshotContent]]
+"""Opens a snapshot file, or refuses a bad one. Messages call the file by the second path."""
+
+
+class PrivateEtcd(Protocol):
+    """An etcd that runs alone, on a copy of a voter's data."""
+
+    def count_keys(self) -> KeyCount: ...
+
+
+OpenMember = Callable[[Path], AbstractContextManager[PrivateEtcd]]
+"""Runs a private etcd on that data directory. On entry, etcd has applied the committed log to its
+database. The database stays after the exit."""

@@ -1,0 +1,59 @@
+"""systemd's units."""
+
+from typing import Protocol
+
+from msgspec import Struct
+
+
+class UnitRuns(Struct, frozen=True, kw_only=True):
+    """A unit's ExecStart, ExecStartPre, User and Environment as `systemctl show` prints them, one
+    command a line. All empty if the unit is not loaded."""
+
+    start: str = ""
+    before: str = ""
+    user: str = ""
+    environment: str = ""  # without the content of EnvironmentFile=
+
+
+class UnitState(Struct, frozen=True, kw_only=True):
+    active: str
+    sub: str
+    main_pid: int
+    invocation_id: str
+    enabled: str
+    stale: bool = False  # the unit needs a daemon-reload
+    runs: UnitRuns = UnitRuns()
+    comes_up: bool = False  # a start is queued or under way, and is not a retry after a failure
+
+
+class Units(Protocol):
+    """A unit that does not exist is inactive, and its `enabled` is empty."""
+
+    def state(self, unit: str) -> UnitState: ...
+
+    def states(self, *units: str) -> tuple[UnitState, ...]:
+        """The states of several units, from one query."""
+
+    def woken_by(self) -> str:
+        """The timer that started this process, or "" if no timer did."""
+
+    def start(self, *units: str, block: bool = True) -> None: ...
+
+    def stop(self, unit: str) -> None: ...
+
+    def restart(self, unit: str, *, block: bool = True) -> None: ...
+
+    def enable(self, *units: str) -> None:
+        """Enable the units without reloading systemd."""
+
+    def disable(self, unit: str) -> None: ...
+
+    def reload_configuration(self) -> None: ...
+
+    def schedule(self, unit: str, *, seconds: float) -> None:
+        """Start a service once after `seconds`, unless the machine reboots first. Raises ProcFailed
+        if the service is already scheduled."""
+
+    def unschedule(self, unit: str) -> None: ...
+
+    def scheduled(self, unit: str) -> bool: ...

@@ -1,0 +1,67 @@
+"""WireGuard interfaces and their peers."""
+
+from datetime import datetime
+from enum import StrEnum
+from ipaddress import IPv6Address, IPv6Network
+from typing import Protocol
+
+from msgspec import Struct
+
+from keel.types import Endpoint, Secret, WgKey
+
+
+class WgBackend(StrEnum):
+    KERNEL = "kernel"
+    USERSPACE = "wireguard-go"
+
+
+class WgPeer(Struct, frozen=True, kw_only=True):
+    key: WgKey
+    allowed: IPv6Address
+    endpoint: Endpoint | None = None
+    keepalive_seconds: int = 10
+    preshared: Secret | None = None
+
+
+class WgPeerState(Struct, frozen=True, kw_only=True):
+    """A peer as `wg show NAME dump` reports it."""
+
+    key: WgKey
+    endpoint: Endpoint | None
+    allowed: tuple[str, ...]
+    latest_handshake: datetime | None
+    received_bytes: int
+    keepalive_seconds: int
+    has_preshared: bool
+
+
+class WgDevice(Struct, frozen=True, kw_only=True):
+    """An interface with its peers. All keys are public keys."""
+
+    name: str
+    key: WgKey | None
+    port: int
+    backend: WgBackend
+    mtu: int
+    addresses: tuple[IPv6Address, ...]
+    peers: tuple[WgPeerState, ...]
+
+
+class WireGuard(Protocol):
+    """An interface of the same name that does not belong to WireGuard is never changed."""
+
+    def show(self, interface: str) -> WgDevice | None:
+        """The interface, or None if it does not exist."""
+
+    def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
+        """Create or update the interface and bring it up. Returns its state before the update."""
+
+    def set_address(self, interface: str, address: IPv6Address, prefix: IPv6Network) -> None:
+        """Make this the interface's only overlay address, and route the prefix to the interface."""
+
+    def set_peer(self, interface: str, peer: WgPeer) -> None:
+        """Add or change a peer. A peer without an endpoint keeps the one that WireGuard learned."""
+
+    def remove_peer(self, interface: str, key: WgKey) -> None: ...
+
+    def drop_interface(self, interface: str) -> None: ...
