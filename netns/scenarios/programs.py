@@ -1,6 +1,6 @@
 """Debian's Patroni with a certificate of keel's, by the lines of the manual: it keeps its leader
 while that is renewed, and while etcd's root is replaced. etcdctl reads as a user that is not root,
-and another user can't.
+and another user can't. The manual's Python example prints what the manual says.
 """
 
 from __future__ import annotations
@@ -69,6 +69,7 @@ def run(lab: Lab, report: Report) -> None:
     after = (cluster(lab), timeline(lab))
     report.expect(after == (leader, history), f"it kept its leader: {after}")
     as_another_user(lab, report)
+    python_example(lab, report)
 
 
 def manual(begins: str) -> str:
@@ -160,3 +161,10 @@ def as_another_user(lab: Lab, report: Report) -> None:
     report.expect(files == ["patroni"], "revoked, its files are gone")
     made = lab.exec(C, [*COMMAND, "laptop", "--out", "/root/laptop"])
     report.expect("not tried" not in made.stderr, f"etcd takes one for use elsewhere: {made}")
+
+
+def python_example(lab: Lab, report: Report) -> None:
+    page = MANUAL.with_name("python.md").read_text()
+    blocks = dict(re.findall(r"^```(python|text)\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
+    printed = lab.exec(C, ["python3", "-c", blocks["python"]]).stdout
+    report.expect(printed == blocks["text"], f"the Python example prints: {printed}")

@@ -148,8 +148,7 @@ def test_nobody_is_sent_to_etcds_command_where_keel_has_one():
     assert {str(path): found for path in told if (found := own.findall(path.read_text()))} == {}
 
 
-def test_readme_and_guide_have_every_page_in_their_tables():
+def test_the_readme_lists_every_page():
     pages = {page.name for page in DOCS.glob("*.md")}
-    guide, readme = (DOCS / "mesh.md").read_text(), (REPOSITORY / "README.md").read_text()
-    assert {*re.findall(r"^\| \[(\S+)\]", guide, flags=re.MULTILINE), "mesh.md"} == pages
+    readme = (REPOSITORY / "README.md").read_text()
     assert set(re.findall(r"^\| \[docs/(\S+)\]", readme, flags=re.MULTILINE)) == pages

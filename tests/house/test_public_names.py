@@ -5,6 +5,7 @@ import dataclasses
 import importlib
 import inspect
 import pprint
+import re
 import subprocess
 import sys
 from functools import reduce
@@ -16,10 +17,12 @@ from msgspec import Struct
 from keel.mesh.etcd import doors
 from keel.mesh.etcdmsg import AskPlace, Probe, Tell
 from keel.mesh.etcdstate import Cluster, Queue, Stage
+from tests.house.docs_kit import DOCS
 
 NAMES = (Path(__file__).parent / "public-names.txt").read_text().splitlines()
 """A name with its arguments (`=`: may be left out), or with its members."""
 MODULES = (
+    "keel.api",
     "keel.mesh.etcdpki",
     "keel.mesh.etcdstate",
     "keel.mesh.etcdconf",
@@ -43,7 +46,8 @@ def test_a_public_name_takes_what_it_ever_took(line):
         return
     name, bracket, listed = line.removesuffix(")").partition("(")
     assert found(name) is not None
-    assert Struct not in getattr(found(name), "__mro__", ())
+    is_handle = name.startswith("keel.api.")  # programs pass these on, and do not copy them
+    assert is_handle or Struct not in getattr(found(name), "__mro__", ())
     if not bracket:
         return
     now = inspect.signature(found(name)).parameters
@@ -58,6 +62,16 @@ def test_a_public_name_takes_what_it_ever_took(line):
     needed = {key for key, one in now.items() if one.default is inspect.Parameter.empty}
     assert old <= set(now)
     assert needed <= old
+
+
+def test_the_manual_lists_the_public_modules_and_its_example_imports_no_other():
+    """The scenario `programs` runs the example on a real member."""
+    page = (DOCS / "python.md").read_text()
+    assert set(re.findall(r"^\| `(keel\.\S+)` \|", page, flags=re.MULTILINE)) == set(MODULES)
+    imports = re.findall(r"^from (\S+) import (\w+)$", page, flags=re.MULTILINE)
+    assert len(imports) == page.count("import ") > 0
+    listed = {re.split(r"[(:]", line)[0] for line in NAMES}
+    assert {f"{module}.{name}" for module, name in imports} <= {*MODULES, *listed}
 
 
 def test_a_subject_below_the_public_package_loads_neither_the_join_nor_the_tend():

@@ -1,0 +1,63 @@
+"""The arguments that keel's public modules need, for programs that run on a member.
+
+docs/python.md lists the public modules and has an example. Reading keel's state needs root.
+"""
+
+import sys
+from pathlib import Path
+
+from keel.entrypoints.composition_root import compose, newest_client_files
+from keel.errors import KeelError
+from keel.mesh.etcdclient import ClientFiles
+from keel.mesh.invite.messages import EtcdPart
+from keel.mesh.invite.token import Token, parse_token
+from keel.mesh.lifecycle.joiner import Joined
+from keel.mesh.membership.members import Member
+from keel.mesh.node import spec_file, store
+from keel.mesh.node.store import Identity, Node
+from keel.paths import Paths
+from keel.ports import Host
+from keel.spec.model import Spec
+
+__all__ = [
+    "local_host",
+    "load_spec",
+    "load_node",
+    "client_files",
+    "parse_token",
+    "inviter_of",
+    "EtcdPart",
+    "Host",
+    "Identity",
+    "Joined",
+    "KeelError",
+    "Member",
+    "Node",
+    "Spec",
+    "Token",
+]
+
+
+def local_host(root: Path = Path("/")) -> Host:
+    """This machine, with keel's files below `root`. Progress messages go to standard error."""
+    return compose(verbose=False, stderr=sys.stderr, paths=Paths(root))
+
+
+def load_spec(host: Host) -> Spec:
+    """The settings in /etc/keel/spec.yaml, with the defaults filled in."""
+    return spec_file.load(host)
+
+
+def load_node(host: Host) -> Node:
+    """This node's keys and its view of the mesh. Raises KeelError if the node is in no mesh."""
+    return store.require(host)
+
+
+def client_files(host: Host) -> ClientFiles:
+    """keel's own certificates for etcd. keel renews them, so do not keep the result for long."""
+    return newest_client_files(host)
+
+
+def inviter_of(node: Node, token: Token) -> Member | None:
+    """The member that made the token, or None if that node is not in the mesh."""
+    return node.view.by_key(token.inviter)
