@@ -86,9 +86,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
         _reserve(host, node, due[Action.RESERVE], by_name)
         note(f"reserved {', '.join(due[Action.RESERVE])}")
     if due[Action.MAKE_ROOT]:
-        with store.locked(host):
-            signing.publish_first_root(host)
-        units.kick_sync(host)
+        _make_root(host)
         note("etcd/root g1 created")
     if due[Action.GRANT_SELF]:
         enrol.grant_self(host, store.require(host))
@@ -138,6 +136,15 @@ def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bo
     if finished or State(host).authority is None:
         with store.locked(host):
             reservationfile.release(host, node.key)
+
+
+def _make_root(host: Host) -> None:
+    """Renew this node's reservation under the same lock. The reservation may have expired while
+    this command was suspended, and another node may have made a root since."""
+    with store.locked_node(host) as node:
+        reservationfile.reserve(host, spec_file.load(host), node, node.key)
+        signing.publish_first_root(host)
+    units.kick_sync(host)
 
 
 def _set_root_aside(host: Host) -> None:
