@@ -19,14 +19,23 @@ T = TypeVar("T")
 Number = Annotated[int, Meta(ge=0)]
 
 
-class Header(Struct, frozen=True, kw_only=True):
+class _Bounded(Struct, frozen=True, kw_only=True):
+    """etcd's numbers have 64 bits. msgspec's own bounds end at 63."""
+
+    def __post_init__(self) -> None:
+        for name, value in fields_of(self).items():
+            if isinstance(value, int) and value.bit_length() > 64:
+                raise ValueError(f"{name} has more than 64 bits")
+
+
+class Header(_Bounded, frozen=True, kw_only=True):
     cluster_id: Number = 0
     member_id: Number = 0
     revision: Number = 0
 
 
-class Member(Struct, frozen=True, kw_only=True):
-    id: int = field(name="ID")
+class Member(_Bounded, frozen=True, kw_only=True):
+    id: Number = field(name="ID")
     name: str = ""
     peer_urls: tuple[str, ...] = field(default=(), name="peerURLs")
     client_urls: tuple[str, ...] = field(default=(), name="clientURLs")
@@ -36,7 +45,7 @@ class Member(Struct, frozen=True, kw_only=True):
         return EtcdMember(**fields_of(self))
 
 
-class Answer(Struct, frozen=True, kw_only=True):
+class Answer(_Bounded, frozen=True, kw_only=True):
     """The answer to any call but status; the fields of other calls keep their defaults."""
 
     header: Header = Header()
@@ -55,7 +64,7 @@ class Answer(Struct, frozen=True, kw_only=True):
         return tuple(member.to_member() for member in self.listed)
 
 
-class StatusAnswer(Struct, frozen=True, kw_only=True, rename="camel"):
+class StatusAnswer(_Bounded, frozen=True, kw_only=True, rename="camel"):
     header: Header
     leader: Number = 0
     raft_term: Number = 0
@@ -76,7 +85,7 @@ class StatusAnswer(Struct, frozen=True, kw_only=True, rename="camel"):
 def parse_answer(raw: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(raw, type=kind, strict=False)
-    except (msgspec.DecodeError, RecursionError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise EtcdError(GrpcCode.INTERNAL, f"an answer that is not etcd's: {error}") from error
 
 
@@ -91,7 +100,7 @@ def parse_error(status: int, raw: bytes) -> EtcdError:
     """`code` and `message` are at the top or under `error`; RBAC's errors are plain text."""
     try:
         body = json.loads(raw)
-    except ValueError:
+    except (ValueError, RecursionError):
         body = None
     if isinstance(body, dict) and isinstance(body.get("error"), dict):
         body = body["error"]
