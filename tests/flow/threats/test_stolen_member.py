@@ -41,11 +41,10 @@ cluster = given(three_in_a_cluster)
 def test_a_member_admits_keys_without_an_invite(world):
     deliver(world, "c", "a", [admit_key(world, "c", "p")])
     world.timers("a", seconds=1)
+    address = world.loaded("a").roster.founding.address_of(factories_mesh.key("p"))
     for name in "ab":
         assert members_at(world, name) == ["a", "b", "c", "p"]
-        assert world.loaded(name).roster.founding.address_of(
-            factories_mesh.key("p")
-        ) in world.peers(name)
+        assert address in world.peers(name)
 
 
 @pytest.mark.parametrize("honest", ["fa", "fabdeghi"], ids=["three members", "nine members"])
