@@ -2,7 +2,7 @@
 
 from keel.mesh.etcd.form.preflight import Examined, Verdict, checks
 from keel.mesh.etcdmsg.formmessages import Link, Measured
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 from keel.types import Capability, Mode
 from tests.cases import cases
 from tests.etcdstate.make import address

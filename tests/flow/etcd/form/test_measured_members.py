@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.etcd.form import measure
-from keel.ports.etcd import ForeignEtcd
+from keel.ports.local_etcd import ForeignEtcd
 from tests.flow.etcd.form.form_kit import without_root
 from tests.flow.growing import three_in_a_cluster
 from tests.raises import raises
