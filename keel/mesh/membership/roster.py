@@ -5,8 +5,9 @@
      of a clone); of CRLs and the signer's records the newest few.
 (R3) A record whose author no admission reaches is dropped. If the author is a member, the record
      comes again after its admission.
-(R4) Each kind is bounded, per author and in all. What is dropped depends on the records alone (the
-     author's distance from the founder, then the hash), so that all nodes keep the same.
+(R4) Each kind is bounded, per author and in all. What is dropped depends on the records alone, so
+     that all nodes keep the same. A member that floods the roster, also through keys that it
+     admitted, displaces its own records first (keel.mesh.membership.flood_ranking).
 """
 
 import hashlib
@@ -18,6 +19,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from keel.errors import BadSignature, BadValue, KeelError, Refused
+from keel.mesh.membership.flood_ranking import Branches
 from keel.mesh.membership.records import (
     ADMISSION,
     KINDS,
@@ -131,7 +133,8 @@ def _prune(founding: Founding, entries: Sequence[VerifiedRecord]) -> Roster:
     admissions = [entry for entry in entries if entry.kind == ADMISSION]
     while True:  # an admission that is dropped takes along those that depend on it
         distance = _distances(founding.genesis.ed25519, admissions)
-        kept = _apply_bounds([entry for entry in admissions if entry.signer in distance], distance)
+        reached = [entry for entry in admissions if entry.signer in distance]
+        kept = _apply_bounds(reached, distance, admissions)
         if len(kept) == len(admissions):
             break
         admissions = kept
@@ -140,7 +143,7 @@ def _prune(founding: Founding, entries: Sequence[VerifiedRecord]) -> Roster:
         if entry.kind != ADMISSION and entry.signer in distance:
             by_kind[_kind_order(entry)].append(entry)
     for of_kind in by_kind.values():
-        kept += _apply_bounds(of_kind, distance)
+        kept += _apply_bounds(of_kind, distance, admissions)
     by_hash = {entry.record: entry for entry in kept}
     return Roster(founding=founding, entries=by_hash, distance=distance)
 
@@ -160,7 +163,9 @@ def _distances(founder: SigningKey, admissions: Iterable[VerifiedRecord]) -> dic
 
 
 def _apply_bounds(
-    entries: Sequence[VerifiedRecord], distance: Mapping[SigningKey, int]
+    entries: Sequence[VerifiedRecord],
+    distance: Mapping[SigningKey, int],
+    admissions: Sequence[VerifiedRecord],
 ) -> list[VerifiedRecord]:
     """Of records of one kind, those within its bounds: per author first, then in all."""
     kind = KINDS.get(entries[0].kind, UNKNOWN) if entries else UNKNOWN
@@ -177,6 +182,10 @@ def _apply_bounds(
             counts[author] += 1
             sizes[author] += len(entry.raw)
     kept.sort(key=lambda entry: (distance[entry.signer], entry.record))
+    if len(kept) <= kind.total and sizes.total() <= MAX_KIND_BYTES:
+        return kept
+    branches = Branches(distance, admissions, max_records=kind.total, max_bytes=MAX_KIND_BYTES)
+    kept = branches.rank(kept)
     fitting = sum(size <= MAX_KIND_BYTES for size in accumulate(len(entry.raw) for entry in kept))
     return kept[: min(fitting, kind.total)]
 
