@@ -27,8 +27,8 @@ class Refusal(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if any(text != _printable(text) for text in (self.text, self.remedy)):
             raise ValueError("a refusal is short printable ASCII text")
-        if not _RULE.fullmatch(self.rule):
-            raise ValueError("a refusal has a rule in kebab case")
+        if len(self.rule) > _MAX_TEXT or not _RULE.fullmatch(self.rule):
+            raise ValueError("a refusal has a short rule in kebab case")
 
     def as_error(self) -> Refused:
         return Refused(self.rule, self.text, self.remedy)
