@@ -210,9 +210,12 @@ def _redeem(
     new_request: partial[JoinRequest],
 ) -> Admitted:
     deadline, since = Deadline.after(host.clock, FIRST_CONTACT_SECONDS), host.clock.now()
+    prefix = addressing.prefix_of(token.mesh)
+    # Packets for an endpoint inside the mesh would be routed into the tunnel itself.
+    endpoints = [endpoint for endpoint in token.endpoints if endpoint.host not in prefix]
     tries, shut = 0, False
     while not deadline.passed(host.clock):
-        endpoint = token.endpoints[tries % len(token.endpoints)] if token.endpoints else None
+        endpoint = endpoints[tries % len(endpoints)] if endpoints else None
         left = f"{deadline.remaining(host.clock):.0f} s left"
         host.console.waiting(f"asking the inviter at {endpoint}, {left}")
         peer = WgPeer(
