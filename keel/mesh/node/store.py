@@ -33,6 +33,7 @@ NamedFiles = tuple[tuple[str, bytes], ...]
 
 LOCK_WAIT_SECONDS = 20.0  # ample, since nobody holds the lock across a remote call
 PASS_SECONDS = 60.0  # an ordinary tend takes far less
+FLOODED_ROSTER_BYTES = 2 << 20  # a roster of 200 members has a fifth of it
 _RELATIVE = Paths(Path())
 
 
@@ -135,7 +136,7 @@ def load(host: Host) -> Node | None:
         return None
     identity = _load_identity(host, paths.signing_key, paths.wireguard_key)
     try:
-        records, view = _parse_roster(genesis, read_all(host, paths.roster))
+        records, view = _cached_roster(genesis, read_all(host, paths.roster))
     except StateCorrupt as error:
         raise StateCorrupt(paths.root / error.path, error.problem) from error
     pending = load_pending_change(host)
@@ -332,7 +333,14 @@ def read_all(host: Host, directory: Path) -> NamedFiles:
     return tuple((name, raw or b"") for name, raw in files.items())
 
 
-@functools.lru_cache(maxsize=4)  # the channel loads the node for every request
+def _cached_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
+    """The channel loads the node for every request. Of flooded rosters only the last is cached,
+    because the channel's unit has a limit on its memory."""
+    is_flooded = sum(len(raw) for _, raw in files) > FLOODED_ROSTER_BYTES
+    parse = _parse_flooded_roster if is_flooded else _parse_usual_roster
+    return parse(genesis, files)
+
+
 def _parse_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
     try:
         empty = roster.from_genesis(genesis)
@@ -347,6 +355,10 @@ def _parse_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
         if name != names.get(raw) and name not in validation.record_names(raw):
             raise StateCorrupt(_RELATIVE.roster / name, "not the record that its name says")
     return merged.roster, members.view(merged.roster)
+
+
+_parse_usual_roster = functools.lru_cache(maxsize=4)(_parse_roster)
+_parse_flooded_roster = functools.lru_cache(maxsize=1)(_parse_roster)
 
 
 def others(node: Node) -> tuple[Member, ...]:
