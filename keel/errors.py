@@ -147,6 +147,7 @@ class PkiRejected(KeelError):
 
     code = "pki-rejected"
     exit = Exit.REFUSED
+    http = 403  # for other programs that answer a request with this error
     for_others = None
 
     def __init__(self, check: str, *, got: str, expected: str) -> None:
@@ -155,6 +156,8 @@ class PkiRejected(KeelError):
             "keep the old one in use and look at `keel mesh status`; it names the signer to ask",
         )
         self.check = check
+        self.got = got
+        self.expected = expected
 
 
 class PeerError(KeelError):

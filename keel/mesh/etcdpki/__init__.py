@@ -1,7 +1,11 @@
 """etcd's X.509 certificates and CRL, without disk or network. Other programs import these names."""
 
 from keel.errors import PkiRejected as PkiRejected
-from keel.mesh.etcdpki.certs import Authority as Authority, Generation as Generation
+from keel.mesh.etcdpki.certs import (
+    Algorithm as Algorithm,
+    Authority as Authority,
+    Generation as Generation,
+)
 from keel.mesh.etcdpki.issue import (
     MAX_CHAIN as MAX_CHAIN,
     MAX_REQUEST_BYTES as MAX_REQUEST_BYTES,

@@ -69,9 +69,13 @@ SIGNATURES = {
 
 @public_record
 class Generation:
-    """The number of a root, which is part of its name and never reused."""
+    """Identifies a root. The number is part of the root's name and is never reused.
+
+    `algorithm` describes the root's key. `new_root` uses the type of the key that it is given.
+    """
 
     number: int
+    algorithm: Algorithm = Algorithm.P256
 
 
 @public_record

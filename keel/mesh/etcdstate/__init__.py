@@ -1,5 +1,7 @@
 """The state in /var/lib/keel/etcd. Other programs import these names."""
 
+from collections.abc import Mapping
+
 from keel.mesh.etcdstate.clusterstage import (
     Cluster as Cluster,
     Lived as Lived,
@@ -31,3 +33,6 @@ from keel.mesh.etcdstate.pending import (
     mend as mend,
     tried as tried,
 )
+
+Extra = Mapping[str, object]
+"""The type of each record's `extra`: the fields that a newer release wrote."""
