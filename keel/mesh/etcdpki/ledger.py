@@ -133,6 +133,13 @@ def live_grant(ledger: Ledger, key: SigningKey) -> GrantLine | None:
     return next((line for line in newest if line.serial not in ledger.revoked), None)
 
 
+def has_unrevoked(ledger: Ledger, key: SigningKey) -> bool:
+    """Whether any certificate of the member is not revoked. The newest grant does not tell: the
+    rollback of a rotation revokes the newest grant and leaves the older ones valid."""
+    serials = (line.serial for line in ledger.lines if line.ed25519 == key and line.serial)
+    return any(serial not in ledger.revoked for serial in serials)
+
+
 def first_granted(ledger: Ledger, key: SigningKey) -> datetime | None:
     """Since when the member has had a grant. This orders a bootstrap and the queue of learners."""
     grants = granted_to(ledger, key)

@@ -22,7 +22,7 @@ from keel.mesh.etcdmsg.verifygrants import SEE_STATUS, open_request
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Authority, Serial
 from keel.mesh.etcdpki.crls import CRL_LIFE, Crl, Reason, Revoked, unite
-from keel.mesh.etcdpki.ledger import Event, GrantLine, expired_serials, granted_to, live_grant
+from keel.mesh.etcdpki.ledger import Event, GrantLine, expired_serials, granted_to, has_unrevoked
 from keel.mesh.etcdstate import bootstraps, files
 from keel.mesh.etcdstate.signer import signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
@@ -43,7 +43,7 @@ REFRESH = CRL_LIFE / 3
 def revoke(host: Host, node: Node, key: SigningKey, reason: Reason) -> int:
     """Revoke all certificates of a member, and return the CRL's number. Hold the lock."""
     signing.require_signer(host)
-    if live_grant(files.load_ledger(host), key) is not None:
+    if has_unrevoked(files.load_ledger(host), key):
         append_revocation(host, node.roster.founding.address_of(key), key, reason)
     return publish(host, node)
 
@@ -222,7 +222,7 @@ def revoke_removed(state: State) -> StepResult:
 
 
 def _removed_with_grant(state: State) -> list[SigningKey]:
-    return [key for key in state.node.view.removed if live_grant(state.ledger, key)]
+    return [key for key in state.node.view.removed if has_unrevoked(state.ledger, key)]
 
 
 def revoke_unconfirmed(state: State) -> StepResult:
@@ -252,7 +252,7 @@ def _unconfirmed_with_grant(state: State) -> list[SigningKey]:
         for invite in invites
         if invite.claim and invite.phase is not Phase.SPENT and not open_at(invite, now)
     ]
-    return [key for key in expired if key not in active and live_grant(ledger, key)]
+    return [key for key in expired if key not in active and has_unrevoked(ledger, key)]
 
 
 def refresh_crl(state: State) -> StepResult:
