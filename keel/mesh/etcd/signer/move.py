@@ -15,7 +15,7 @@ from keel.mesh.etcd.signer import record as signer_record, state as signer_state
 from keel.mesh.etcdmsg import RotationAnswer
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import records, roster
+from keel.mesh.membership import dsse, records, roster
 from keel.mesh.membership.key_pairs import seal, unseal
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, units
@@ -158,8 +158,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
         with store.locked_node(host) as node:
             if signer_state.collect(host, node).files != state.files:
                 continue  # a certificate missing from the new ledger could never be revoked
-            merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
-            if signer_record.find_newer(State(host, merged)) != raw:
+            if not _is_plain_takeover(host, node, to, raw):
                 raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
             host.files.write(host.paths.signing, raw)
             store.merge_locked(host, node, (raw,))
@@ -168,6 +167,25 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
         "signer-busy",
         "this node signed something each time that its files were on their way",
         "try again once `keel mesh etcd status` names nothing that waits",
+    )
+
+
+def _is_plain_takeover(host: Host, node: Node, to: Member, raw: bytes) -> bool:
+    """Whether all members will accept the draft, and it makes `to` the signer with the same roots.
+
+    A member that has missed a step of a rotation can draft a valid record with outdated roots.
+    """
+    authority = signing.require_signer(host)  # again: the transfer may have taken minutes
+    merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
+    if signer_record.find_newer(State(host, merged)) != raw:
+        return False
+    draft = dsse.reopen(records.SigningRecord, raw)
+    current = files.load_signing_record(host)
+    trusted = files.load_roots(host) if current is None else signer.roots(current)
+    return (
+        draft.ed25519 == to.key
+        and signer.roots(draft) == trusted
+        and signer.numbered_root(draft, draft.signs) == authority.certificate
     )
 
 
