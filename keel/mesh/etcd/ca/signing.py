@@ -1,5 +1,6 @@
 """The signer's work: makes roots, grants intermediates, signs its statement."""
 
+from collections import Counter
 from collections.abc import Container, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
@@ -15,13 +16,14 @@ from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import claimed_members
-from keel.mesh.membership import records
+from keel.mesh.membership import branches, records
 from keel.mesh.node import clock_check, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.types import MeshId, SigningKey
 
 MAX_UNEXPIRED = 16  # intermediates per member, so that none can flood the ledger and the CRL
+MAX_OF_BRANCH = 160  # the same for a member together with all nodes that joined through it
 
 
 def publish_first_root(host: Host) -> Node:
@@ -114,6 +116,7 @@ def grant(host: Host, node: Node, raw: bytes) -> Grant:
     address, key = enrolment.address, enrolment.ed25519
     line, generation = live_grant(ledger, key), certs.generation_of(authority.certificate)
     if line is None or (line.csr_key, line.generation) != (request.key, generation):
+        _refuse_full_branch(node, key, ledger, now)
         number, serial = 1 + len(granted_to(ledger, key)), host.random.bytes(etcdpki.SERIAL_BYTES)
         certificate = etcdpki.sign_intermediate(
             authority, request.der, address=address, number=number, serial=serial, now=now
@@ -177,6 +180,27 @@ def check_enrolment(
             "`keel mesh leave` there, then join it again with a new invite: it gets new keys",
         )
     return enrolment, request
+
+
+def _refuse_full_branch(node: Node, key: SigningKey, ledger: Ledger, now: datetime) -> None:
+    """A member that is in several branches needs room in only one of them."""
+    founder = node.roster.founding.genesis.ed25519
+    heads = branches.heads(node.roster, trunk=(founder, node.key))
+    unexpired = Counter(
+        head
+        for line in ledger.lines
+        if line.event is Event.GRANTED and line.not_after and line.not_after > now
+        for head in heads.get(line.ed25519, ())
+    )
+    own = heads.get(key)
+    if own and all(unexpired[head] >= MAX_OF_BRANCH for head in own):
+        raise Refused(
+            "enrolment-too-many",
+            f"the nodes that joined through {node.name_of(min(own))} have {MAX_OF_BRANCH}"
+            " unexpired intermediate certificates, which is the limit",
+            "run `keel mesh invite` on the signer and join this node with that token; check in"
+            " `keel mesh status` that you know every member",
+        )
 
 
 def trusted_ders(host: Host, authority: Authority) -> tuple[bytes, ...]:
