@@ -153,6 +153,7 @@ ROOT = fingerprint(make.root().certificate)
 GRANT_CONTEXT = dict(
     mesh=MESH,
     address=address("c"),
+    member=key("c"),
     key=public_key_hash(make.intermediate(address=address("c")).certificate),
     pinned=frozenset({ROOT}),
     trusted=False,
@@ -196,6 +197,7 @@ def test_a_second_root_is_taken_from_a_trust_root_beside_the_pinned_one():
 GRANTS: dict[str, tuple[dict[str, object], dict[str, object], str]] = {
     "another mesh": ({"mesh": "0" * 32}, {}, "grant-other-mesh"),
     "another address": ({"address": make.grant("b").address}, {}, "grant-not-for-me"),
+    "another key": ({"ed25519": key("b")}, {}, "grant-not-for-me"),
     "no root": ({"roots": ()}, {}, "grant-roots"),
     "no certificate": ({"roots": (b"x",)}, {}, "grant-roots"),
     "another root pinned": (

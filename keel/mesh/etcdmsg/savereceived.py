@@ -41,6 +41,7 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
         host.clock.now(),
         mesh=node.mesh,
         address=node.address,
+        member=node.key,
         key=etcdpki.check_request(etcdpki.new_request(key, node.address)).key,
         pinned=bundle.fingerprints(state.roots) or pinned,
         trusted=trusted,

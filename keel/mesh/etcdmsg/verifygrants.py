@@ -20,7 +20,7 @@ from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, RESET, Generation, ResetRecord, SignerRecord
 from keel.mesh.node import clock_skew
-from keel.types import Fingerprint, MeshId
+from keel.types import Fingerprint, MeshId, SigningKey
 
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
 M = TypeVar("M", bound=Enrolment | Revocation)
@@ -48,6 +48,7 @@ def check_grant(
     *,
     mesh: MeshId,
     address: IPv6Address,
+    member: SigningKey,
     key: certs.PublicKeyHash,
     pinned: frozenset[Fingerprint],
     trusted: bool,
@@ -57,7 +58,7 @@ def check_grant(
     inviter or a trust root) may add to them."""
     if grant.mesh != mesh:
         raise Refused("grant-other-mesh", "the grant is for another mesh", ASK_SIGNER)
-    if grant.address != address:
+    if (grant.address, grant.ed25519) != (address, member):
         raise Refused("grant-not-for-me", "the grant is another member's", ASK_SIGNER)
     with rejected_as("grant-roots"):
         roots = bundle.from_der(grant.roots)

@@ -240,6 +240,9 @@ def parse_root_name(name: x509.Name) -> tuple[MeshId, int]:
 
 
 def sign_with_root(root: Authority, message: bytes) -> bytes:
+    is_root = root.certificate.subject == root.certificate.issuer
+    if not is_root or not key_matches(root.key, root.certificate):
+        raise Internal("only a root signs records, and only with its own key")
     key = load_key(root.key)
     if isinstance(key, rsa.RSAPrivateKey):
         return key.sign(message, padding.PKCS1v15(), hashes.SHA256())

@@ -235,6 +235,9 @@ def test_a_grant_that_a_member_brings_is_judged_and_one_that_is_held_stays(world
     assert bring(world, "x", "b", for_b).intermediate == before
     with raises(PeerError, "grant-not-for-me"):
         bring(world, "b", "c", for_b)
+    for_c = signing.grant(a, world.loaded("a"), enrol.enrolment(world.host("c"), world.loaded("c")))
+    with raises(PeerError, "grant-not-for-me"):
+        bring(world, "b", "c", replace(for_c, ed25519=for_b.ed25519))
     assert not granted(world, "c")
 
 
