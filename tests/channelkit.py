@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from msgspec import Struct
 
 from keel.mesh.channel.messages import MESSAGE_KIND, Message
-from keel.mesh.invite.invite_state import Claim, InviteState, Phase, new_invite
+from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
 from keel.mesh.invite.token import EtcdHint, InviteKeys, Token, derive
 from keel.mesh.membership import dsse
@@ -88,7 +88,7 @@ def claim(key: SigningPair = JOINER, *, name: str = "delta") -> Claim:
 
 
 def claimed(number: int = 0, key: SigningPair = JOINER, *, name: str = "delta") -> InviteState:
-    return records.replace(invite(number), phase=Phase.CLAIMED, claim=claim(key, name=name))
+    return records.replace(invite(number), phase=InvitePhase.CLAIMED, claim=claim(key, name=name))
 
 
 def join_view(name="alpha", key=INVITER.public, wireguard="inviter", removed=()) -> View:

@@ -85,7 +85,7 @@ def _list(host: Host) -> Report:
 
 def _row(state: invite_state.InviteState, now: datetime) -> dict[str, str]:
     late = state.phase in invite_state.OPEN and now >= state.expires
-    phase = invite_state.Phase.EXPIRED if late else state.phase
+    phase = invite_state.InvitePhase.EXPIRED if late else state.phase
     return {
         "invite": state.invite,
         "state": "frozen" if state.frozen and phase in invite_state.OPEN else phase.value,

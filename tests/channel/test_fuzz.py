@@ -13,7 +13,7 @@ from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
 from keel.mesh.channel.messages import Message
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import OPEN, InviteState, Phase, open_at
+from keel.mesh.invite.invite_state import OPEN, InvitePhase, InviteState, open_at
 from keel.mesh.invite.messages import REQUEST_KIND, frame_request
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse
@@ -51,11 +51,11 @@ class Generator:
         self.world = world
         self.rng = random.Random(SEED)
         now = world.net.clock.now()
-        self.invites: Mapping[Phase, InviteState] = {
-            one.phase if one.phase not in OPEN or open_at(one, now) else Phase.EXPIRED: one
+        self.invites: Mapping[InvitePhase, InviteState] = {
+            one.phase if one.phase not in OPEN or open_at(one, now) else InvitePhase.EXPIRED: one
             for one in load_invites(world.host("a"))
         }
-        self.open = self.invites[Phase.UNUSED]
+        self.open = self.invites[InvitePhase.UNUSED]
         self.kinds = (self.message, self.request, self.flipped, self.closed, self.noise)
 
     def message(self):
@@ -79,7 +79,7 @@ class Generator:
 
     def closed(self):
         """A good request for an invite that is used, over or taken."""
-        closed = sorted(self.invites.keys() - {Phase.UNUSED})
+        closed = sorted(self.invites.keys() - {InvitePhase.UNUSED})
         return self._join(self.invites[self.rng.choice(closed)])
 
     def noise(self):
@@ -149,7 +149,7 @@ class Generator:
 def test_generated_messages_are_answered_and_change_nothing(tmp_path, count):
     world = arranged(tmp_path)
     generator, a = Generator(world), world.net.nodes["a"]
-    assert {*generator.invites} == {*Phase}
+    assert {*generator.invites} == {*InvitePhase}
     before = disk(a)
     for number in range(count):
         world.net.clock.leap(SECONDS)

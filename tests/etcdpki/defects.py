@@ -15,7 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes
@@ -33,7 +33,7 @@ class Chain:
     root: x509.Certificate
     intermediate: x509.Certificate
     leaf: x509.Certificate
-    leaf_kind: Kind = Kind.MEMBER
+    leaf_kind: CertificateKind = CertificateKind.MEMBER
 
 
 class Defect:
@@ -45,24 +45,30 @@ class Defect:
 
     def chain(self) -> Chain:
         root = make.root().certificate
-        if self.kind is Kind.INTERMEDIATE:
+        if self.kind is CertificateKind.INTERMEDIATE:
             return Chain(root, self.certificate, make.member().leaf)
         return Chain(root, make.intermediate().certificate, self.certificate, self.kind)
 
 
-def _intermediate(**changes: Any) -> tuple[Kind, x509.Certificate]:
+def _intermediate(**changes: Any) -> tuple[CertificateKind, x509.Certificate]:
     good = make.intermediate().certificate
-    return Kind.INTERMEDIATE, make.rebuilt(good, Changes(**changes), signer=make.root().key)
+    return CertificateKind.INTERMEDIATE, make.rebuilt(
+        good, Changes(**changes), signer=make.root().key
+    )
 
 
-def _member(**changes: Any) -> tuple[Kind, x509.Certificate]:
+def _member(**changes: Any) -> tuple[CertificateKind, x509.Certificate]:
     good = make.member().leaf
-    return Kind.MEMBER, make.rebuilt(good, Changes(**changes), signer=make.intermediate().key)
+    return CertificateKind.MEMBER, make.rebuilt(
+        good, Changes(**changes), signer=make.intermediate().key
+    )
 
 
-def _client(**changes: Any) -> tuple[Kind, x509.Certificate]:
+def _client(**changes: Any) -> tuple[CertificateKind, x509.Certificate]:
     good = make.client().leaf
-    return Kind.CLIENT, make.rebuilt(good, Changes(**changes), signer=make.intermediate().key)
+    return CertificateKind.CLIENT, make.rebuilt(
+        good, Changes(**changes), signer=make.intermediate().key
+    )
 
 
 def _ext(*values: x509.ExtensionType, critical: bool) -> dict[type, tuple[bool, Any]]:
@@ -102,7 +108,9 @@ _UNKNOWN = x509.UnrecognizedExtension(ObjectIdentifier("1.3.6.1.4.1.55555.1"), b
 
 # issuer-constraints concerns the issuer: see test_issue.py.
 CERTIFICATES = (
-    Defect("version 1", "version", (Kind.MEMBER, _version_one()), {OPENSSL, ZLINT, PKILINT}),
+    Defect(
+        "version 1", "version", (CertificateKind.MEMBER, _version_one()), {OPENSSL, ZLINT, PKILINT}
+    ),
     Defect(
         "leaf with a P-384 key",
         "public-key",
@@ -236,7 +244,7 @@ CERTIFICATES = (
     Defect(
         "a signature that was altered",
         "signature",
-        (Kind.MEMBER, _altered_signature()),
+        (CertificateKind.MEMBER, _altered_signature()),
         {OPENSSL, PKILINT_CHAIN},
     ),
 )

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives import serialization
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority
 from keel.mesh.etcdpki.crls import Reason, Revoked
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from tests.etcdpki import make
 from tests.etcdpki.defects import CERTIFICATES, OPENSSL, PKILINT, PKILINT_CHAIN, ZLINT, Chain
 
@@ -57,7 +57,10 @@ def good_chains() -> Iterator[tuple[str, Chain]]:
         "clipped": (one, make.intermediate(one, number=9, now=late), late),
     }
     for name, (root, under, now) in members.items():
-        for kind, factory in ((Kind.MEMBER, make.member), (Kind.CLIENT, make.client)):
+        for kind, factory in (
+            (CertificateKind.MEMBER, make.member),
+            (CertificateKind.CLIENT, make.client),
+        ):
             leaf = factory(under, now=now).leaf
             yield f"good {name} {kind}", Chain(root.certificate, under.certificate, leaf, kind)
 
@@ -88,7 +91,9 @@ def write_chain(out: Path, case: str, chain: Chain, linters: frozenset[str]) -> 
     for name in ("root", "intermediate", "leaf"):
         (out / place / f"{name}.pem").write_bytes(certs.pem(getattr(chain, name)))
     when = int(chain.leaf.not_valid_before_utc.timestamp()) + 7200
-    purposes = ["sslclient"] if chain.leaf_kind is Kind.CLIENT else ["sslserver", "sslclient"]
+    purposes = (
+        ["sslclient"] if chain.leaf_kind is CertificateKind.CLIENT else ["sslserver", "sslclient"]
+    )
     root, middle, leaf = (f"{place}/{name}.pem" for name in ("root", "intermediate", "leaf"))
     runs = [_run(case, OPENSSL, *_verify(place, when, purpose)) for purpose in purposes]
     for file in (root, middle, leaf):
@@ -132,17 +137,19 @@ def write_all(out: Path) -> list[Run]:
     return [*runs, *(replace(run, complains=True) for run in made)]
 
 
-def _expect_complaints(runs: list[Run], kind: Kind) -> list[Run]:
+def _expect_complaints(runs: list[Run], kind: CertificateKind) -> list[Run]:
     """Only the runs that look at the one wrong certificate: of openssl's the server's (the
     client's when it is a client leaf), of a linter's the one over its file."""
-    file = {Kind.ROOT: "root", Kind.INTERMEDIATE: "intermediate"}.get(kind, "leaf")
+    file = {CertificateKind.ROOT: "root", CertificateKind.INTERMEDIATE: "intermediate"}.get(
+        kind, "leaf"
+    )
     return [
         replace(run, complains=True)
         for run in runs
         if (
             run.arguments[-1].endswith(f"/{file}.pem")
             if run.linter != OPENSSL
-            else "sslserver" in run.arguments or kind is Kind.CLIENT
+            else "sslserver" in run.arguments or kind is CertificateKind.CLIENT
         )
     ]
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes
 from keel.mesh import etcdpki
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.certs import Algorithm, Authority, Generation
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.types import MeshId, Secret
 from tests.fakes.clock import SeededChance
 
@@ -92,7 +92,7 @@ def member(
 
 
 def _leaf_of_root(
-    kind: Kind,
+    kind: CertificateKind,
     under: Authority | None = None,
     *,
     name: str,
@@ -108,8 +108,8 @@ def _leaf_of_root(
     return Credential(leaf=leaf, chain=(), key=own)
 
 
-server = functools.partial(_leaf_of_root, Kind.SERVER, name="b")
-program = functools.partial(_leaf_of_root, Kind.PROGRAM, name="patroni")
+server = functools.partial(_leaf_of_root, CertificateKind.SERVER, name="b")
+program = functools.partial(_leaf_of_root, CertificateKind.PROGRAM, name="patroni")
 
 
 def client(

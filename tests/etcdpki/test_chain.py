@@ -10,7 +10,7 @@ from cryptography.x509.verification import PolicyBuilder, Store, VerificationErr
 from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.chain import check_credential, check_grant
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes
@@ -20,10 +20,10 @@ from tests.records import replace
 ROOT = make.root()
 INTERMEDIATE = make.intermediate()
 GOOD = {
-    Kind.MEMBER: make.member(),
-    Kind.CLIENT: make.client(),
-    Kind.SERVER: make.server(),
-    Kind.PROGRAM: make.program(),
+    CertificateKind.MEMBER: make.member(),
+    CertificateKind.CLIENT: make.client(),
+    CertificateKind.SERVER: make.server(),
+    CertificateKind.PROGRAM: make.program(),
 }
 MEMBER, CLIENT, SERVER, PROGRAM = GOOD.values()
 SECOND = timedelta(seconds=1)
@@ -42,24 +42,28 @@ def test_a_good_credential_may_be_installed(kind):
 @cases(
     "credential, kind, check",
     {
-        "another key": (replace(MEMBER, key=make.key("x")), Kind.MEMBER, "key-match"),
-        "no intermediate": (replace(MEMBER, chain=()), Kind.MEMBER, "chain-length"),
-        "two above it": (replace(MEMBER, chain=MEMBER.chain * 2), Kind.MEMBER, "chain-length"),
-        "a member's leaf for a root's": (MEMBER, Kind.SERVER, "chain-length"),
+        "another key": (replace(MEMBER, key=make.key("x")), CertificateKind.MEMBER, "key-match"),
+        "no intermediate": (replace(MEMBER, chain=()), CertificateKind.MEMBER, "chain-length"),
+        "two above it": (
+            replace(MEMBER, chain=MEMBER.chain * 2),
+            CertificateKind.MEMBER,
+            "chain-length",
+        ),
+        "a member's leaf for a root's": (MEMBER, CertificateKind.SERVER, "chain-length"),
         "another root": (
             make.member(make.intermediate(make.root(generation=2))),
-            Kind.MEMBER,
+            CertificateKind.MEMBER,
             "chain-root",
         ),
-        "a client's leaf for a member's": (CLIENT, Kind.MEMBER, "subject"),
+        "a client's leaf for a member's": (CLIENT, CertificateKind.MEMBER, "subject"),
         "another intermediate": (
             replace(MEMBER, chain=(make.intermediate(number=2).certificate,)),
-            Kind.MEMBER,
+            CertificateKind.MEMBER,
             "issuer",
         ),
         "an intermediate outside the profile": (
             replace(MEMBER, chain=(_intermediate(not_after=make.NOW + timedelta(days=400)),)),
-            Kind.MEMBER,
+            CertificateKind.MEMBER,
             "life",
         ),
     },
@@ -83,7 +87,11 @@ def test_a_bad_credential_is_not_installed(credential, kind, check):
 def test_a_chain_is_in_time_from_its_first_to_its_last_second(moment, sound):
     with nullcontext() if sound else pytest.raises(PkiRejected, match="chain-dates"):
         check_credential(
-            MEMBER, [ROOT.certificate], kind=Kind.MEMBER, now=moment, address=make.ADDRESS
+            MEMBER,
+            [ROOT.certificate],
+            kind=CertificateKind.MEMBER,
+            now=moment,
+            address=make.ADDRESS,
         )
 
 
@@ -129,7 +137,7 @@ def test_a_program_s_certificate_is_its_own(made, name, check):
             [ROOT.certificate],
             now=make.NOW,
             address=make.ADDRESS,
-            kind=Kind.PROGRAM,
+            kind=CertificateKind.PROGRAM,
             program=name,
         )
 
@@ -140,8 +148,8 @@ def test_the_library_takes_them_for_what_they_are_for(kind):
     policy = PolicyBuilder().store(Store([ROOT.certificate])).time(make.NOW.replace(tzinfo=None))
     server = policy.build_server_verifier(x509.IPAddress(make.ADDRESS))
     above = list(GOOD[kind].chain)
-    serves = kind in (Kind.MEMBER, Kind.SERVER)
+    serves = kind in (CertificateKind.MEMBER, CertificateKind.SERVER)
     with nullcontext() if serves else pytest.raises(VerificationError):
         server.verify(GOOD[kind].leaf, above)
-    with nullcontext() if kind is not Kind.SERVER else pytest.raises(VerificationError):
+    with nullcontext() if kind is not CertificateKind.SERVER else pytest.raises(VerificationError):
         policy.build_client_verifier().verify(GOOD[kind].leaf, above)

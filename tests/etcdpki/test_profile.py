@@ -5,7 +5,7 @@ from cryptography import x509
 
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.profile import Kind, profile_check
+from keel.mesh.etcdpki.profile import CertificateKind, profile_check
 from keel.types import LOCALHOST
 from tests.etcdpki import make
 from tests.etcdpki.defects import CERTIFICATES
@@ -15,7 +15,7 @@ from tests.raises import raises
 
 @pytest.mark.parametrize("defect", CERTIFICATES, ids=lambda defect: defect.name)
 def test_a_wrong_certificate_is_refused_by_the_rule_it_breaks(defect):
-    issuer = make.root() if defect.kind is Kind.INTERMEDIATE else make.intermediate()
+    issuer = make.root() if defect.kind is CertificateKind.INTERMEDIATE else make.intermediate()
     with raises(PkiRejected, defect.check):
         profile_check(defect.kind, defect.certificate, issuer.certificate, address=make.ADDRESS)
 
@@ -23,7 +23,7 @@ def test_a_wrong_certificate_is_refused_by_the_rule_it_breaks(defect):
 @pytest.mark.parametrize(("name", "called"), [("b", ["b", f"b.{make.MESH}"]), ("", [])])
 def test_the_client_port_has_the_names_that_clients_use(name, called):
     leaf, root = make.server(name=name).leaf, make.root().certificate
-    profile_check(Kind.SERVER, leaf, root, address=make.ADDRESS)
+    profile_check(CertificateKind.SERVER, leaf, root, address=make.ADDRESS)
     names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     assert names.get_values_for_type(x509.IPAddress) == [make.ADDRESS, LOCALHOST]
     assert names.get_values_for_type(x509.DNSName) == ["localhost", *called]
@@ -31,7 +31,7 @@ def test_the_client_port_has_the_names_that_clients_use(name, called):
 
 def test_a_program_is_named_with_its_member_and_has_no_address():
     leaf, root = make.program(name="patroni").leaf, make.root().certificate
-    profile_check(Kind.PROGRAM, leaf, root, address=make.ADDRESS)
+    profile_check(CertificateKind.PROGRAM, leaf, root, address=make.ADDRESS)
     names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     assert names is not None
     (uri,) = [one.value for one in names]
@@ -44,18 +44,21 @@ PORT = [x509.IPAddress(make.ADDRESS), x509.IPAddress(LOCALHOST), x509.DNSName("l
 @pytest.mark.parametrize(
     ("kind", "names"),
     [
-        (Kind.SERVER, PORT[2:]),
-        (Kind.SERVER, [*PORT, x509.DNSName("b"), x509.DNSName(f"b.{make.MESH}"), PORT[2]]),
-        (Kind.SERVER, [x509.IPAddress(make.OTHER_ADDRESS), *PORT[1:]]),
-        (Kind.SERVER, None),
-        (Kind.PROGRAM, [x509.UniformResourceIdentifier("https://elsewhere/patroni")]),
-        (Kind.PROGRAM, None),
+        (CertificateKind.SERVER, PORT[2:]),
+        (
+            CertificateKind.SERVER,
+            [*PORT, x509.DNSName("b"), x509.DNSName(f"b.{make.MESH}"), PORT[2]],
+        ),
+        (CertificateKind.SERVER, [x509.IPAddress(make.OTHER_ADDRESS), *PORT[1:]]),
+        (CertificateKind.SERVER, None),
+        (CertificateKind.PROGRAM, [x509.UniformResourceIdentifier("https://elsewhere/patroni")]),
+        (CertificateKind.PROGRAM, None),
     ],
     ids=["no address", "a name more", "another's address", "none", "another's URI", "no URI"],
 )
 def test_other_names_are_refused(kind, names):
     root, extension = make.root(), x509.SubjectAlternativeName
-    good = make.server() if kind is Kind.SERVER else make.program()
+    good = make.server() if kind is CertificateKind.SERVER else make.program()
     changes = (
         Changes(without=(extension,))
         if names is None
@@ -69,7 +72,7 @@ def test_other_names_are_refused(kind, names):
 def test_an_intermediate_is_not_checked_without_its_address():
     with pytest.raises(Internal):
         profile_check(
-            Kind.INTERMEDIATE,
+            CertificateKind.INTERMEDIATE,
             make.intermediate().certificate,
             make.root().certificate,
             address=None,
@@ -83,10 +86,10 @@ def test_the_serials_bounds_are_the_entropy_and_twenty_octets():
         )
         issuer = make.intermediate().certificate
         if sound:
-            profile_check(Kind.MEMBER, leaf, issuer, address=make.ADDRESS)
+            profile_check(CertificateKind.MEMBER, leaf, issuer, address=make.ADDRESS)
         else:
             with pytest.raises(PkiRejected):
-                profile_check(Kind.MEMBER, leaf, issuer, address=make.ADDRESS)
+                profile_check(CertificateKind.MEMBER, leaf, issuer, address=make.ADDRESS)
 
 
 def test_names_are_compared_by_their_bytes():
@@ -104,4 +107,4 @@ def test_names_are_compared_by_their_bytes():
     )
     assert made.subject == certs.root_name(make.MESH, 1)
     with raises(PkiRejected, "subject"):
-        profile_check(Kind.ROOT, made, made, address=None)
+        profile_check(CertificateKind.ROOT, made, made, address=None)

@@ -11,7 +11,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, ObjectIdentifier
 from keel.errors import PkiRejected
 from keel.mesh.etcdpki import Credential, bundle, certs
 from keel.mesh.etcdpki.chain import check_credential
-from keel.mesh.etcdpki.profile import KEY_USAGES, Kind
+from keel.mesh.etcdpki.profile import KEY_USAGES, CertificateKind
 from keel.types import LOCALHOST
 from tests.cases import cases
 from tests.etcdpki import make
@@ -62,7 +62,7 @@ def constraints(permitted=OWN_NETWORKS, excluded=(ALL_DNS,)):
     return critical(x509.NameConstraints(permitted, excluded))
 
 
-def check(credential, kind=Kind.MEMBER, *, root=ROOT.certificate, address=ADDRESS):
+def check(credential, kind=CertificateKind.MEMBER, *, root=ROOT.certificate, address=ADDRESS):
     check_credential(credential, [root], kind=kind, now=NOW, address=address)
 
 
@@ -78,7 +78,7 @@ def with_intermediate(changes):
 def test_certificates_that_were_rebuilt_without_a_change_are_accepted():
     """So each refusal below is caused by its change."""
     check(with_leaf(Changes()))
-    check(with_leaf(Changes(), of=CLIENT), Kind.CLIENT)
+    check(with_leaf(Changes(), of=CLIENT), CertificateKind.CLIENT)
     check(with_intermediate(Changes()))
     root = make.rebuilt(ROOT.certificate, Changes(), signer=ROOT.key)
     assert bundle.parse_bundle(bundle.encode_bundle([root])) == (root,)
@@ -156,12 +156,12 @@ OF_OTHER_MEMBER = x509.UniformResourceIdentifier(certs.client_uri(make.MESH, OTH
 )
 def test_a_wrong_client_leaf_is_refused(changes, rule):
     with raises(PkiRejected, rule):
-        check(with_leaf(changes, of=CLIENT), Kind.CLIENT)
+        check(with_leaf(changes, of=CLIENT), CertificateKind.CLIENT)
 
 
 def test_a_member_leaf_is_no_client_leaf():
     with raises(PkiRejected, "subject"):
-        check(MEMBER, Kind.CLIENT)
+        check(MEMBER, CertificateKind.CLIENT)
 
 
 @cases(
@@ -226,7 +226,10 @@ def test_a_wrong_intermediate_is_refused(changes, rule):
         check(with_intermediate(changes))
 
 
-@cases("credential, kind", {"member": (MEMBER, Kind.MEMBER), "client": (CLIENT, Kind.CLIENT)})
+@cases(
+    "credential, kind",
+    {"member": (MEMBER, CertificateKind.MEMBER), "client": (CLIENT, CertificateKind.CLIENT)},
+)
 def test_another_members_chain_is_refused(credential, kind):
     with raises(PkiRejected, "subject"):
         check(credential, kind, address=OTHER_ADDRESS)

@@ -8,8 +8,8 @@ from keel import codec
 from keel.errors import BadValue, Refused
 from keel.mesh.invite.invite_state import (
     LIFE,
+    InvitePhase,
     InviteState,
-    Phase,
     cancel_invite,
     claimed_members,
     find_invite,
@@ -40,13 +40,13 @@ LATE = NOW + LIFE
 
 UNUSED = invite()
 CLAIMED = claimed()
-SPENT = records.replace(CLAIMED, phase=Phase.SPENT, closed=SOON)
-EXPIRED = records.replace(UNUSED, phase=Phase.EXPIRED, closed=LATE)
+SPENT = records.replace(CLAIMED, phase=InvitePhase.SPENT, closed=SOON)
+EXPIRED = records.replace(UNUSED, phase=InvitePhase.EXPIRED, closed=LATE)
 CANCELLED = cancel_invite(UNUSED, SOON)
 
 
 def test_a_new_invite_is_unused_has_its_own_address_and_lives_a_day():
-    assert UNUSED.phase is Phase.UNUSED
+    assert UNUSED.phase is InvitePhase.UNUSED
     assert UNUSED.expires - UNUSED.made == timedelta(hours=24)
     assert UNUSED.address == KEYS.address == keys_of(UNUSED).address
 
@@ -73,7 +73,7 @@ def test_at_most_sixteen_invites_are_open_and_closed_ones_do_not_count():
         )
 
     some = [invite(number) for number in range(15)]
-    assert one_more([*some, SPENT, EXPIRED, CANCELLED]).phase is Phase.UNUSED
+    assert one_more([*some, SPENT, EXPIRED, CANCELLED]).phase is InvitePhase.UNUSED
     with raises(Refused, "invite-too-many"):
         one_more([*some, CLAIMED])
 

@@ -1,6 +1,7 @@
 """Through which member each key came into the mesh."""
 
 from keel.mesh.membership.branches import heads
+from keel.mesh.membership.records import ADMISSION
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key
 
@@ -20,5 +21,6 @@ MESH = Mesh()
 def test_the_heads_of_each_key(admissions, trunk, expected):
     """The founder is f; `ab` means that a admitted b."""
     roster = MESH.roster(*(MESH.admission(by, who) for by, who in admissions.split()))
-    found = heads(roster, trunk={key(name) for name in trunk})
+    admissions = [entry for entry in roster.entries.values() if entry.kind == ADMISSION]
+    found = heads(roster.distance, admissions, trunk={key(name) for name in trunk})
     assert found == {key(name): set(map(key, names)) for name, names in expected.items()}

@@ -8,7 +8,7 @@ from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import LockHeld, UsageError
 from keel.mesh.etcd.rotation import signer
-from keel.mesh.etcd.rotation.phases import Phase, RotationStatus
+from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
 from keel.mesh.etcdpki import certs
 from keel.mesh.membership import records
 from keel.mesh.node import store
@@ -67,7 +67,7 @@ def rotate_ca(
     except Planned as stop:  # caught here, to show the plan below the rotation's status
         plan = stop.plan
     rotation = _status(host, follow=follow and not dry_run)
-    if step is None and rotation.phase is Phase.IDLE:
+    if step is None and rotation.phase is RotationPhase.IDLE:
         plan = signer.preview(host, store.require(host), kind)
     return _report(rotation, plan, step or START)
 
@@ -91,7 +91,7 @@ def _status(host: Host, *, follow: bool) -> RotationStatus:
     while True:
         rotation = signer.fetch_status(host, store.require(host))
         manual = rotation.waiting and all(wait.remedy for wait in rotation.waiting)
-        if not follow or manual or rotation.phase in (Phase.IDLE, Phase.SWITCHED):
+        if not follow or manual or rotation.phase in (RotationPhase.IDLE, RotationPhase.SWITCHED):
             host.console.end()
             return rotation
         left = "; ".join(wait.text for wait in rotation.waiting)
@@ -110,7 +110,7 @@ def _report(rotation: RotationStatus, plan: Plan | None = None, step: str = STAR
     fields: dict[str, Any] = {"since": since, "signs": signs, "waiting": rows}
     text, notes = _text(rotation), [f"hint: {signer.NEXT[rotation.phase]}"]
     if plan is not None:
-        if rotation.phase is Phase.IDLE:
+        if rotation.phase is RotationPhase.IDLE:
             again = record is not None and record.direction is records.Direction.BACK
             suffix = " again, as before the last rotation" if again else ""
             text, notes = f"no rotation is open: root g{signs} signs{suffix}", []

@@ -11,7 +11,7 @@ from cryptography import x509
 
 from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.profile import Kind, profile_check
+from keel.mesh.etcdpki.profile import CertificateKind, profile_check
 from keel.types import Fingerprint
 
 MAX_ROOTS = 2
@@ -42,7 +42,7 @@ def _check_and_sort(roots: Iterable[x509.Certificate]) -> tuple[x509.Certificate
     if not 1 <= len(ordered) <= MAX_ROOTS:
         raise PkiRejected("bundle-size", got=f"{len(ordered)} roots", expected=f"1 to {MAX_ROOTS}")
     for root in ordered:
-        profile_check(Kind.ROOT, root, root, address=None)
+        profile_check(CertificateKind.ROOT, root, root, address=None)
     if len({certs.generation_of(root) for root in ordered}) != len(ordered):
         raise PkiRejected("bundle-generation", got="one twice", expected="each generation once")
     if len({certs.mesh_of(root) for root in ordered}) != 1:

@@ -11,7 +11,7 @@ from cryptography import x509
 
 from keel.errors import PkiRejected
 from keel.mesh.etcdpki import Credential, certs
-from keel.mesh.etcdpki.profile import Kind, profile_check
+from keel.mesh.etcdpki.profile import CertificateKind, profile_check
 from keel.types import MeshId
 
 
@@ -25,10 +25,10 @@ def check_grant(
     now: datetime,
 ) -> None:
     """Check a member's intermediate. The caller decides whether to trust the root."""
-    profile_check(Kind.ROOT, root, root, address=None)
+    profile_check(CertificateKind.ROOT, root, root, address=None)
     if certs.mesh_of(root) != mesh:
         raise PkiRejected("grant-mesh", got=certs.mesh_of(root), expected=mesh)
-    profile_check(Kind.INTERMEDIATE, intermediate, root, address=address)
+    profile_check(CertificateKind.INTERMEDIATE, intermediate, root, address=address)
     if certs.public_key_hash(intermediate) != key:
         raise PkiRejected("grant-key", got="another key", expected="the key of the request")
     _check_dates((intermediate, root), now)
@@ -38,7 +38,7 @@ def check_credential(
     credential: Credential,
     roots: Sequence[x509.Certificate],
     *,
-    kind: Kind,
+    kind: CertificateKind,
     now: datetime,
     address: IPv6Address,
     program: str | None = None,
@@ -46,12 +46,12 @@ def check_credential(
     """`program` is the name that a certificate of kind PROGRAM must carry."""
     leaf, chain = credential.leaf, credential.chain
     certs.check_key(credential.key, leaf)
-    length = 1 if kind in (Kind.MEMBER, Kind.CLIENT) else 0
+    length = 1 if kind in (CertificateKind.MEMBER, CertificateKind.CLIENT) else 0
     if len(chain) != length:
         raise PkiRejected("chain-length", got=f"{len(chain)}", expected=f"{length} above the leaf")
     root = issuer_of((leaf, *chain)[-1], roots)
     for intermediate in chain:
-        profile_check(Kind.INTERMEDIATE, intermediate, root, address=address)
+        profile_check(CertificateKind.INTERMEDIATE, intermediate, root, address=address)
     profile_check(kind, leaf, (*chain, root)[0], address=address)
     _check_dates((leaf, *chain, root), now)
     if program is not None:
@@ -62,7 +62,7 @@ def check_program_name(
     leaf: x509.Certificate, root: x509.Certificate, *, address: IPv6Address, name: str
 ) -> None:
     """Check that the root signed the leaf for this program. It may have expired."""
-    profile_check(Kind.PROGRAM, leaf, root, address=address)
+    profile_check(CertificateKind.PROGRAM, leaf, root, address=address)
     names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     uri = x509.UniformResourceIdentifier(certs.program_uri(certs.mesh_of(root), address, name))
     if uri not in (names or ()):

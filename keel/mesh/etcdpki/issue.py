@@ -10,7 +10,13 @@ from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.certs import Authority, Generation, PublicKey, PublicKeyHash
-from keel.mesh.etcdpki.profile import BACKDATED, Kind, Template, profile_check, template_for
+from keel.mesh.etcdpki.profile import (
+    BACKDATED,
+    CertificateKind,
+    Template,
+    profile_check,
+    template_for,
+)
 from keel.record_types import public_record
 from keel.types import MeshId, Secret
 
@@ -41,12 +47,12 @@ class Credential:
 def new_root(
     mesh: MeshId, generation: Generation, *, key: Secret, serial: bytes, now: datetime
 ) -> x509.Certificate:
-    template = template_for(Kind.ROOT, mesh, generation.number)
+    template = template_for(CertificateKind.ROOT, mesh, generation.number)
     public, now = certs.load_key(key).public_key(), now.astimezone(UTC)
     root = _sign(
         template, public, key, template.subject, (now - BACKDATED, now + template.life), serial
     )
-    profile_check(Kind.ROOT, root, root, address=None)
+    profile_check(CertificateKind.ROOT, root, root, address=None)
     return root
 
 
@@ -87,12 +93,12 @@ def sign_intermediate(
 ) -> x509.Certificate:
     """`number` counts the intermediates of this member."""
     public = check_request(request).public
-    return _issue(Kind.INTERMEDIATE, public, root, address, serial, now, str(number))
+    return _issue(CertificateKind.INTERMEDIATE, public, root, address, serial, now, str(number))
 
 
 def sign_leaf(
     root: Authority,
-    kind: Kind,
+    kind: CertificateKind,
     request: bytes,
     *,
     address: IPv6Address,
@@ -109,14 +115,14 @@ def member_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
     public = certs.load_key(key).public_key()
-    return _issue(Kind.MEMBER, public, intermediate, address, serial, now)
+    return _issue(CertificateKind.MEMBER, public, intermediate, address, serial, now)
 
 
 def client_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
     public = certs.load_key(key).public_key()
-    return _issue(Kind.CLIENT, public, intermediate, address, serial, now)
+    return _issue(CertificateKind.CLIENT, public, intermediate, address, serial, now)
 
 
 def encode_credential(credential: Credential) -> Secret:
@@ -134,7 +140,7 @@ def parse_credential(raw: Secret) -> Credential:
 
 
 def _issue(
-    kind: Kind,
+    kind: CertificateKind,
     public: PublicKey,
     issuer: Authority,
     address: IPv6Address,
@@ -149,7 +155,7 @@ def _issue(
         raise PkiRejected("issuer-dates", got=f"{now:%F}", expected=f"{first:%F} to {last:%F}")
     certs.check_key(issuer.key, parent)
     template = template_for(kind, *certs.parse_root_name(parent.issuer), address, name)
-    start = now - (SERVER_BACKDATED if kind is Kind.SERVER else BACKDATED)
+    start = now - (SERVER_BACKDATED if kind is CertificateKind.SERVER else BACKDATED)
     end = start + BACKDATED + (life or template.life)
     validity = max(start, first), min(end, last)
     certificate = _sign(template, public, issuer.key, parent.subject, validity, serial)

@@ -42,7 +42,7 @@ KEY_USAGES = (
 )
 
 
-class Kind(StrEnum):
+class CertificateKind(StrEnum):
     ROOT = "root"
     INTERMEDIATE = "intermediate"  # a member's own CA, which signs the next two
     MEMBER = "member"  # for etcd, as server and as client
@@ -68,31 +68,35 @@ class Template(Struct, frozen=True):
 
 
 def template_for(
-    kind: Kind, mesh: MeshId, generation: int, address: IPv6Address = LOCALHOST, name: str = ""
+    kind: CertificateKind,
+    mesh: MeshId,
+    generation: int,
+    address: IPv6Address = LOCALHOST,
+    name: str = "",
 ) -> Template:
     """`name` is the number of an intermediate, the name of a program, or for SERVER the name of
     the member (empty if it is not unique)."""
     addresses = [x509.IPAddress(address), x509.IPAddress(LOCALHOST)]
     match kind:
-        case Kind.ROOT:
+        case CertificateKind.ROOT:
             basic = x509.BasicConstraints(ca=True, path_length=None)  # leaves room to cross-sign
             usage = _key_usage("digital_signature", "key_cert_sign", "crl_sign")
             return Template(certs.root_name(mesh, generation), ROOT_LIFE, (basic, usage))
-        case Kind.INTERMEDIATE:
+        case CertificateKind.INTERMEDIATE:
             subject = certs.common_name(f"{member_name(address)} int g{generation}-{int(name)}")
             basic = x509.BasicConstraints(ca=True, path_length=0)
             extensions = (basic, _key_usage("key_cert_sign"), _constraints(address))
             return Template(subject, INTERMEDIATE_LIFE, extensions)
-        case Kind.MEMBER:
+        case CertificateKind.MEMBER:
             return _leaf("keel-peer", LEAF_LIFE, addresses, SERVER_AUTH, CLIENT_AUTH)
-        case Kind.CLIENT:
+        case CertificateKind.CLIENT:
             uri = x509.UniformResourceIdentifier(certs.client_uri(mesh, address))
             return _leaf("keel-client", LEAF_LIFE, [uri], CLIENT_AUTH)
-        case Kind.SERVER:
+        case CertificateKind.SERVER:
             hosts = ["localhost", name, f"{name}.{mesh}"] if name else ["localhost"]
             names = [*addresses, *map(x509.DNSName, hosts)]
             return _leaf("keel-server", LEAF_OF_ROOT_LIFE, names, SERVER_AUTH)
-        case Kind.PROGRAM:  # without an address, so that etcd's peer port refuses it
+        case CertificateKind.PROGRAM:  # without an address, so that etcd's peer port refuses it
             uri = x509.UniformResourceIdentifier(certs.program_uri(mesh, address, name))
             return _leaf("keel-program", LEAF_OF_ROOT_LIFE, [uri], CLIENT_AUTH)
 
@@ -121,7 +125,7 @@ def _constraints(address: IPv6Address) -> x509.NameConstraints:
 
 @functools.lru_cache(maxsize=256)
 def profile_check(
-    kind: Kind,
+    kind: CertificateKind,
     certificate: x509.Certificate,
     issuer: x509.Certificate,
     *,
@@ -134,7 +138,10 @@ def profile_check(
 
 
 def _rules(
-    kind: Kind, certificate: x509.Certificate, issuer: x509.Certificate, address: IPv6Address | None
+    kind: CertificateKind,
+    certificate: x509.Certificate,
+    issuer: x509.Certificate,
+    address: IPv6Address | None,
 ) -> Iterator[tuple[str, object, object]]:
     """Yield the name, the actual value and the expected value of each rule."""
     public, issuer_key = certificate.public_key(), issuer.public_key()
@@ -161,17 +168,20 @@ def _rules(
     for extension, name in EXTENSIONS.items():
         yield name, present.pop(extension, None), wanted.get(extension)
     yield "extensions", [entry.oid.dotted_string for entry, _ in present.values()], []
-    if kind in (Kind.MEMBER, Kind.CLIENT) and address is not None:
+    if kind in (CertificateKind.MEMBER, CertificateKind.CLIENT) and address is not None:
         constraints = certs.find_extension(issuer, x509.NameConstraints)
         yield "issuer-constraints", constraints, _constraints(address)
     yield "signature", certs.is_issued_by(certificate, issuer), True
 
 
 def _expected_template(
-    kind: Kind, certificate: x509.Certificate, issuer: x509.Certificate, address: IPv6Address | None
+    kind: CertificateKind,
+    certificate: x509.Certificate,
+    issuer: x509.Certificate,
+    address: IPv6Address | None,
 ) -> Template:
     """The signer chooses the template's `name`, so it is read from the certificate."""
-    if kind is Kind.ROOT:
+    if kind is CertificateKind.ROOT:
         return template_for(kind, *certs.parse_root_name(certificate.subject))
     if address is None:
         raise Internal(f"a certificate of kind {kind} is checked for an address")
@@ -179,12 +189,12 @@ def _expected_template(
     names = certs.find_extension(certificate, x509.SubjectAlternativeName) or ()
     texts = [str(entry.value) for entry in names if isinstance(entry, text_types)]
     name = ""
-    if kind is Kind.INTERMEDIATE:
+    if kind is CertificateKind.INTERMEDIATE:
         match = re.search(r"-([1-9][0-9]{0,8})\Z", certificate.subject.rfc4514_string())
         name = match[1] if match else "1"
-    elif kind is Kind.SERVER:
+    elif kind is CertificateKind.SERVER:
         name = "".join(texts[1:2])  # after localhost
-    elif kind is Kind.PROGRAM:
+    elif kind is CertificateKind.PROGRAM:
         name = "".join(texts[:1]).rpartition("/")[2]
     return template_for(kind, *certs.parse_root_name(issuer.issuer), address, name)
 

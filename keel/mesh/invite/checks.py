@@ -11,7 +11,7 @@ from ipaddress import IPv6Address
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
-from keel.mesh.invite.invite_state import OPEN, Claim, InviteState, Phase, open_claims
+from keel.mesh.invite.invite_state import OPEN, Claim, InvitePhase, InviteState, open_claims
 from keel.mesh.invite.messages import (
     MAX_REQUEST_BYTES,
     PROTOCOL,
@@ -88,11 +88,11 @@ def _verify_signature(frame: RequestFrame) -> tuple[SigningKey, bytes]:
 def _why_closed(invite: InviteState, key: SigningKey, now: datetime) -> Refused | None:
     claim = invite.claim
     by = "this node" if claim and claim.ed25519 == key else f"node {claim.name}" if claim else ""
-    if invite.phase is Phase.CANCELLED:
+    if invite.phase is InvitePhase.CANCELLED:
         return Refused("join-cancelled", "the invite was cancelled", NEW_INVITE)
-    if invite.phase is Phase.SPENT:
+    if invite.phase is InvitePhase.SPENT:
         return spent(by)
-    if invite.phase is Phase.EXPIRED or now >= invite.expires:
+    if invite.phase is InvitePhase.EXPIRED or now >= invite.expires:
         ended = codec.format_time(invite.expires)
         return Refused("join-expired", f"the invite expired at {ended}", NEW_INVITE)
     if invite.frozen:

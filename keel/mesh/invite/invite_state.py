@@ -26,7 +26,7 @@ REMEMBERED = timedelta(hours=24)  # I3
 MAX_OPEN = 16
 
 
-class Phase(StrEnum):
+class InvitePhase(StrEnum):
     UNUSED = "unused"
     CLAIMED = "claimed"
     SPENT = "spent"
@@ -34,7 +34,7 @@ class Phase(StrEnum):
     CANCELLED = "cancelled"
 
 
-OPEN = frozenset({Phase.UNUSED, Phase.CLAIMED})
+OPEN = frozenset({InvitePhase.UNUSED, InvitePhase.CLAIMED})
 
 
 class Claim(StateRecord, frozen=True, kw_only=True):
@@ -60,7 +60,7 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
     address: IPv6Address
     made: datetime
     expires: datetime
-    phase: Phase = Phase.UNUSED
+    phase: InvitePhase = InvitePhase.UNUSED
     claim: Claim | None = None
     closed: datetime | None = None
 
@@ -135,7 +135,7 @@ def cancel_invite(invite: InviteState, now: datetime) -> InviteState:
             f"invite {invite.invite} is not open any more",
             "look at `keel mesh invite --list`; a member goes by `keel mesh leave` on itself",
         )
-    return replace(invite, phase=Phase.CANCELLED, closed=now)
+    return replace(invite, phase=InvitePhase.CANCELLED, closed=now)
 
 
 def may_forget(invite: InviteState, now: datetime) -> bool:

@@ -19,7 +19,7 @@ from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
 from keel.mesh.invite import checks, files, invite_state, messages
-from keel.mesh.invite.invite_state import Claim, InviteState, Phase
+from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import members, record_builder, roster
 from keel.mesh.membership.members import list_names
@@ -111,7 +111,7 @@ def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta)
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:
     while True:
         state = files.load_invite(host, wanted)
-        if state is not None and state.phase is Phase.SPENT:
+        if state is not None and state.phase is InvitePhase.SPENT:
             return state
         if state is None or not invite_state.open_at(state, host.clock.now()):
             raise PeerError(
@@ -179,7 +179,7 @@ def redeem_request(
         claim = state.claim
         if claim is None:
             claim = _new_claim(node, request, now)
-            files.save_invite(host, replace(state, phase=Phase.CLAIMED, claim=claim))
+            files.save_invite(host, replace(state, phase=InvitePhase.CLAIMED, claim=claim))
             host.units.start(PASSES_UNIT, block=False)  # the confirmation will need a pass
         tunnel.update_peers(host, spec, node)
     admitted = messages.Admitted(
@@ -205,7 +205,7 @@ def confirm(host: Host, spec: Spec, key: SigningKey, record: bytes | None, etcd:
                 etcd.relay_enrolment(host, claim)
             except KeelError as error:  # A3
                 host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
-            files.save_invite(host, replace(state, phase=Phase.SPENT, closed=now))
+            files.save_invite(host, replace(state, phase=InvitePhase.SPENT, closed=now))
             tunnel.update_peers(host, spec, node)
             return True
     return False
@@ -217,7 +217,7 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     invites = files.load_invites(host)
     expired, old = due_to_end(host, node, invites)
     for state in expired:
-        files.save_invite(host, replace(state, phase=Phase.EXPIRED, closed=state.expires))
+        files.save_invite(host, replace(state, phase=InvitePhase.EXPIRED, closed=state.expires))
     for state in old:
         host.files.remove(host.paths.invite(state.invite))
     return tuple(state for state in invites if state not in old)
@@ -308,7 +308,7 @@ def _etcd_part(
         return messages.EtcdPart(note=refusals.refusal_of(error).text)
     with store.locked(host):
         state = files.load_invite(host, invite)
-        if state is None or state.phase not in (Phase.CLAIMED, Phase.SPENT):
+        if state is None or state.phase not in (InvitePhase.CLAIMED, InvitePhase.SPENT):
             raise Refused(
                 "invite-closed",
                 "the invite was closed while it was redeemed",

@@ -6,18 +6,22 @@ member again cannot move that member out of its branch.
 """
 
 from collections import defaultdict
-from collections.abc import Container
+from collections.abc import Container, Iterable, Mapping
 
-from keel.mesh.membership.records import ADMISSION
-from keel.mesh.membership.roster import Roster
+from keel.mesh.membership.validation import VerifiedRecord
 from keel.types import SigningKey
 
 
-def heads(roster: Roster, *, trunk: Container[SigningKey]) -> dict[SigningKey, set[SigningKey]]:
+def heads(
+    distance: Mapping[SigningKey, int],
+    admissions: Iterable[VerifiedRecord],
+    *,
+    trunk: Container[SigningKey],
+) -> dict[SigningKey, set[SigningKey]]:
     """For each admitted key, the heads of the branches that it is in."""
-    admitters = _nearest_admitters(roster)
+    admitters = nearest_admitters(distance, admissions)
     found: dict[SigningKey, set[SigningKey]] = {}
-    for key in sorted(admitters, key=lambda key: roster.distance[key]):
+    for key in sorted(admitters, key=distance.__getitem__):
         if any(admitter in trunk for admitter in admitters[key]):
             found[key] = {key}
         else:
@@ -25,13 +29,13 @@ def heads(roster: Roster, *, trunk: Container[SigningKey]) -> dict[SigningKey, s
     return found
 
 
-def _nearest_admitters(roster: Roster) -> dict[SigningKey, set[SigningKey]]:
-    """For each admitted key, its admitters on the shortest chains from the founder."""
-    admitters = defaultdict(set)
-    for entry in roster.entries.values():
-        if entry.kind != ADMISSION:
-            continue
-        key = entry.admission.ed25519
-        if roster.distance[key] == roster.distance[entry.signer] + 1:
-            admitters[key].add(entry.signer)
+def nearest_admitters(
+    distance: Mapping[SigningKey, int], admissions: Iterable[VerifiedRecord]
+) -> defaultdict[SigningKey, set[SigningKey]]:
+    """Each key's admitters that lie on a shortest chain from the founder."""
+    admitters: defaultdict[SigningKey, set[SigningKey]] = defaultdict(set)
+    for entry in admissions:
+        subject = entry.admission.ed25519
+        if entry.signer in distance and distance[entry.signer] + 1 == distance[subject]:
+            admitters[subject].add(entry.signer)
     return admitters

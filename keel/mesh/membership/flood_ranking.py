@@ -15,9 +15,10 @@ be a member again, and without its admission a member would be out. So records a
      from the founder outward, so an admission never ranks before the chain that it depends on.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Mapping
 
+from keel.mesh.membership.branches import nearest_admitters
 from keel.mesh.membership.validation import VerifiedRecord
 from keel.types import SigningKey
 
@@ -41,7 +42,7 @@ class Branches:
         self._distance = distance
         self._max_records = max_records
         self._max_bytes = max_bytes
-        self._admitters = _nearest_admitters(distance, admissions)
+        self._admitters = nearest_admitters(distance, admissions)
 
         self._charged_to: dict[SigningKey, set[SigningKey]] = {}
         """The members that a key's records are charged to (B1)."""
@@ -92,15 +93,3 @@ class Branches:
             inherited = min(map(self._penalty, self._admitters[key]), default=0)
             self._penalty_cache[key] = max(self._own_penalty[key], inherited)
         return self._penalty_cache[key]
-
-
-def _nearest_admitters(
-    distance: Mapping[SigningKey, int], admissions: Iterable[VerifiedRecord]
-) -> defaultdict[SigningKey, set[SigningKey]]:
-    """Each key's admitters that lie on a shortest chain from the founder."""
-    admitters: defaultdict[SigningKey, set[SigningKey]] = defaultdict(set)
-    for entry in admissions:
-        subject = entry.admission.ed25519
-        if entry.signer in distance and distance[entry.signer] + 1 == distance[subject]:
-            admitters[subject].add(entry.signer)
-    return admitters

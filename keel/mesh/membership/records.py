@@ -222,7 +222,7 @@ RootSigned = SignerRecord | SigningRecord | ResetRecord
 Record = Genesis | Admission | Removal | Vote | SelfRecord | CrlRecord | RootSigned
 
 
-class Kind(Struct, frozen=True, kw_only=True):
+class RecordKind(Struct, frozen=True, kw_only=True):
     """A kind's type, its encoded size, and how many a roster keeps: of one author, and in all."""
 
     body: type[Record] | None
@@ -231,28 +231,28 @@ class Kind(Struct, frozen=True, kw_only=True):
     total: int
 
 
-KINDS: Mapping[str, Kind] = {
+KINDS: Mapping[str, RecordKind] = {
     # stored separately
-    GENESIS: Kind(body=Genesis, max_bytes=4 * _KIB, per_signer=0, total=0),
+    GENESIS: RecordKind(body=Genesis, max_bytes=4 * _KIB, per_signer=0, total=0),
     # about 900 bytes, whatever it says; five meshes of 200, half of each by one inviter
-    ADMISSION: Kind(body=Admission, max_bytes=4 * _KIB, per_signer=512, total=1024),
+    ADMISSION: RecordKind(body=Admission, max_bytes=4 * _KIB, per_signer=512, total=1024),
     # 1024 hashes, and two self records that base64 made larger twice; half of what can be admitted
-    REMOVAL: Kind(body=Removal, max_bytes=136 * _KIB, per_signer=256, total=512),
+    REMOVAL: RecordKind(body=Removal, max_bytes=136 * _KIB, per_signer=256, total=512),
     # 128 roots; two of one counter prove a clone
-    SELF: Kind(body=SelfRecord, max_bytes=16 * _KIB, per_signer=2, total=1280),
+    SELF: RecordKind(body=SelfRecord, max_bytes=16 * _KIB, per_signer=2, total=1280),
     # 1500 hashes; two votes in which all of 200 take part
-    VOTE: Kind(body=Vote, max_bytes=136 * _KIB, per_signer=64, total=448),
-    HOLDER: Kind(body=SignerRecord, max_bytes=16 * _KIB, per_signer=4, total=64),
+    VOTE: RecordKind(body=Vote, max_bytes=136 * _KIB, per_signer=64, total=448),
+    HOLDER: RecordKind(body=SignerRecord, max_bytes=16 * _KIB, per_signer=4, total=64),
     # two roots; a member that was away needs each record to verify the next
-    SIGNING: Kind(body=SigningRecord, max_bytes=16 * _KIB, per_signer=8, total=64),
-    RESET: Kind(body=ResetRecord, max_bytes=4 * _KIB, per_signer=4, total=64),
+    SIGNING: RecordKind(body=SigningRecord, max_bytes=16 * _KIB, per_signer=8, total=64),
+    RESET: RecordKind(body=ResetRecord, max_bytes=4 * _KIB, per_signer=4, total=64),
     # 48 KiB of DER, from present and former signers
-    CRL: Kind(body=CrlRecord, max_bytes=96 * _KIB, per_signer=4, total=64),
+    CRL: RecordKind(body=CrlRecord, max_bytes=96 * _KIB, per_signer=4, total=64),
 }
 """In the order of sending: what decides membership goes first. Each record fits a channel message,
 and all totals together fit one list of hashes (keel.mesh.channel.exchange.MAX_HASHES): a roster
 that is too large to list could never be exchanged again."""
-UNKNOWN = Kind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
+UNKNOWN = RecordKind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
 """The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
 _MESSAGES = (RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED, PACKAGE)

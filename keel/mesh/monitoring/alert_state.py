@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from msgspec import Struct, field
 
-from keel.mesh.monitoring.warning_catalog import Severity, Warning
+from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
 from keel.record_types import StateRecord, fields_of, replace
 
 REMIND = timedelta(days=1)
@@ -77,11 +77,11 @@ class Notice(Struct, frozen=True):
         return f"{prefixes.get(self.event, alert.severity)}: {alert.text} ({alert.code})"
 
 
-def new_alert(warning: Warning, now: datetime) -> Alert:
+def new_alert(warning: StatusWarning, now: datetime) -> Alert:
     return Alert(**{**fields_of(warning), "since": warning.since or now})
 
 
-def update(alerts: Alerts, warnings: Iterable[Warning], now: datetime) -> Alerts:
+def update(alerts: Alerts, warnings: Iterable[StatusWarning], now: datetime) -> Alerts:
     """Open and end alerts to match the current warnings. One that comes back starts again."""
     new = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
     kept = []

@@ -36,7 +36,7 @@ OPERATOR = "the operator"
 ROOT, INTERMEDIATE = "root", "intermediate"
 
 
-class Phase(StrEnum):
+class ClusterPhase(StrEnum):
     """How far this node is with etcd, as `status --json` names it."""
 
     NONE = "none"
@@ -62,7 +62,7 @@ Roles = Mapping[SigningKey, Role]
 
 
 class EtcdReport(Struct, frozen=True, kw_only=True):
-    phase: Phase
+    phase: ClusterPhase
     roles: Roles
     waiting: tuple[Waiting, ...]
     failures: tuple[Failure, ...]
@@ -95,7 +95,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
 
     @property
     def in_cluster(self) -> bool:
-        return self.phase in (Phase.VOTER, Phase.LEARNER)
+        return self.phase in (ClusterPhase.VOTER, ClusterPhase.LEARNER)
 
     @property
     def voters(self) -> int:
@@ -160,7 +160,9 @@ def collect(
             code=error.code, subject="status", text=text, remedy=remedy, since=now, last=now
         )
         entries = (*failures.entries, damage) if failures else (damage,)
-        return EtcdReport(phase=Phase.WAITING, roles=roles, waiting=(wait,), failures=entries)
+        return EtcdReport(
+            phase=ClusterPhase.WAITING, roles=roles, waiting=(wait,), failures=entries
+        )
 
 
 def _collect(
@@ -190,7 +192,7 @@ def _collect(
     return EtcdReport(
         phase=phase,
         roles=roles,
-        waiting=() if phase is Phase.REMOVED else tuple(waiting),
+        waiting=() if phase is ClusterPhase.REMOVED else tuple(waiting),
         failures=failures.entries,
         known=known,
         members=_identify(node, known),
@@ -222,25 +224,31 @@ def _identify(node: Node, known: MemberList) -> tuple[ClusterMember, ...]:
     return tuple(sorted(member_list.identify(node, named, {}), key=lambda member: member.name))
 
 
-def _phase(state: State, status: EtcdStatus | None, known: MemberList, capable: bool) -> Phase:
+def _phase(
+    state: State, status: EtcdStatus | None, known: MemberList, capable: bool
+) -> ClusterPhase:
     node = state.node
     own_entry = next((entry for entry in known.members if entry.address == node.address), None)
     match state.cluster.stage:
         case Stage.IDLE if not capable:
-            return Phase.NONE
+            return ClusterPhase.NONE
         case Stage.IDLE if state.intermediate is not None:
-            return Phase.READY
+            return ClusterPhase.READY
         case Stage.IDLE:
             count = sum(member.capable for member in node.view.members)
-            return Phase.WAITING if signer_of(state) or count >= BOOTSTRAP_SIZE else Phase.NONE
+            return (
+                ClusterPhase.WAITING
+                if signer_of(state) or count >= BOOTSTRAP_SIZE
+                else ClusterPhase.NONE
+            )
         case Stage.STARTING if own_entry and own_entry.learner:
-            return Phase.LEARNER
+            return ClusterPhase.LEARNER
         case Stage.STARTING if status is None or status.leader == 0:
-            return Phase.FORMING
+            return ClusterPhase.FORMING
         case Stage.FORMED if node.is_removed or (known.source is Source.ETCD and not own_entry):
-            return Phase.REMOVED
+            return ClusterPhase.REMOVED
         case _:  # also STARTING with a leader, which the next pass records
-            return Phase.LEARNER if status and status.learner else Phase.VOTER
+            return ClusterPhase.LEARNER if status and status.learner else ClusterPhase.VOTER
 
 
 def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
@@ -255,15 +263,15 @@ def _wait_for_operator(error: KeelError) -> Waiting:
     return Waiting(what="etcd here", waiting_for=OPERATOR, why=why, remedy=remedy)
 
 
-def _admission_wait(state: State, phase: Phase, roles: Roles, signer: str) -> Waiting | None:
+def _admission_wait(state: State, phase: ClusterPhase, roles: Roles, signer: str) -> Waiting | None:
     """What a capable node outside the cluster waits for; None while there are too few for one."""
-    if phase is Phase.WAITING and signer_of(state) is None:
+    if phase is ClusterPhase.WAITING and signer_of(state) is None:
         why = "this mesh has no etcd root: `keel mesh etcd form` makes one"
         return Waiting(what="the cluster", waiting_for=OPERATOR, why=why)
-    if phase is Phase.WAITING:
+    if phase is ClusterPhase.WAITING:
         why = "it has not granted this node's certificate yet"
         return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
-    if phase is not Phase.READY:
+    if phase is not ClusterPhase.READY:
         return None
     wait = member_place.queue_wait(state.host, state.node.key, signer)
     if wait is not None and version_policy.MISMATCH in wait.why:

@@ -19,10 +19,10 @@ from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
 from keel.mesh.monitoring import etcd_status
-from keel.mesh.monitoring.etcd_status import EtcdReport, Phase, Role
+from keel.mesh.monitoring.etcd_status import ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
-from keel.mesh.monitoring.warning_catalog import ALARMS, Warning, of_failure, warn
+from keel.mesh.monitoring.warning_catalog import ALARMS, StatusWarning, of_failure, warn
 from keel.mesh.node import clock_skew
 from keel.outcome import Waiting
 from keel.ports.etcd import Alarm
@@ -55,8 +55,12 @@ UNRENEWED = (
 
 
 def add_to(
-    mesh_warnings: Iterable[Warning], spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime
-) -> tuple[Warning, ...]:
+    mesh_warnings: Iterable[StatusWarning],
+    spec: Spec,
+    mesh: MeshReport,
+    etcd: EtcdReport,
+    now: datetime,
+) -> tuple[StatusWarning, ...]:
     """The mesh's warnings and then etcd's, each with its consequences for the cluster."""
     warnings, mode = list(mesh_warnings), spec.installation.mode
     if etcd.in_cluster and mode is not Mode.CLOUD_ADVANCED:
@@ -66,7 +70,7 @@ def add_to(
     return tuple(_with_effect_on_signing(warning, mesh, etcd) for warning in warnings)
 
 
-def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
+def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
     causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(etcd)]
     if (root_expiry := _root_expiry(etcd)) and root_expiry <= now:
         remedy = _replace_root(etcd, now)
@@ -89,7 +93,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
         yield warn("crl-old", detail=codec.format_time(etcd.crl_next_update))
 
 
-def _update(package: Versions) -> Iterator[Warning]:
+def _update(package: Versions) -> Iterator[StatusWarning]:
     runs = f"this node runs {package.running}"
     if package.available:
         yield warn("etcd-update", detail=f"{package.available} is available, and {runs}")
@@ -98,9 +102,9 @@ def _update(package: Versions) -> Iterator[Warning]:
         yield warn("etcd-update", detail=detail)
 
 
-def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:
+def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
     """What keeps the cluster or this member from serving, or would after one more failure."""
-    if etcd.phase is Phase.REMOVED:
+    if etcd.phase is ClusterPhase.REMOVED:
         return [warn("etcd-removed")]
     warnings = list(_unit_changes(etcd))
     if not etcd.in_cluster:
@@ -121,7 +125,7 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Warning]:
     return warnings
 
 
-def _unit_changes(etcd: EtcdReport) -> Iterator[Warning]:
+def _unit_changes(etcd: EtcdReport) -> Iterator[StatusWarning]:
     if local_plan.UNGUARDED in etcd.waiting:
         yield warn("etcd-unguarded")
     if local_plan.UNGUARDED_NO_DROP_IN in etcd.waiting:  # a restart needs the drop-in back first
@@ -138,7 +142,7 @@ def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
     return etcd.status.leader == 0 and etcd.known.leader != 0
 
 
-def _why_down(etcd: EtcdReport) -> Warning:
+def _why_down(etcd: EtcdReport) -> StatusWarning:
     detail, remedy = "no answer on [::1]:2379", ""
     if etcd.status is not None:
         detail = "it hears no leader, and the cluster has one"
@@ -158,7 +162,7 @@ def _why_down(etcd: EtcdReport) -> Warning:
     return warn("etcd-down", detail=detail, remedy=remedy)
 
 
-def _alarms(etcd: EtcdReport) -> Iterator[Warning]:
+def _alarms(etcd: EtcdReport) -> Iterator[StatusWarning]:
     names: dict[int, str] = {member.id: member.name for member in etcd.members}
     alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors if etcd.status else ())))
     if etcd.status is None:  # keel stops a corrupt etcd; the other members still have its alarm
@@ -179,7 +183,7 @@ def _alarms(etcd: EtcdReport) -> Iterator[Warning]:
         yield warn(ALARMS[alarm], subject=subject, remedy=remedy)
 
 
-def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> Warning:
+def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> StatusWarning:
     """Without a leader no voter serves, so blame only the unreachable ones if they explain it."""
     blamed = [voter for voter in etcd.silent_voters if voter.address != mesh.node.address]
     unreachable = [voter for voter in blamed if etcd.role_of(voter) is None]
@@ -222,7 +226,7 @@ def _unknown_member_code(mesh: MeshReport) -> str:
     return "etcd-stranger" if mesh.rosters_agree else "etcd-unknown-here"
 
 
-def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Warning]:
+def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
     # The signer's record lists only members that keel added, and may be newer than this roster.
     if etcd.known.source is not Source.RECORD:
         for entry in etcd.members:
@@ -236,7 +240,7 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Warning]:
         yield warn("restored")
 
 
-def _signer(etcd: EtcdReport) -> Iterator[Warning]:
+def _signer(etcd: EtcdReport) -> Iterator[StatusWarning]:
     if etcd.lost_signer:
         detail = "when the first one ends no member says just now"
         if etcd.first_expiry is not None:
@@ -249,14 +253,14 @@ def _signer(etcd: EtcdReport) -> Iterator[Warning]:
         yield warn("signer-moved", subject=etcd.successor)
 
 
-def _waiting(wait: Waiting) -> Warning:
+def _waiting(wait: Waiting) -> StatusWarning:
     if wait.waiting_for != etcd_status.OPERATOR:
         return warn("etcd-waits", subject=wait.what, detail=wait.waiting_for)
     detail = f"{wait.waiting_for}: {wait.why}" if wait.remedy else wait.waiting_for
     return warn("etcd-waits", subject=wait.what, detail=detail, remedy=wait.remedy or wait.why)
 
 
-def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
+def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
     for kind, certificate in etcd.certificates:
         expiry = certificate.not_valid_after_utc
         if kind == etcd_status.ROOT:
@@ -292,7 +296,7 @@ def _replace_root(etcd: EtcdReport, now: datetime) -> str:
     return warn("root-not-valid", subject=etcd.signer or "NODE").remedy
 
 
-def _root(root: x509.Certificate, etcd: EtcdReport, now: datetime) -> Iterator[Warning]:
+def _root(root: x509.Certificate, etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
     """Nothing renews a root, so one that was made under a wrong clock stays wrong."""
     start, end = root.not_valid_before_utc, root.not_valid_after_utc
     replace_now = warn("root-not-valid", subject=etcd.signer or "NODE").remedy
@@ -309,17 +313,17 @@ def _root(root: x509.Certificate, etcd: EtcdReport, now: datetime) -> Iterator[W
         yield warn("root-ends", detail=codec.format_time(end))
 
 
-def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[Warning]:
+def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[StatusWarning]:
     """Warn of a rotation that the operator forgot to finish, or that a member holds up."""
     since, age = codec.time_text(rotation.since), now - rotation.since
-    if rotation.phase is phases.Phase.SWITCHED:
+    if rotation.phase is phases.RotationPhase.SWITCHED:
         if age > timedelta(days=7):
             yield warn("rotation-open", detail=since)
     elif rotation.waits_for and age >= timedelta(hours=1):
         yield warn("rotation-waits", subject=", ".join(rotation.waits_for), detail=since)
 
 
-def _effect_on_quorum(warning: Warning, mesh: MeshReport, etcd: EtcdReport) -> str:
+def _effect_on_quorum(warning: StatusWarning, mesh: MeshReport, etcd: EtcdReport) -> str:
     """The text to append if the warning explains a voter's silence."""
     if not etcd.in_cluster or etcd.refuses_keel or not etcd.known.leader:
         return ""
@@ -337,7 +341,9 @@ def _effect_on_quorum(warning: Warning, mesh: MeshReport, etcd: EtcdReport) -> s
     return "; without it the cluster has no fault tolerance"
 
 
-def _with_effect_on_signing(warning: Warning, mesh: MeshReport, etcd: EtcdReport) -> Warning:
+def _with_effect_on_signing(
+    warning: StatusWarning, mesh: MeshReport, etcd: EtcdReport
+) -> StatusWarning:
     """If the signer is down or blocked, add what waits for it and how long the rest works."""
     if warning.subject != etcd.signer or warning.code not in ("member-down", "member-blocked"):
         return warning

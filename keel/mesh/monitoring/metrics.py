@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from keel import VERSION
 from keel.mesh.monitoring.alert_watch import Gauge, gauge
-from keel.mesh.monitoring.etcd_status import EtcdReport, Phase
+from keel.mesh.monitoring.etcd_status import ClusterPhase, EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 
@@ -16,7 +16,7 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
     for state in Liveness:
         text = "Other members by state."
         yield gauge("keel_mesh_members", text, states[state], state=state.value)
-    for phase in Phase:
+    for phase in ClusterPhase:
         text = "How far this node is with etcd."
         yield gauge("keel_etcd_phase", text, etcd.phase is phase, phase=phase.value)
     if etcd.members:

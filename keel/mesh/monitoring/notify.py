@@ -18,7 +18,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import alert_state, metrics, status, status_document
 from keel.mesh.monitoring.alert_state import JOURNAL, Event, Notice
 from keel.mesh.monitoring.alert_watch import Gauge, load_alerts, write_textfile
-from keel.mesh.monitoring.warning_catalog import Severity, Warning, of_failure, warn
+from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning, of_failure, warn
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
@@ -78,7 +78,7 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 
 def _take_status(
     state: State, failures: Failures, now: datetime
-) -> tuple[list[Warning], list[Gauge]]:
+) -> tuple[list[StatusWarning], list[Gauge]]:
     """Warnings and gauges. A failure of the tend alerts at once, so it is added even where status
     has folded it into another warning, or has itself failed."""
     failed = [of_failure(failure) for failure in failures.entries]
@@ -99,7 +99,7 @@ def deliver(
     due = {key: notices for key in labels if (notices := alert_state.due(alerts, key, now))}
     if is_trial:
         text = "this is a trial; nothing is wrong"
-        trial = Warning(code="trial", severity=Severity.WARNING, text=text, remedy="nothing")
+        trial = StatusWarning(code="trial", severity=Severity.WARNING, text=text, remedy="nothing")
         due = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
     if not due:
         host.begin(Plan())

@@ -16,7 +16,7 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import etcd_status, liveness, liveness_file
 from keel.mesh.monitoring.etcd_status import EtcdReport
-from keel.mesh.monitoring.warning_catalog import Warning, warn
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import (
     clock_skew,
     clone_watch,
@@ -56,7 +56,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     pending_change: pendingchange.PendingChange | None
     etcd_roles: Mapping[SigningKey, str]
     units: units.OwnUnits
-    local_warnings: tuple[Warning, ...]
+    local_warnings: tuple[StatusWarning, ...]
     removed: Refused | None
     tend_silent_since: Mapping[SigningKey, datetime]
     rosters_agree: bool
@@ -136,7 +136,7 @@ def collect(
 
 def _local_warnings(
     host: Host, spec: Spec, node: Node, change: pendingchange.PendingChange | None
-) -> Iterator[Warning]:
+) -> Iterator[StatusWarning]:
     """The warnings that follow from this node's files alone."""
     yield from exposed_directories(host)
     # A ping brings only one of the clone's two records, which displaces the roster's proof.
@@ -159,7 +159,7 @@ def _local_warnings(
         yield warn("window-open", detail=f"{what} is undone at {ends}; {who}")
 
 
-def exposed_directories(host: Host) -> tuple[Warning, ...]:
+def exposed_directories(host: Host) -> tuple[StatusWarning, ...]:
     """Repairs nothing: a key that others could read may have been read; a person judges that."""
     paths, warnings = host.paths, []
     owners = dict.fromkeys((paths.mesh, paths.etcd), "root")

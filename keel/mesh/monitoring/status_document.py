@@ -13,7 +13,7 @@ from keel.mesh.monitoring import etcd_warnings
 from keel.mesh.monitoring.etcd_status import ROOT, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
-from keel.mesh.monitoring.warning_catalog import Warning, warn
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import units
 from keel.mesh.node.pending_change import PendingChange
 from keel.ports import CHANNEL_PORT
@@ -150,7 +150,7 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
     }
 
 
-def _without_implied(warnings: tuple[Warning, ...]) -> list[Warning]:
+def _without_implied(warnings: tuple[StatusWarning, ...]) -> list[StatusWarning]:
     """Drop what another warning implies. Alerts keep those, or they would be reported as over."""
     codes = {w.code for w in warnings}
     if "node-removed" in codes:
@@ -158,12 +158,14 @@ def _without_implied(warnings: tuple[Warning, ...]) -> list[Warning]:
     return [w for w in warnings if not (w.code == "member-down" and "all-silent" in codes)]
 
 
-def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Warning, ...]:
+def warnings(
+    spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime
+) -> tuple[StatusWarning, ...]:
     """All current warnings, for status, alerts and metrics alike."""
     return etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
 
 
-def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
+def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWarning]:
     """Faults of this node's network come first: they make every other member look silent."""
     warnings, name = _interface(spec, mesh), mesh.node.name_of
     remedy = ""
@@ -198,7 +200,7 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Warning]:
     return [*warnings, *mesh.local_warnings]
 
 
-def _interface(spec: Spec, mesh: MeshReport) -> list[Warning]:
+def _interface(spec: Spec, mesh: MeshReport) -> list[StatusWarning]:
     wanted, device, node = spec.network.wireguard, mesh.device, mesh.node
     if device is None:
         return [warn("interface-missing", subject=wanted.interface)]
@@ -213,7 +215,7 @@ def _interface(spec: Spec, mesh: MeshReport) -> list[Warning]:
     return [warn("interface-changed", subject=wanted.interface, detail=detail)] if changes else []
 
 
-def _all_silent(mesh: MeshReport) -> Iterator[Warning]:
+def _all_silent(mesh: MeshReport) -> Iterator[StatusWarning]:
     """This is all that a node notices if it was removed while it was away."""
     if mesh.device is None or {report.state for report in mesh.members} != {Liveness.DOWN}:
         return
@@ -223,7 +225,7 @@ def _all_silent(mesh: MeshReport) -> Iterator[Warning]:
         yield warn("all-silent", subject=mesh.node.name, detail=detail)
 
 
-def _member_warnings(report: MemberReport, now: datetime, remedy: str) -> Iterator[Warning]:
+def _member_warnings(report: MemberReport, now: datetime, remedy: str) -> Iterator[StatusWarning]:
     """`remedy` is given where the fault is probably this node's."""
     name, silence, offset = report.member.display, report.silent_seconds, report.clock_offset
     if report.state is Liveness.DOWN:
@@ -272,7 +274,7 @@ def _remedy_for_no_answer(report: MemberReport, now: datetime) -> str:
     )
 
 
-def _blocks(mesh: MeshReport) -> Iterator[Warning]:
+def _blocks(mesh: MeshReport) -> Iterator[StatusWarning]:
     view = mesh.node.view
     for block in mesh.node.trust.blocks:
         if blocked := view.by_key(block.key):

@@ -20,7 +20,7 @@ class Severity(StrEnum):
     CRITICAL = "critical"
 
 
-class Kind(Struct, frozen=True):
+class WarningKind(Struct, frozen=True):
     """`text` and `remedy` are templates that take `subject` and `detail`."""
 
     severity: Severity
@@ -28,7 +28,7 @@ class Kind(Struct, frozen=True):
     remedy: str
 
 
-class Warning(Struct, frozen=True, kw_only=True):
+class StatusWarning(Struct, frozen=True, kw_only=True):
     code: str
     severity: Severity
     text: str
@@ -38,11 +38,11 @@ class Warning(Struct, frozen=True, kw_only=True):
     """When it began, if that is known. Otherwise its alert counts from the first sighting."""
 
 
-_critical = partial(Kind, Severity.CRITICAL)
-_warning = partial(Kind, Severity.WARNING)
+_critical = partial(WarningKind, Severity.CRITICAL)
+_warning = partial(WarningKind, Severity.WARNING)
 
 
-KINDS: Mapping[str, Kind] = {
+KINDS: Mapping[str, WarningKind] = {
     "member-down": _critical(
         "{subject} is down: {detail}",
         "see whether {subject} runs and its UDP port can be reached; then `keel mesh status` there",
@@ -280,7 +280,7 @@ KINDS: Mapping[str, Kind] = {
 ALARMS = {Alarm.FULL: "etcd-full", Alarm.CORRUPT: "etcd-corrupt"}
 
 
-def of_failure(failure: Failure) -> Warning:
+def of_failure(failure: Failure) -> StatusWarning:
     """The warning for a failing step of the tend: `etcd-failed`, unless its code has its own."""
     own = failure.code in KINDS
     code = failure.code if own else "etcd-failed"
@@ -288,10 +288,10 @@ def of_failure(failure: Failure) -> Warning:
     return warn(code, subject=subject, detail=failure.text, remedy=failure.remedy)
 
 
-def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") -> Warning:
+def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") -> StatusWarning:
     """`remedy` replaces the table's where the cause has a better one."""
     kind = KINDS[code]
-    return Warning(
+    return StatusWarning(
         code=code,
         severity=kind.severity,
         text=kind.text.format(subject=subject, detail=detail),

@@ -10,7 +10,7 @@ from keel.mesh.etcdpki.ledger import Event, granted_to
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.membership import roster
 from keel.mesh.membership.addressing import address_of
 from keel.mesh.membership.key_pairs import signing_pair
@@ -343,7 +343,7 @@ def members_are(*names):
         spent = {i.invite: i for n in names for i in load_invites(world.host(n))}
         for name, token in world.tokens.items():
             if name in names:
-                assert spent[token.invite].phase is Phase.SPENT
+                assert spent[token.invite].phase is InvitePhase.SPENT
                 assert spent[token.invite].claim.ed25519 == nodes[name].key
 
     return holds

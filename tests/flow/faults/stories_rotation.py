@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 
 from keel.mesh.etcd.rotation import signer
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.node.store import Node
@@ -51,9 +51,9 @@ def _go(world: World, begins: Type, ends: Type | None = None) -> None:
             return
         host, node = world.host("a"), world.loaded("a")
         phase = signer.fetch_status(host, node).phase
-        if phase is Phase.IDLE:
+        if phase is RotationPhase.IDLE:
             tolerate(partial(begins, host, node))  # whoever was killed may not serve again yet
-        if phase is Phase.SWITCHED and ends is not None:
+        if phase is RotationPhase.SWITCHED and ends is not None:
             ends(host, node)
         world.timers(seconds=7.0)
 
@@ -62,7 +62,7 @@ def _is_over(world: World) -> bool:
     record = files.load_signing_record(world.host("a"))
     if record is None or len(record.roots) > 1:
         return False
-    return signer.fetch_status(world.host("a"), world.loaded("a")).phase is Phase.IDLE
+    return signer.fetch_status(world.host("a"), world.loaded("a")).phase is RotationPhase.IDLE
 
 
 def rotated(world: World) -> None:

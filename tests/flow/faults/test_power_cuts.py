@@ -16,7 +16,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.node import store
 from keel.paths import Paths
 from keel.system.files import DurableFiles
@@ -29,11 +29,11 @@ from tests.records import replace
 pytestmark = pytest.mark.lives
 
 ADVANCE = {
-    Phase.UNUSED: 0,
-    Phase.CLAIMED: 1,
-    Phase.SPENT: 2,
-    Phase.EXPIRED: 2,
-    Phase.CANCELLED: 2,
+    InvitePhase.UNUSED: 0,
+    InvitePhase.CLAIMED: 1,
+    InvitePhase.SPENT: 2,
+    InvitePhase.EXPIRED: 2,
+    InvitePhase.CANCELLED: 2,
 }
 STAGES = {Stage.IDLE: 0, Stage.STARTING: 1, Stage.FORMED: 2}
 

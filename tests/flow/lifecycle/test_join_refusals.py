@@ -7,7 +7,7 @@ import pytest
 
 from keel.errors import Exit, KeelError, PeerError, Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.messages import EtcdPart, JoinRequest, seal_request
 from keel.mesh.invite.token import derive
 from keel.mesh.lifecycle import create, inviter, joiner
@@ -173,7 +173,7 @@ def test_a_wrong_clock_is_told_both_and_joins_once_it_is_right(world, wrong_by):
     for moment in (ours, theirs):
         assert f"{moment:%Y-%m-%dT%H:%M}" in refusal.summary()
     (state,) = load_invites(world.host("a"))
-    assert state.phase is Phase.UNUSED
+    assert state.phase is InvitePhase.UNUSED
     clock.wrong_by = timedelta()
     begun = keys_begun(world, "b")
     world.join("b", world.tokens["b"])

@@ -7,7 +7,7 @@ from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH, Hello, HelloAnswer
 from keel.mesh.channel.refusals import UNPROVEN_ANSWER
 from keel.mesh.invite.files import load_invite
-from keel.mesh.invite.invite_state import MAX_OPEN, Phase
+from keel.mesh.invite.invite_state import MAX_OPEN, InvitePhase
 from keel.mesh.invite.messages import MAX_REQUEST_BYTES, frame_request, open_answer
 from keel.mesh.invite.token import derive
 from keel.mesh.lifecycle import inviter
@@ -136,7 +136,7 @@ def test_a_claim_is_repeated_to_its_key_and_refused_to_every_other(world):
 
 def test_the_first_hello_spends_the_invite_and_the_second_changes_nothing(world):
     spend(world)
-    assert load_invite(world.host("a"), world.tokens["first"].invite).phase is Phase.SPENT
+    assert load_invite(world.host("a"), world.tokens["first"].invite).phase is InvitePhase.SPENT
     assert world.loaded("a").view.by_key(JOINER.public)
     before = disk(world.net.nodes["a"])
     say_hello(world)

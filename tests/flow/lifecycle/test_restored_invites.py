@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 
@@ -43,7 +43,7 @@ def refused(world, name):
 
 def test_it_lets_nobody_else_in(world):
     put_back(world)
-    assert Phase.UNUSED in {one.phase for one in load_invites(world.host("a"))}
+    assert InvitePhase.UNUSED in {one.phase for one in load_invites(world.host("a"))}
     world.settle()
     refusal = refused(world, "d")
     assert refusal.rule == "join-spent"

@@ -7,7 +7,7 @@ import pytest
 from keel.errors import KeelError, LockHeld, PeerError, Refused
 from keel.mesh.invite import messages
 from keel.mesh.invite.files import load_pending_join
-from keel.mesh.invite.invite_state import Phase, derive
+from keel.mesh.invite.invite_state import InvitePhase, derive
 from keel.mesh.invite.token import parse_token
 from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.addressing import prefix_of
@@ -279,7 +279,7 @@ def test_who_waits_for_an_invite_sees_it_spent(world):
     token = world.invite("a")
     world.net.clock.after(MINUTE, lambda: world.join("d", token))
     state = waits(world, token, seconds=10 * MINUTE)
-    assert state.phase is Phase.SPENT  # type: ignore[attr-defined]
+    assert state.phase is InvitePhase.SPENT  # type: ignore[attr-defined]
 
 
 def test_who_waits_for_an_invite_is_told_that_nobody_came_yet(world):

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import PeerError
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import typed
@@ -124,19 +124,19 @@ def test_a_member_that_is_off_holds_up_a_rotation(world):
     world.timers("a", "b", seconds=1800, rounds=3)
     assert "c: no answer" in type_hint(world, "a", "rotation-waits", "mesh etcd rotate-ca")
     world.boot("c")
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     assert "rotation-waits" not in codes(world)
 
 
 @pytest.mark.parametrize("command", ["drop-old", "rollback"])
 def test_a_rotation_is_left_open_for_a_week(world, command):
     assert typed(world, "a", "mesh etcd rotate-ca start")[0] == 0
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     assert "rotation-open" not in codes(world)
     days(world, 8)
     world.timers()
     type_hint(world, "a", "rotation-open", f"mesh etcd rotate-ca {command}")
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     assert "rotation-open" not in codes(world)
 
 

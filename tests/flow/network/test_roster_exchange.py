@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import PeerError, Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.lifecycle import trust
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
@@ -151,7 +151,7 @@ def test_a_token_of_its_own_mesh_costs_a_member_nothing(world):
     assert world.join("b", token).inviter.display == "a"
     assert world.loaded("b").view == before
     (state,) = [i for i in load_invites(world.host("a")) if i.invite == token.invite]
-    assert state.phase is Phase.UNUSED
+    assert state.phase is InvitePhase.UNUSED
 
 
 # --- spreading

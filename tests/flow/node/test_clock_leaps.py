@@ -10,7 +10,7 @@ from keel.errors import KeelError, Refused
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import files
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.monitoring import status
 from keel.mesh.monitoring.liveness import Liveness, PeerSample
 from keel.mesh.reconcile import sync
@@ -59,7 +59,7 @@ def test_an_invite_outlives_a_leap_of_its_inviters_clock(pair, by, boots):
         pair.settle()
     assert refused(pair, pair.tokens["c"]) == "join-clock"
     pair.timers("a", "b", rounds=3)
-    assert invites(pair)[-1] is Phase.UNUSED
+    assert invites(pair)[-1] is InvitePhase.UNUSED
     right(pair)
     pair.timers("a", "b")
     pair.join("c", pair.tokens["c"])
@@ -99,7 +99,7 @@ def test_a_lone_inviter_that_boots_ahead_forgets_nothing_before_ntp_could_set_it
     boots_ahead(world)
     right(world)
     world.timers("a")
-    assert sorted(invites(world)) == [Phase.SPENT, Phase.UNUSED]
+    assert sorted(invites(world)) == [InvitePhase.SPENT, InvitePhase.UNUSED]
     assert refused(world, world.tokens["b"]) == "join-spent"
     world.join("c", world.tokens["c"])
 

@@ -19,7 +19,7 @@ from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import Token
 from keel.mesh.monitoring import alert_state
 from keel.mesh.node import last_pass, net_settings, store
@@ -207,7 +207,7 @@ def write_again(host):
 def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
     go_on(world)
     inviter = world.loaded("a")
-    invite = next(one for one in load_invites(world.host("a")) if one.phase is Phase.UNUSED)
+    invite = next(one for one in load_invites(world.host("a")) if one.phase is InvitePhase.UNUSED)
     words = etcd.words(world.host("a"), inviter)
     token = Token(
         mesh=inviter.mesh,

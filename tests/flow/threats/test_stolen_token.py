@@ -7,7 +7,7 @@ import pytest
 from keel.errors import PeerError, Refused
 from keel.mesh.etcdstate import files
 from keel.mesh.invite.files import load_invite
-from keel.mesh.invite.invite_state import Phase
+from keel.mesh.invite.invite_state import InvitePhase
 from tests.flow.arranged import given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import crl
@@ -51,7 +51,7 @@ def test_an_unconfirmed_join_has_access_unlisted_until_the_invite_is_cancelled(c
     with pytest.raises(PeerError):
         cluster.join("x", token)
     assert members_at(cluster, "a") == ["a", "b", "c"]
-    assert load_invite(cluster.host("a"), token.invite).phase is Phase.CLAIMED
+    assert load_invite(cluster.host("a"), token.invite).phase is InvitePhase.CLAIMED
     assert [is_peer(cluster, "x", of=name) for name in "abc"] == [True, False, False]
     assert files.load_leaves(cluster.host("x")) is not None
     assert not crl(cluster).revokes(intermediate_of(cluster, "x"))

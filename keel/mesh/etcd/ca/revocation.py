@@ -27,7 +27,7 @@ from keel.mesh.etcdstate import bootstraps, files
 from keel.mesh.etcdstate.signer import signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import Phase, claimed_members, open_at
+from keel.mesh.invite.invite_state import InvitePhase, claimed_members, open_at
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
 from keel.mesh.node import clock_skew, store, units
 from keel.mesh.node.store import Node
@@ -250,7 +250,7 @@ def _unconfirmed_with_grant(state: State) -> list[SigningKey]:
     expired = [
         invite.claim.ed25519
         for invite in invites
-        if invite.claim and invite.phase is not Phase.SPENT and not open_at(invite, now)
+        if invite.claim and invite.phase is not InvitePhase.SPENT and not open_at(invite, now)
     ]
     return [key for key in expired if key not in active and has_unrevoked(ledger, key)]
 

@@ -185,7 +185,9 @@ def check_enrolment(
 def _refuse_full_branch(node: Node, key: SigningKey, ledger: Ledger, now: datetime) -> None:
     """A member that is in several branches needs room in only one of them."""
     founder = node.roster.founding.genesis.ed25519
-    heads = branches.heads(node.roster, trunk=(founder, node.key))
+    entries = node.roster.entries.values()
+    admissions = [entry for entry in entries if entry.kind == records.ADMISSION]
+    heads = branches.heads(node.roster.distance, admissions, trunk=(founder, node.key))
     unexpired = Counter(
         head
         for line in ledger.lines

@@ -22,7 +22,7 @@ from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RevokeAnswer, credentialmessages as messages
 from keel.mesh.etcdmsg.credentialmessages import Program, ProgramsAnswer, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
-from keel.mesh.etcdpki.profile import BACKDATED, Kind
+from keel.mesh.etcdpki.profile import BACKDATED, CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
@@ -127,7 +127,7 @@ def request_certificate(
     if isinstance(answer, Waiting):
         return answer
     now, roots = host.clock.now(), files.load_roots(host)
-    kind = Kind.PROGRAM if name else Kind.SERVER
+    kind = CertificateKind.PROGRAM if name else CertificateKind.SERVER
     try:
         new = Credential(leaf=certs.parse_certificate(answer.certificate), chain=(), key=key)
         chain.check_credential(new, roots, kind=kind, now=now, address=node.address, program=name)

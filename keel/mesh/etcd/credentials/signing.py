@@ -17,7 +17,7 @@ from keel.mesh.etcdpki.ledger import (
     unexpired_credentials,
     valid_credentials,
 )
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, units
@@ -74,7 +74,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     name_is_unique = store.require(host).view.named(member.name) == (member,)
     certificate = etcdpki.sign_leaf(
         authority,
-        Kind.PROGRAM if name else Kind.SERVER,
+        CertificateKind.PROGRAM if name else CertificateKind.SERVER,
         request,
         address=member.address,
         name=name or (member.name if name_is_unique else ""),

@@ -14,7 +14,7 @@ from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
 from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
@@ -274,7 +274,9 @@ def _valid_server(state: State, address: IPv6Address) -> Credential | None:
         return None
     credential, now = state.server[1], state.host.clock.now()
     try:
-        chain.check_credential(credential, state.roots, kind=Kind.SERVER, now=now, address=address)
+        chain.check_credential(
+            credential, state.roots, kind=CertificateKind.SERVER, now=now, address=address
+        )
     except PkiRejected:
         return None
     return credential

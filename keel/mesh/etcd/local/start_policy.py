@@ -21,7 +21,7 @@ from keel.mesh.etcd.local.plan import DATA_LOST, UNMARKED
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdpki import Credential
 from keel.mesh.etcdpki.chain import check_credential
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, marker_for, matches
 from keel.outcome import Waiting
 from keel.ports.local_etcd import DataIdentity, DataState
@@ -87,7 +87,9 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
             "run `keel mesh up` and see what it says; etcd is started again by itself",
         )
     try:  # etcd would start with a bad certificate, and every peer would refuse it
-        check_credential(view.own, view.roots, kind=Kind.MEMBER, now=now, address=view.address)
+        check_credential(
+            view.own, view.roots, kind=CertificateKind.MEMBER, now=now, address=view.address
+        )
     except PkiRejected as error:
         raise Refused(
             "start-chain",

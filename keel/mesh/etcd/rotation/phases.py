@@ -12,7 +12,7 @@ from keel.mesh.membership.records import Direction, SigningRecord
 from keel.outcome import Waiting
 
 
-class Phase(StrEnum):
+class RotationPhase(StrEnum):
     IDLE = "idle"
     DISTRIBUTING = "distributing"
     AWAITING_CREDENTIALS = "awaiting-credentials"
@@ -30,7 +30,7 @@ class Action(StrEnum):
 
 
 class RotationStatus(Struct, frozen=True, kw_only=True):
-    phase: Phase
+    phase: RotationPhase
     record: SigningRecord | None = None  # None before the first rotation
     action: Action | None = None  # the signer's next step, if it is due
     waiting: tuple[Waiting, ...] = ()
@@ -40,7 +40,7 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
     """/run/keel/rotation-seen.json: an open rotation as of the signer's last pass. The file also
     keeps it open until its last step, even if no old key is left."""
 
-    phase: Phase
+    phase: RotationPhase
     since: datetime  # the time of the signing record
     waits_for: tuple[str, ...] = ()
 
@@ -54,18 +54,22 @@ def assess(
 ) -> RotationStatus:
     """`switched`: the newest root signs. `members` and `programs` are those that lag behind."""
 
-    def step(phase: Phase, action: Action | None, waiting: tuple[Waiting, ...]) -> RotationStatus:
+    def step(
+        phase: RotationPhase, action: Action | None, waiting: tuple[Waiting, ...]
+    ) -> RotationStatus:
         due = None if waiting else action
         return RotationStatus(phase=phase, record=record, action=due, waiting=waiting)
 
     if record.direction is Direction.BACK:
         if len(record.roots) == 1:
-            return step(Phase.ROLLING_BACK, Action.DESTROY, ())
-        return step(Phase.ROLLING_BACK, Action.FORGET, members + programs)
+            return step(RotationPhase.ROLLING_BACK, Action.DESTROY, ())
+        return step(RotationPhase.ROLLING_BACK, Action.FORGET, members + programs)
     if len(record.roots) == 1:
-        return step(Phase.DROPPING, Action.DESTROY, members)
+        return step(RotationPhase.DROPPING, Action.DESTROY, members)
     if switched:
-        return step(Phase.SWITCHING if members else Phase.SWITCHED, None, members + programs)
+        return step(
+            RotationPhase.SWITCHING if members else RotationPhase.SWITCHED, None, members + programs
+        )
     if record.programs is not None:
-        return step(Phase.AWAITING_CREDENTIALS, Action.SWITCH, members + programs)
-    return step(Phase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, members)
+        return step(RotationPhase.AWAITING_CREDENTIALS, Action.SWITCH, members + programs)
+    return step(RotationPhase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, members)

@@ -17,7 +17,7 @@ from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.credentials import gate as credential_gate
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member, phases
-from keel.mesh.etcd.rotation.phases import Action, Phase, RotationStatus
+from keel.mesh.etcd.rotation.phases import Action, RotationPhase, RotationStatus
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.record import decide
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
@@ -37,15 +37,15 @@ from keel.ports import Host
 FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
 GOES_ON = "it goes on by itself; `keel mesh etcd rotate-ca --follow` shows how"
 NEXT = {
-    Phase.IDLE: "`keel mesh etcd rotate-ca start` begins another one",
-    Phase.DISTRIBUTING: GOES_ON,
-    Phase.AWAITING_CREDENTIALS: "it goes on once all programs' new files are in place; what is to"
+    RotationPhase.IDLE: "`keel mesh etcd rotate-ca start` begins another one",
+    RotationPhase.DISTRIBUTING: GOES_ON,
+    RotationPhase.AWAITING_CREDENTIALS: "it goes on once all programs' new files are in place; what is to"
     " be typed stands under each that is used elsewhere",
-    Phase.SWITCHING: GOES_ON,
-    Phase.SWITCHED: "see that all programs still work; then `keel mesh etcd rotate-ca drop-old`, or"
+    RotationPhase.SWITCHING: GOES_ON,
+    RotationPhase.SWITCHED: "see that all programs still work; then `keel mesh etcd rotate-ca drop-old`, or"
     " `keel mesh etcd rotate-ca rollback`",
-    Phase.DROPPING: GOES_ON,
-    Phase.ROLLING_BACK: "it goes on by itself, but certificates that are used elsewhere have to be"
+    RotationPhase.DROPPING: GOES_ON,
+    RotationPhase.ROLLING_BACK: "it goes on by itself, but certificates that are used elsewhere have to be"
     " made again; `keel mesh etcd rotate-ca --follow` shows how",
 }
 ROLLBACK = Plan.of(
@@ -59,7 +59,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
     signing.require_authority(host)
     record = files.load_signing_record(host)
     if record is None or not _is_open(host, record):
-        return RotationStatus(phase=Phase.IDLE, record=record)
+        return RotationStatus(phase=RotationPhase.IDLE, record=record)
     return phases.assess(
         record,
         switched=record.signs == generation_of(roots(record)[0]),
@@ -80,15 +80,15 @@ def advance(state: State) -> StepResult:
         host.files.remove(host.paths.rotation_seen)  # this node may have been the signer before
         return nothing("this node is not the signer")
     if state.signing_record is None or not _is_open(host, state.signing_record):
-        return nothing(Phase.IDLE.value)
+        return nothing(RotationPhase.IDLE.value)
     status = fetch_status(host, state.node)
     record = status.record
-    if record is None or status.phase is Phase.IDLE:
+    if record is None or status.phase is RotationPhase.IDLE:
         return nothing(status.phase.value)
     names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
     summary = phases.RotationSummary(phase=status.phase, since=record.time, waits_for=names)
     store.save_hint(host, host.paths.rotation_seen, summary)
-    if status.phase is Phase.SWITCHED:
+    if status.phase is RotationPhase.SWITCHED:
         return nothing(status.phase.value)
     if status.action is None:
         return waits(*status.waiting, is_open=host.clock.now() - record.time < FAST_RETRY_FOR)
@@ -124,7 +124,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     """The plan of a rotation. Refuses whatever would stop it halfway."""
     _require_signer(State(host, node))
     phase = fetch_status(host, node).phase
-    if phase is not Phase.IDLE:
+    if phase is not RotationPhase.IDLE:
         raise Refused(
             "rotation-open",
             f"a rotation is open: {phase.value}",
@@ -161,7 +161,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
 def drop_old(host: Host, node: Node) -> None:
     status = _require_open(host, node)
     record = status.record
-    if record is None or status.phase is not Phase.SWITCHED or status.waiting:
+    if record is None or status.phase is not RotationPhase.SWITCHED or status.waiting:
         reasons = "; ".join(waiting.text for waiting in status.waiting)
         raise Refused(
             "rotation-not-switched",
@@ -182,7 +182,7 @@ def roll_back(host: Host, node: Node) -> None:
     """Return to the old root. This needs neither the new root's key nor any member's answer."""
     record = files.load_signing_record(host)
     if record is None or record.ed25519 != node.key or len(record.roots) == 1:
-        if _require_open(host, node).phase is Phase.DROPPING:
+        if _require_open(host, node).phase is RotationPhase.DROPPING:
             raise Refused(
                 "rotation-dropping",
                 "the old root is gone already, and there is no way back to it",
@@ -238,7 +238,7 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
 def _require_open(host: Host, node: Node) -> RotationStatus:
     _require_signer(State(host, node))
     status = fetch_status(host, node)
-    if status.phase is Phase.IDLE:
+    if status.phase is RotationPhase.IDLE:
         raise Refused(
             "rotation-none",
             "no rotation is open",

@@ -12,7 +12,7 @@ from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.credentials.commands import NEW_DIRECTORY, stage_directory
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.addressing import address_of
@@ -39,7 +39,7 @@ def issue_offline(
     address = address_of(export.mesh, export.signer)
     leaf = etcdpki.sign_leaf(
         root,
-        Kind.PROGRAM,
+        CertificateKind.PROGRAM,
         etcdpki.new_request(key, address),
         address=address,
         name=f"{name}.offline",  # no other program's name has a dot

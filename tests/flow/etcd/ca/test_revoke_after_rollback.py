@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.etcd.ca import enrol, signing
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import files
 from keel.outcome import Result
@@ -25,11 +25,11 @@ def test_a_removal_revokes_the_older_intermediate_of_a_member_that_missed_the_ro
     _, older = files.load_intermediate(world.host("d"))
     world.net.nodes["d"].power_off()
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     signer, node, d = world.host("a"), world.loaded("a"), world.loaded("d")
     signing.grant(signer, node, enrol.enrolment(world.host("d"), d))
     roll_back(world)
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     assert live_grant(files.load_ledger(signer), d.key) is None
     assert not crl(world).revokes(older.certificate)
 

@@ -10,7 +10,7 @@ from keel.errors import Refused
 from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.invite.token import EtcdHint
-from keel.mesh.monitoring.etcd_status import Phase
+from keel.mesh.monitoring.etcd_status import ClusterPhase
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.types import LOCALHOST, FormationId
@@ -86,7 +86,10 @@ def test_while_the_signer_is_off_the_fourth_joins_and_waits_for_it(world):
     world.join("d", token)
     world.timers(*"bcd")
     found = status_of(world, "d")
-    assert (found.phase, {one.waiting_for for one in found.waiting}) == (Phase.WAITING, {"a"})
+    assert (found.phase, {one.waiting_for for one in found.waiting}) == (
+        ClusterPhase.WAITING,
+        {"a"},
+    )
     world.boot("a")
     grow(world, *"abcd")
 

@@ -15,7 +15,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import unexpired_credentials
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import CREDENTIALS
@@ -81,7 +81,7 @@ def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_agai
     number, held = files.load_server(host) or (0, None)
     foreign = etcdpki.sign_leaf(
         pki.root(now=host.clock.now()),
-        Kind.SERVER,
+        CertificateKind.SERVER,
         etcdpki.new_request(held.key, node.address),
         address=node.address,
         name="b",

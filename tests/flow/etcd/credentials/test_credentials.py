@@ -18,7 +18,7 @@ from keel.mesh.etcd.credentials.commands import ListedProgram
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
 from keel.mesh.etcdpki import Credential, certs, chain
 from keel.mesh.etcdpki.ledger import valid_credentials
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import store
@@ -58,7 +58,7 @@ def installed(world, at, name="patroni"):
     found = Credential(leaf=leaf, chain=(), key=Secret((place / "key.pem").read_bytes()))
     roots, now = files.load_roots(host), host.clock.now()
     chain.check_credential(
-        found, roots, now=now, address=node.address, kind=Kind.PROGRAM, program=name
+        found, roots, now=now, address=node.address, kind=CertificateKind.PROGRAM, program=name
     )
     return found
 
@@ -253,7 +253,7 @@ def test_one_of_a_root_that_nobody_trusts_is_asked_for_again(world):
     assert note is not None
     foreign = etcdpki.sign_leaf(
         pki.root(now=host.clock.now()),
-        Kind.PROGRAM,
+        CertificateKind.PROGRAM,
         etcdpki.new_request(key, node.address),
         address=node.address,
         name="patroni",

@@ -7,7 +7,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
 from keel.mesh.etcd.rotation import signer
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
@@ -58,7 +58,7 @@ def start(world):
     signer.start(world.host("a"), world.loaded("a"))
 
 
-def switching(world, before=Phase.DISTRIBUTING):
+def switching(world, before=RotationPhase.DISTRIBUTING):
     """The new root signs, if only programs' certificates, and nobody but the signer has heard of
     it: no pass that a message would start comes."""
     while phase(world) is before:

@@ -5,7 +5,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.etcd.rotation import member, signer
-from keel.mesh.etcd.rotation.phases import Action, Phase
+from keel.mesh.etcd.rotation.phases import Action, RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
@@ -38,7 +38,7 @@ def ready(world):
 
 def switched(world):
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
 
 
 def advance(world):
@@ -95,7 +95,7 @@ def test_without_a_leader_nobody_says_who_has_to_be_ready(world):
     world.net.clock.sleep(60)
     roll_back(world)
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))
-    assert standing.phase is Phase.ROLLING_BACK
+    assert standing.phase is RotationPhase.ROLLING_BACK
     assert [one.waiting_for for one in standing.waiting] == ["etcd's list"]
 
 
@@ -108,7 +108,7 @@ def test_a_signer_without_an_etcd_asks_the_members_all_the_same(world):
     world.timers("a", "b", "d", seconds=7.0, rounds=3)
     assert signers(world, "abd") == ["d"]
     standing = signer.fetch_status(world.host("d"), world.loaded("d"))
-    assert (standing.phase, standing.action) == (Phase.DISTRIBUTING, None)
+    assert (standing.phase, standing.action) == (RotationPhase.DISTRIBUTING, None)
     assert "c" in [one.waiting_for for one in standing.waiting]
 
 

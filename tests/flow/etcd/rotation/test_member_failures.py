@@ -4,7 +4,7 @@ import pytest
 
 from keel.errors import StateCorrupt
 from keel.mesh.etcd.rotation import signer
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.rotation.rotation_kit import (
     acknowledge,
@@ -51,7 +51,7 @@ def without_c(world, during):
     world.net.nodes["c"].power_off()
     world.timers("a", "b", seconds=7.0, rounds=2)
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))
-    assert (standing.phase, standing.action) in ((during, None), (Phase.SWITCHING, None))
+    assert (standing.phase, standing.action) in ((during, None), (RotationPhase.SWITCHING, None))
     assert "c" in [one.waiting_for for one in standing.waiting]
     assert not any("c: c:" in one.text for one in standing.waiting)
     assert refused(drop_old, world) in ("rotation-not-switched", "rotation-none")
@@ -61,26 +61,26 @@ def without_c(world, during):
 def test_a_member_is_off_in_each_phase_of_a_rotation_and_of_the_way_back(world):
     use_elsewhere(world, "first")
     start(world)
-    without_c(world, Phase.DISTRIBUTING)
-    until(world, Phase.AWAITING_CREDENTIALS)
-    without_c(world, Phase.AWAITING_CREDENTIALS)
+    without_c(world, RotationPhase.DISTRIBUTING)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
+    without_c(world, RotationPhase.AWAITING_CREDENTIALS)
     use_elsewhere(world, "second")
     acknowledge(world, fingerprint(world, "second"))
-    switching(world, before=Phase.AWAITING_CREDENTIALS)
-    without_c(world, Phase.SWITCHING)
-    until(world, Phase.SWITCHED)
-    without_c(world, Phase.SWITCHED)
-    until(world, Phase.SWITCHED)
+    switching(world, before=RotationPhase.AWAITING_CREDENTIALS)
+    without_c(world, RotationPhase.SWITCHING)
+    until(world, RotationPhase.SWITCHED)
+    without_c(world, RotationPhase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     drop_old(world)
-    without_c(world, Phase.DROPPING)
+    without_c(world, RotationPhase.DROPPING)
     assert refused(roll_back, world) == "rotation-dropping"
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     ended(world, "abc", 2)
     start(world)
-    until(world, Phase.AWAITING_CREDENTIALS)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
     roll_back(world)
-    without_c(world, Phase.ROLLING_BACK)
-    until(world, Phase.IDLE)
+    without_c(world, RotationPhase.ROLLING_BACK)
+    until(world, RotationPhase.IDLE)
     ended(world, "abc", 2)
 
 
@@ -88,12 +88,15 @@ def test_five_members_of_which_some_come_and_go_while_all_renew(tmp_path):
     """In `distributing`, and once more in `switched`."""
     world = five_in_a_cluster(tmp_path)
     start(world)
-    assert change(world, "abcde", joins="f", goes="e") is Phase.DISTRIBUTING
-    until(world, Phase.SWITCHED, "abcdf")
-    assert change(world, "abcdf", joins="g", goes="d") in (Phase.SWITCHED, Phase.SWITCHING)
-    until(world, Phase.SWITCHED, "abcfg")
+    assert change(world, "abcde", joins="f", goes="e") is RotationPhase.DISTRIBUTING
+    until(world, RotationPhase.SWITCHED, "abcdf")
+    assert change(world, "abcdf", joins="g", goes="d") in (
+        RotationPhase.SWITCHED,
+        RotationPhase.SWITCHING,
+    )
+    until(world, RotationPhase.SWITCHED, "abcfg")
     drop_old(world)
-    until(world, Phase.IDLE, "abcfg")
+    until(world, RotationPhase.IDLE, "abcfg")
     ended(world, "abcfg", 2)
 
 
@@ -115,26 +118,26 @@ def change(world, names, *, joins, goes):
 def test_damaged_files_are_had_again_from_the_others(world):
     """Each while both roots are trusted."""
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     paths = world.host("b").paths
     for path in (paths.etcd_trust, paths.etcd_crl, paths.signing, paths.etcd_record):
         path.write_bytes(path.read_bytes()[:-40] + b"torn")
         world.timers()
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     assert trusted(world, "b") == [2, 1]
     drop_old(world)
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     ended(world, "abc", 2)
 
 
-@pytest.mark.parametrize("during", [Phase.DISTRIBUTING, Phase.SWITCHED])
+@pytest.mark.parametrize("during", [RotationPhase.DISTRIBUTING, RotationPhase.SWITCHED])
 def test_without_the_new_roots_key_there_is_the_way_back(world, during):
     start(world)
     until(world, during)
     (world.host("a").paths.generation(2) / "root.key").unlink()
-    if during is Phase.SWITCHED:
+    if during is RotationPhase.SWITCHED:
         with pytest.raises(StateCorrupt, match="missing beside its certificate"):
             drop_old(world)
     roll_back(world)
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     ended(world, "abc", 1)

@@ -5,7 +5,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcd.credentials import commands as credential_commands
 from keel.mesh.etcd.rotation import member, signer
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate import files
 from keel.types import LOCALHOST
 from tests.flow.arranged import given
@@ -42,28 +42,36 @@ def is_replaced(world, number, names="abc"):
     assert len(world.etcd.births()) == 1
 
 
-@pytest.mark.parametrize("wanted", [Phase.IDLE, Phase.DISTRIBUTING, Phase.SWITCHED, Phase.DROPPING])
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        RotationPhase.IDLE,
+        RotationPhase.DISTRIBUTING,
+        RotationPhase.SWITCHED,
+        RotationPhase.DROPPING,
+    ],
+)
 def test_from_any_phase(world, wanted):
     """What was revoked stays so, and a program goes on."""
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
     b = world.host("b")
     credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
     old = crl(world, "a")
-    if wanted is not Phase.IDLE:
+    if wanted is not RotationPhase.IDLE:
         start(world)
-        until(world, Phase.SWITCHED if wanted is Phase.DROPPING else wanted)
-    if wanted is Phase.DROPPING:
+        until(world, RotationPhase.SWITCHED if wanted is RotationPhase.DROPPING else wanted)
+    if wanted is RotationPhase.DROPPING:
         drop_old(world)
     replace_now(world)
-    assert phase(world) is Phase.DROPPING
+    assert phase(world) is RotationPhase.DROPPING
     replace_now(world)  # typed again it goes on with the same root
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     world.timers()
-    is_replaced(world, 2 if wanted is Phase.IDLE else 3)
+    is_replaced(world, 2 if wanted is RotationPhase.IDLE else 3)
     assert world.host("c").etcd_at(LOCALHOST).get(b"early") == b"kept"
     assert crl(world, "c").number > old.number
     keys = [one for one in (1, 2) if (world.host("a").paths.generation(one) / "root.key").exists()]
-    assert keys == ([2] if wanted is Phase.IDLE else [])
+    assert keys == ([2] if wanted is RotationPhase.IDLE else [])
 
 
 @pytest.mark.parametrize("days", [400, 3800, -400])
@@ -80,7 +88,7 @@ def test_without_a_leader_when_no_certificate_is_valid(world, days):
     replace_now(world)
     world.timers("a", "b", seconds=7.0, rounds=4)
     world.boot("c")
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     world.timers()
     is_replaced(world, 2)
 
@@ -96,7 +104,7 @@ def test_nobody_restarts_without_a_certificate_of_the_new_root(world):
     assert "this member's certificate is of another root" in why
     assert world.etcd.processes["b"] is etcd
     world.net.heal()
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
 
 
 def test_it_wants_the_signers_name(world):

@@ -9,7 +9,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member, signer
-from keel.mesh.etcd.rotation.phases import Phase
+from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdmsg import Ask, RotationAnswer
 from keel.mesh.etcdpki import certs
@@ -53,12 +53,12 @@ world = given(three_in_a_cluster)
 def test_a_whole_rotation(world):
     a = world.host("a")
     signer.start(a, world.loaded("a"))
-    assert until(world, Phase.SWITCHED)[0] is Phase.DISTRIBUTING
+    assert until(world, RotationPhase.SWITCHED)[0] is RotationPhase.DISTRIBUTING
     for name in "abc":
         assert (trusted(world, name), issuer(world, name)) == ([2, 1], 2)
         assert len(accepted(world, name)) == 2
     signer.drop_old(a, world.loaded("a"))
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     for name in "abc":
         assert trusted(world, name) == [2]
         assert len(accepted(world, name)) == 1
@@ -93,9 +93,9 @@ def test_to_rsa_and_back(world):
 
     def rotate(wanted, names):
         signer.start(a, world.loaded("a"), algorithm=wanted)
-        until(world, Phase.SWITCHED, names)
+        until(world, RotationPhase.SWITCHED, names)
         drop_old(world)
-        until(world, Phase.IDLE, names)
+        until(world, RotationPhase.IDLE, names)
 
     rotate(Algorithm.RSA4096, "abc")
     world.admit("d")
@@ -104,22 +104,24 @@ def test_to_rsa_and_back(world):
     world.timers()
     assert kinds(world, "d") == {Algorithm.RSA4096}
     roll_back(world)
-    until(world, Phase.IDLE, "abcd")
+    until(world, RotationPhase.IDLE, "abcd")
     rotate(Algorithm.P256, "abcd")
     for name in "abcd":
         assert (kinds(world, name), trusted(world, name)) == ({Algorithm.P256}, [4])
         assert failed(world, name) == []
 
 
-@pytest.mark.parametrize("wanted", [Phase.DISTRIBUTING, Phase.SWITCHING, Phase.SWITCHED])
+@pytest.mark.parametrize(
+    "wanted", [RotationPhase.DISTRIBUTING, RotationPhase.SWITCHING, RotationPhase.SWITCHED]
+)
 def test_the_way_back(world, wanted):
     start(world)
-    if wanted is Phase.SWITCHING:
+    if wanted is RotationPhase.SWITCHING:
         switching(world)
     until(world, wanted)
     roll_back(world)
     roll_back(world)  # already so is fine
-    assert until(world, Phase.IDLE)[0] is Phase.ROLLING_BACK
+    assert until(world, RotationPhase.IDLE)[0] is RotationPhase.ROLLING_BACK
     for name in "abc":
         assert (trusted(world, name), issuer(world, name)) == ([1], 1)
         assert failed(world, name) == []
@@ -128,7 +130,7 @@ def test_the_way_back(world, wanted):
     assert refused(roll_back, world) == "rotation-none"
     start(world)  # the number of a root is used once
     assert trusted(world, "a") == [3, 1]
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
 
 
 def test_what_the_new_root_signed_opens_nothing_after_the_way_back(world):
@@ -136,14 +138,14 @@ def test_what_the_new_root_signed_opens_nothing_after_the_way_back(world):
     back ends all the same, and the next rotation renews it with the same key."""
     credential_commands.provide(world.host("b"), world.loaded("b"), "patroni", "postgres", None)
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     granted = files.load_intermediate(world.host("b"))
     roll_back(world)
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     world.timers()
     assert crl(world, "c").revokes(granted[1].certificate)
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     assert failed(world, "b") == []
 
 
@@ -153,10 +155,10 @@ def test_one_that_joins_meanwhile_takes_part(world, inviter):
     world.settle()
     world.admit("d", inviter)
     world.rest(*"abcd")
-    until(world, Phase.SWITCHED, "abcd")
+    until(world, RotationPhase.SWITCHED, "abcd")
     assert issuer(world, "d") == 2
     drop_old(world)
-    until(world, Phase.IDLE, "abcd")
+    until(world, RotationPhase.IDLE, "abcd")
     assert trusted(world, "d") == [2]
 
 
@@ -169,7 +171,7 @@ def test_a_member_that_the_signer_cannot_reach_says_what_it_lacks(world):
     why = member.progress(world.host("b")).why or ""
     assert "this member's certificate is of another root" in why
     world.net.heal()
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
 
 
 def test_it_begins_on_the_signer_alone_and_once(world):
@@ -222,10 +224,10 @@ def test_an_older_keel_that_came_meanwhile_is_waited_for_and_not_asked(world):
 def test_an_etcd_that_was_started_with_older_roots_since_is_restarted(world):
     before = world.etcd.processes["c"].accepts
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     world.etcd.processes["c"].accepts = before
-    until(world, Phase.SWITCHING)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHING)
+    until(world, RotationPhase.SWITCHED)
     assert len(accepted(world, "c")) == 2
 
 
@@ -252,7 +254,7 @@ def test_the_leader_restarts_last(world):
 def test_a_record_that_comes_amid_a_pass_is_followed_by_it(world):
     """After the pass has installed etcd's files."""
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     drop_old(world)
     world.sync("a")
     world.kicks.clear()
@@ -300,11 +302,11 @@ def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
     words = wanted.removeprefix("keel ")
     dry = typed(world, "b", f"{words} --dry-run")[1]
     assert dry == "acknowledge copies: its new files are in place"
-    assert phase(world) is Phase.AWAITING_CREDENTIALS
+    assert phase(world) is RotationPhase.AWAITING_CREDENTIALS
     assert typed(world, "b", words)[:2] == (0, "copies has its new files")
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     drop_old(world)
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     assert failed(world, "b") == []
 
 
@@ -312,13 +314,16 @@ def test_what_is_acknowledged_counts_for_one_root_and_one_rotation(world):
     """On the way back it is needed again, of the old root; and of the next one as well."""
     use_elsewhere(world, "first")
     start(world)
-    until(world, Phase.AWAITING_CREDENTIALS)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
     use_elsewhere(world, "second")
     acknowledge(world, fingerprint(world, "second"))
     use_elsewhere(world, "third")  # by the same root: those in place go on
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     roll_back(world)
-    for wanted, directory in ((Phase.ROLLING_BACK, "fourth"), (Phase.AWAITING_CREDENTIALS, "last")):
+    for wanted, directory in (
+        (RotationPhase.ROLLING_BACK, "fourth"),
+        (RotationPhase.AWAITING_CREDENTIALS, "last"),
+    ):
         until(world, wanted)
         world.timers(seconds=7.0, rounds=3)
         out = "keel mesh etcd credentials copies --out DIR"
@@ -329,22 +334,22 @@ def test_what_is_acknowledged_counts_for_one_root_and_one_rotation(world):
         world.timers(seconds=7.0)
         assert phase(world) is wanted
         acknowledge(world, fingerprint(world, directory))
-        if wanted is Phase.ROLLING_BACK:
-            until(world, Phase.IDLE)
+        if wanted is RotationPhase.ROLLING_BACK:
+            until(world, RotationPhase.IDLE)
             start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
 
 
 def test_a_program_elsewhere_is_waited_for_until_it_is_revoked(world):
     use_elsewhere(world, "first")
     start(world)
-    until(world, Phase.AWAITING_CREDENTIALS)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
     world.net.cut("a", "b")
     assert ("the certificate of copies", "b", "") in programs(world)
     world.net.heal()
     assert typed(world, "b", "mesh etcd credentials copies --revoke")[0] == 0
     assert refused(lambda one: acknowledge(one, ""), world) == "credential-unknown"
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
 
 
 def test_a_program_that_does_not_take_its_files_is_waited_for(world):
@@ -354,7 +359,7 @@ def test_a_program_that_does_not_take_its_files_is_waited_for(world):
     start(world)
     world.timers(seconds=7.0, rounds=5)
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))
-    assert standing.phase is Phase.DISTRIBUTING
+    assert standing.phase is RotationPhase.DISTRIBUTING
     assert standing.waiting[0].text == (
         "the rotation of etcd's root waits for b: it waits for patroni: its command has yet to"
         " succeed: `journalctl -u keel-credential-patroni` there"
@@ -379,14 +384,14 @@ def test_the_command_shows_the_plan_and_then_where_it_stands(world):
     assert document(world, "a", "mesh etcd rotate-ca start --dry-run")[0] == Exit.REFUSED
     shown("rollback --follow --dry-run")
     assert disks(world) == before
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     for step in ("drop-old", "rollback"):
         found = shown(f"{step} --dry-run")
         assert (found["phase"], len(found["steps"])) == ("switched", 2)
     assert shown("--follow")["phase"] == "switched"
     assert typed(world, "a", "mesh etcd rotate-ca drop-old --algorithm p256")[0] == 2
     assert shown("rollback")["phase"] == "rolling-back"
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     _, out, _ = typed(world, "a", "mesh etcd rotate-ca --follow")
     assert out.startswith("no rotation is open: root g1 signs again, as before the last rotation\n")
 
@@ -398,7 +403,7 @@ def waits(world):
 
 def test_one_that_waits_or_is_forgotten_is_told(world):
     start(world)
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     assert waits(world) == []
     textfile = exporter_on(world, "a")
     world.net.clock.sleep(3600)
@@ -413,12 +418,12 @@ def test_one_that_waits_or_is_forgotten_is_told(world):
     }
     assert gauges(textfile)["keel_etcd_rotation_waits_for_members",] == 1
     world.boot("c")
-    until(world, Phase.SWITCHED)
+    until(world, RotationPhase.SWITCHED)
     world.net.clock.sleep(7 * 86400)
     world.timers()
     assert waits(world) == ["etcd trusts two roots"]
     drop_old(world)
-    until(world, Phase.IDLE)
+    until(world, RotationPhase.IDLE)
     world.timers()
     assert waits(world) == []
 

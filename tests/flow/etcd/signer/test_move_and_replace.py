@@ -26,7 +26,7 @@ from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdpki import Credential, bundle, certs, chain
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdpki.ledger import valid_credentials
-from keel.mesh.etcdpki.profile import Kind
+from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.key_pairs import seal
 from keel.mesh.membership.records import Direction
@@ -316,7 +316,12 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
         now, address = world.host("a").clock.now(), world.loaded("a").address
         roots = bundle.parse_bundle((place / "ca.pem").read_bytes())
         chain.check_credential(
-            credential, roots, now=now, address=address, kind=Kind.PROGRAM, program="backup.offline"
+            credential,
+            roots,
+            now=now,
+            address=address,
+            kind=CertificateKind.PROGRAM,
+            program="backup.offline",
         )
         assert timedelta(days=6) < leaf.not_valid_after_utc - now <= timedelta(days=7)
         assert offline(world, name)[0] == 3  # it is there already
