@@ -1,7 +1,8 @@
-"""What a command is: its arguments, the function that runs it, and the report that it returns."""
+"""The parts of a command: its arguments, the function that runs it, and its report."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,10 @@ from keel.errors import Exit
 
 
 class Report(Struct, frozen=True, kw_only=True):
-    """A command's output: `text` (or with --json `document`) to stdout, `notes` to stderr."""
+    """The output of a command.
+
+    `text` goes to standard output, or `document` with --json. `notes` go to standard error.
+    """
 
     text: str = ""
     document: object = None
@@ -31,24 +35,26 @@ def report(
     exit: Exit = Exit.DONE,
     **fields: object,
 ) -> Report:
+    """Return a report whose JSON document consists of `schema` and `fields`."""
     document = {"schema": schema, **codec.to_json(fields)}
     return Report(text=text, document=document, notes=tuple(notes), exit=exit)
 
 
 def changes_text(changed: Iterable[str]) -> str:
-    return "\n".join(changed) or "already so"
+    """Return one line for each change, or a sentence that says that there was none."""
+    return "\n".join(changed) or "Nothing to do."
 
 
-RESUME = "run it again; it goes on where it stopped"
+RESUME = "run the same command again to continue"
 
 Answer = Report | Iterator[Report]
-"""A command may yield reports while it runs; the last one's exit status counts."""
+"""A command may yield reports while it runs; the last report sets the exit status."""
 
-Argument = Callable[[Any], object]  # adds itself to an ArgumentParser, or to a group of one
+Argument = Callable[[Any], object]  # Adds an argument to a parser or to an argument group.
 
 
 def argument(name: str, metavar: str | None, text: str, **settings: Any) -> Argument:
-    """An argument or an option with a value; `settings` go to ArgumentParser.add_argument."""
+    """Define an argument that takes a value. `settings` go to ArgumentParser.add_argument."""
     return lambda parser: parser.add_argument(name, metavar=metavar, help=text, **settings)
 
 
@@ -57,6 +63,8 @@ def flag(name: str, text: str, **settings: Any) -> Argument:
 
 
 def either(*arguments: Argument) -> Argument:
+    """Define arguments that exclude each other."""
+
     def add(parser: Any) -> None:
         group = parser.add_mutually_exclusive_group()
         for add_argument in arguments:
@@ -71,32 +79,34 @@ def absolute(text: str) -> Path:
 
 class Command(Struct, frozen=True, kw_only=True):
     run: Callable[..., Answer]
-    """Takes the host and, by name, the arguments. Its docstring is the text of --help."""
+    """Receives the host, and the arguments by name. Its docstring is the text of --help."""
     example: str
     arguments: tuple[Argument, ...] = ()
     changes: bool = False
     """Adds --dry-run, which runs the command up to its first change (keel.ports.Host.begin)."""
     read_only: Callable[[Mapping[str, Any]], object] = lambda _: False
-    """Whether a command that `changes` leaves everything alone with these arguments."""
+    """Whether these arguments make a command read-only although `changes` is set."""
     needs_root: bool = True
     own_files_only: Callable[[Mapping[str, Any]], object] = lambda _: False
-    """Whether a command that `needs_root` does without it with these arguments."""
-    resume: str = RESUME  # the hint after Ctrl-C
+    """Whether these arguments let any user run a command although `needs_root` is set."""
+    resume: str = RESUME  # The hint that is printed after Ctrl-C.
 
     @property
     def description(self) -> str:
-        return " ".join((self.run.__doc__ or "").split())
+        """The paragraphs of the docstring, each on one line, with a blank line between them."""
+        paragraphs = re.split(r"\n\s*\n", (self.run.__doc__ or "").strip())
+        return "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)
 
     @property
     def previews(self) -> bool:
-        """Whether `run` takes `dry_run` and shows a preview of its own."""
+        """Whether `run` takes `dry_run` and prints its own preview."""
         return "dry_run" in self.run.__code__.co_varnames
 
 
 def reads(
     example: str, *arguments: Argument, **fields: Any
 ) -> Callable[[Callable[..., Answer]], Command]:
-    """The decorator that makes a Command of a function."""
+    """Return a decorator that turns a function into a Command."""
     return lambda run: Command(run=run, example=example, arguments=arguments, **fields)
 
 
@@ -104,7 +114,7 @@ changes = partial(reads, changes=True)
 
 
 class Entry(Struct, frozen=True):
-    """A command as its group lists it, before its module is loaded."""
+    """A command in the list of its group. The command's module is loaded only when needed."""
 
     name: str
     summary: str
@@ -112,7 +122,7 @@ class Entry(Struct, frozen=True):
 
 
 class Group(Struct, frozen=True, kw_only=True):
-    """A word that other words follow, such as `keel mesh`."""
+    """A command that has subcommands, such as `keel mesh`."""
 
     name: str
     summary: str
@@ -120,7 +130,7 @@ class Group(Struct, frozen=True, kw_only=True):
     children: tuple[Group | Entry, ...]
 
     def paths(self) -> dict[str, Group | Entry]:
-        """This group and everything below it, by the words that lead there."""
+        """Return this group and all its subcommands, by their full names."""
         paths: dict[str, Group | Entry] = {self.name: self}
         for child in self.children:
             below = child.paths() if isinstance(child, Group) else {child.name: child}
