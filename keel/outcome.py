@@ -1,4 +1,4 @@
-"""The results of flows and of a tend's steps, and the Plan that a dry run shows."""
+"""The results of flows and of the steps of `keel mesh etcd tend`, and the plan of a dry run."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Done(Struct, Generic[T], frozen=True, kw_only=True):
-    """The wanted state holds; `changed` lists what this run did for it."""
+    """The wanted state is reached. `changed` lists the changes that this run made."""
 
     value: T
     changed: tuple[str, ...] = ()
@@ -23,22 +23,25 @@ class Done(Struct, Generic[T], frozen=True, kw_only=True):
 
 
 class Waiting(Struct, frozen=True, kw_only=True):
-    """Nothing is wrong, but something has to happen first; a later run or pass continues."""
+    """Nothing is wrong, but something else must happen first. A later run or pass continues."""
 
     what: str
+    """A singular noun phrase: "the start of etcd"."""
     waiting_for: str
+    """The names of members, or a thing: "b, c", "the signer"."""
     why: str
+    """A clause with a noun as its subject: "b is offline"."""
     since: datetime | None = None
     remedy: str = ""
-    """The command to type, if only the operator can end the wait and `why` does not name it."""
+    """The command to run, if only the operator can end the wait and `why` does not name it."""
 
     @property
     def text(self) -> str:
-        return f"{self.what} waits for {self.waiting_for}: {self.why}"
+        return f"{self.what} is waiting for {self.waiting_for}: {self.why}"
 
 
 class Incomplete(Struct, Generic[T], frozen=True, kw_only=True):
-    """Some of it is done, the rest is named; running again is safe."""
+    """Only a part of the work is done. `missing` lists the rest. The command can be run again."""
 
     value: T
     missing: tuple[str, ...]
@@ -47,36 +50,41 @@ class Incomplete(Struct, Generic[T], frozen=True, kw_only=True):
 
 
 class Step(Struct, frozen=True, kw_only=True):
-    """One idempotent change: what is done (`action`, on `subject`) and why, in words."""
+    """One idempotent change. `action` and `subject` identify the step for programs."""
 
     action: str
     subject: str
     why: str
+    """The whole step for people, in the imperative: "bring up the WireGuard interface keel0"."""
 
     @property
     def text(self) -> str:
-        return f"{self.action} {self.subject}: {self.why}"
+        return self.why
 
 
-Row = tuple[bool, str, str, str]  # whether a step is needed, and its action, subject and reason
+Row = tuple[bool, str, str, str]
+"""Whether a step is needed, followed by the step's `action`, `subject` and `why`."""
 
 
 class Plan(Struct, frozen=True, kw_only=True):
-    """The steps to take, in order, and what has to be waited for. False without steps."""
+    """The steps to take, in order, and the work that must wait. A plan without steps is false."""
 
     steps: tuple[Step, ...] = ()
     waiting: tuple[Waiting, ...] = ()
 
     @classmethod
     def of(cls, *parts: Plan | Row) -> Plan:
-        """These plans and the needed ones of these rows, in order."""
-        steps, waiting = list[Step](), list[Waiting]()
+        """Join plans and rows in the given order. Rows that are not needed are left out."""
+        steps: list[Step] = []
+        waiting: list[Waiting] = []
         for part in parts:
             if isinstance(part, Plan):
                 steps += part.steps
                 waiting += part.waiting
-            elif part[0]:
-                steps.append(Step(action=part[1], subject=part[2], why=part[3]))
+                continue
+            needed, action, subject, why = part
+            if needed:
+                steps.append(Step(action=action, subject=subject, why=why))
         return cls(steps=tuple(steps), waiting=tuple(waiting))
 
     def __bool__(self) -> bool:
@@ -84,7 +92,7 @@ class Plan(Struct, frozen=True, kw_only=True):
 
 
 class Planned(Exception):
-    """A dry run ends where the command would make its first change (keel.ports.Host.begin)."""
+    """Ends a dry run where the command would make its first change (keel.ports.Host.begin)."""
 
     def __init__(self, plan: Plan) -> None:
         super().__init__()
@@ -99,14 +107,14 @@ class Result(StrEnum):
 
 
 class StepResult(Struct, frozen=True, kw_only=True):
-    """The result of one step of a tend. `open`: a transition is under way, so the next pass should
-    come in seconds instead of minutes."""
+    """The result of one step of `keel mesh etcd tend`."""
 
     name: str = ""  # filled in by the pass
     result: Result
     text: str
     waiting: tuple[Waiting, ...] = ()
     open: bool = False
+    """A change is in progress, so the next pass should start in seconds instead of minutes."""
 
 
 def nothing(text: str) -> StepResult:

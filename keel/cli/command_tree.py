@@ -1,99 +1,147 @@
-"""The table of all commands.
+"""The table of all commands, with the summaries that --help lists.
 
-Imports are most of what a short command costs, so only the module of the typed command is loaded.
-That is why `status`, `sync` and `tend`, which run all day, each have a module to themselves.
+Imports take most of the time of a short command, so only the module of the given command is loaded.
+For the same reason `status`, `sync` and `tend`, which run all day, each have a separate module.
 """
 
 from importlib import import_module
 
 from keel.cli.command_types import Entry, Group
+from keel.cli.help_text import GroupWithHeadings
 
 
 def _entry(name: str, target: str, summary: str) -> Entry:
+    """`target` names the command's function, relative to keel.cli."""
     module, function = target.rsplit(".", 1)
     return Entry(name, summary, lambda: getattr(import_module(f"keel.cli.{module}"), function))
 
 
 TRUST = Group(
     name="trust",
-    summary="which members' operators this node obeys",
-    description="A trust root may ask this node for acts, such as revoking. It decides nothing "
-    "about who is a member.",
+    summary="manage the members that this node trusts",
+    description="Manage this node's trust roots. A trust root is another member that may set up "
+    "etcd on this node, or give this node a new root certificate for etcd."
+    "\n\n"
+    "A new node trusts the member that invited it. Two members that have added each other as "
+    "trust roots may also remove each other from the mesh without a vote.",
     children=(
-        _entry("list", "trust.trust_list", "show which members are trust roots here"),
+        _entry("list", "trust.trust_list", "show which members are trust roots of this node"),
         _entry("add", "trust.trust_add", "make a member a trust root of this node"),
-        _entry("drop", "trust.trust_drop", "take a trust root back"),
+        _entry("drop", "trust.trust_drop", "stop trusting a member; it stays in the mesh"),
     ),
 )
 
 BACKUP = Group(
     name="backup",
-    summary="snapshots of the cluster's data",
-    description="Every member with an etcd takes a snapshot a day, in turn, keeps as many as the "
-    "spec says below /var/lib/keel/snapshots, the newest in any case, and copies each "
-    "to where the spec says.",
+    summary="take, list, copy or decrypt snapshots of etcd's data",
+    description="Take, list, copy or decrypt snapshots of etcd's data."
+    "\n\n"
+    "Every member of the etcd cluster takes one snapshot a day automatically, and stores it in "
+    "/var/lib/keel/snapshots. The section `backup` of /etc/keel/spec.yaml sets how many snapshots "
+    "are kept and where they are copied. The newest snapshot is always kept."
+    "\n\n"
+    "To restore a snapshot, run `keel mesh etcd restore`.",
     children=(
-        _entry("now", "etcd.backup.now", "take, check and copy a snapshot of this member's etcd"),
-        _entry(
-            "list", "etcd.backup.list_snapshots", "the snapshots on this node, the newest first"
-        ),
-        _entry("copy", "etcd.backup.copy", "copy the newest snapshot to the places that lack it"),
-        _entry("key", "etcd.backup.key", "make a key to encrypt copies to"),
-        _entry("open", "etcd.backup.decrypt", "decrypt a copy"),
+        _entry("now", "etcd.backup.now", "take a snapshot, verify it and copy it"),
+        _entry("list", "etcd.backup.list_snapshots", "list this node's snapshots, newest first"),
+        _entry("copy", "etcd.backup.copy", "copy the newest snapshot to destinations that lack it"),
+        _entry("key", "etcd.backup.key", "create a key pair for encrypting the copies"),
+        _entry("open", "etcd.backup.decrypt", "decrypt an encrypted copy"),
     ),
 )
 
-ETCD = Group(
+ETCD = GroupWithHeadings(
     name="etcd",
-    summary="the etcd cluster that lives on the mesh",
-    description="An etcd cluster over the overlay, started when the third capable node joins.",
+    summary="manage the etcd cluster inside the mesh",
+    description="Manage the etcd cluster inside the mesh."
+    "\n\n"
+    "The cluster starts automatically when three members can run etcd. Members that join later are "
+    "added automatically, too. A timer on each member renews the certificates and takes daily "
+    "snapshots."
+    "\n\n"
+    "The signer is the one member that has the key of etcd's root certificate. Voters are the "
+    "members of the cluster that elect its leader. etcd works while more than half of the voters "
+    "are running and connected.",
+    headings={
+        "status": "everyday commands",
+        "restart": "maintenance",
+        "signer": "certificate authority",
+        "restore": "recovery",
+    },
     children=(
-        _entry("status", "status.etcd_status", "show the state of the etcd cluster"),
-        _entry("env", "etcd.upkeep.env", "print what etcdctl needs on this node"),
-        _entry("tend", "etcd.tend.tend", "do now what the timer does every five minutes"),
-        _entry("restart", "etcd.upkeep.restart", "restart etcd here when all other voters agree"),
-        _entry("alert", "etcd.upkeep.alert", "send pending alerts to the monitor's channels"),
-        _entry("leader", "etcd.upkeep.leader", "let another voter lead the cluster"),
+        _entry("status", "status.etcd_status", "show the cluster's members, leader and health"),
+        _entry("env", "etcd.upkeep.env", "print the environment variables for etcdctl"),
         _entry(
-            "defrag", "etcd.upkeep.defrag", "free the space in etcd's databases, also of a full one"
+            "credentials",
+            "etcd.credentials.credentials",
+            "create, list or revoke certificates for your programs",
         ),
-        _entry("credentials", "etcd.credentials.credentials", "etcd certificates for programs"),
-        _entry("signer", "etcd.signer.signer", "show, back up, move or replace the signer"),
         BACKUP,
-        _entry("restore", "etcd.restore.restore", "restore the cluster's keys from a snapshot"),
-        _entry("compare", "etcd.restore.compare", "show the keys that differ on another member"),
+        _entry("alert", "etcd.upkeep.alert", "send pending alerts, or test the alert channels"),
+        _entry("restart", "etcd.upkeep.restart", "restart etcd on this node when that is safe"),
+        _entry("upgrade", "etcd.upgrade.upgrade", "install a newer etcd package on this node"),
+        _entry("leader", "etcd.upkeep.leader", "transfer the leadership to another voter"),
         _entry(
-            "reset", "etcd.reset.reset", "start a new cluster when most voters are gone for good"
+            "defrag", "etcd.upkeep.defrag", "free disk space in etcd, or repair a full database"
         ),
+        _entry("tend", "etcd.tend.tend", "run the periodic maintenance now (normally automatic)"),
+        _entry("form", "etcd.form.form", "start the cluster if it has not started automatically"),
+        _entry("signer", "etcd.signer.signer", "show, back up, move or replace the signer"),
         _entry(
-            "form", "etcd.form.form", "form the cluster by hand, or bring ready members into it"
+            "rotate-ca",
+            "etcd.rotation.rotate_ca",
+            "replace the root certificate while etcd keeps serving",
         ),
-        _entry("rotate-ca", "etcd.rotation.rotate_ca", "replace the root of etcd's certificates"),
         _entry(
             "replace-ca-now",
             "etcd.rotation.replace_ca_now",
-            "replace a root whose key was stolen, or when all certificates have ended",
+            "replace the root certificate at once, with a short outage, after its key was stolen "
+            "or all certificates have expired",
         ),
-        _entry("upgrade", "etcd.upgrade.upgrade", "upgrade etcd here while the others serve"),
-        _entry("recover", "etcd.upkeep.recover", "rejoin the cluster after losing etcd's data"),
+        _entry("restore", "etcd.restore.restore", "restore the cluster's data from a snapshot"),
+        _entry(
+            "compare",
+            "etcd.restore.compare",
+            "show the keys that differ between this node and a member",
+        ),
+        _entry(
+            "recover",
+            "etcd.upkeep.recover",
+            "rejoin the cluster after this node lost its etcd data",
+        ),
+        _entry(
+            "reset",
+            "etcd.reset.reset",
+            "start a new cluster from a surviving member's data, after the quorum is permanently "
+            "lost",
+        ),
     ),
 )
 
-MESH = Group(
+MESH = GroupWithHeadings(
     name="mesh",
-    summary="this node's mesh: create, join, look, leave",
-    description="A mesh of servers over WireGuard with one signed roster, and etcd on it.",
+    summary="manage the mesh, its members and its etcd cluster",
+    description="Manage the mesh: a private WireGuard network of servers, which are its members."
+    "\n\n"
+    "To start a mesh, run `keel mesh create` on the first server. To add a server, run "
+    "`keel mesh invite` on a member, and then `keel mesh join` on the new server.",
+    headings={
+        "create": "membership",
+        "status": "inspection",
+        "sync": "normally automatic",
+        "trust": "command groups",
+    },
     children=(
-        _entry("create", "mesh.create", "make a mesh with this node as its first member"),
-        _entry("invite", "invite.invite", "print a token that lets one new node in"),
-        _entry("join", "mesh.join", "join a mesh, with a token from `keel mesh invite`"),
-        _entry("leave", "mesh.leave", "take this node out of its mesh"),
-        _entry("remove", "remove.remove", "take a member out of the mesh"),
-        _entry("status", "status.status", "show the state of the mesh and its etcd cluster"),
-        _entry("log", "mesh.log", "what was done to this mesh, when, where and by which command"),
-        _entry("sync", "sync.sync", "exchange rosters with the other members now"),
-        _entry("up", "mesh.up", "bring up the interface, its peers and the firewall"),
-        _entry("doctor", "mesh.doctor", "say whether this node's clock lets it sign"),
+        _entry("create", "mesh.create", "create a new mesh with this node as its first member"),
+        _entry("invite", "invite.invite", "print a token with which one new node can join"),
+        _entry("join", "mesh.join", "join a mesh with a token from `keel mesh invite`"),
+        _entry("leave", "mesh.leave", "remove this node from the mesh"),
+        _entry("remove", "remove.remove", "remove another member from the mesh and from etcd"),
+        _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
+        _entry("log", "mesh.log", "show the history of joins, removals and commands"),
+        _entry("doctor", "mesh.doctor", "check this node's clock, on which certificates depend"),
+        _entry("sync", "sync.sync", "exchange the list of members with the other members now"),
+        _entry("up", "mesh.up", "bring up the WireGuard interface and its firewall rules"),
         TRUST,
         ETCD,
     ),
@@ -101,36 +149,44 @@ MESH = Group(
 
 NETWORK = Group(
     name="network",
-    summary="confirm or undo a change to the network",
-    description="A change to the network (a peer removed; port, MTU or endpoints) is undone by "
-    "itself after 120 s unless most members answer as before, or it is confirmed "
-    "here.",
+    summary="confirm or undo a pending network change",
+    description="Confirm or undo a pending network change."
+    "\n\n"
+    "Removing a member, or changing the WireGuard port, MTU or endpoints, could cut this node off. "
+    "So keel undoes such a change after 120 seconds unless the change is confirmed."
+    "\n\n"
+    "keel confirms the change automatically if most of the members that were reachable before "
+    "still respond. A change that affects your own SSH session always needs your confirmation.",
     children=(
-        _entry("confirm", "network.confirm", "keep the pending change, and finish it"),
+        _entry("confirm", "network.confirm", "keep the pending change and complete it"),
         _entry("undo", "network.undo", "undo the pending change now"),
     ),
 )
 
 SPEC = Group(
     name="spec",
-    summary="what the operator wants of this node",
-    description="Show, check or apply /etc/keel/spec.yaml, which keel.spec(5) describes.",
+    summary="show, check or apply this node's configuration",
+    description="Show, check or apply the spec. The spec is this node's configuration file, "
+    "/etc/keel/spec.yaml. keel.spec(5) describes its settings.",
     children=(
-        _entry("show", "spec.show", "print the spec with every default filled in"),
-        _entry("check", "spec.check", "say whether the spec is valid"),
-        _entry("apply", "spec.apply", "make this node what the spec says"),
+        _entry("show", "spec.show", "print the spec with all defaults filled in"),
+        _entry("check", "spec.check", "check the spec for errors"),
+        _entry("apply", "spec.apply", "apply the spec to this node"),
     ),
 )
 
 TREE = Group(
     name="keel",
-    summary="a private mesh of Debian servers with an etcd cluster",
-    description="keel runs a private mesh of Debian servers over WireGuard and, from the third "
-    "capable server on, a highly available etcd cluster over it.",
+    summary="run a private mesh of Debian servers with an etcd cluster",
+    description="keel connects Debian servers in a private WireGuard network, the mesh. When three "
+    "servers in the mesh can run etcd, keel also starts a highly available etcd cluster on them."
+    "\n\n"
+    "To start a mesh, run `keel mesh create`. To check a mesh, run `keel mesh status`. The guide "
+    "is /usr/share/doc/keel/docs/mesh.md.",
     children=(
         MESH,
         NETWORK,
         SPEC,
-        _entry("diff", "spec.diff", "show where this node differs from its spec"),
+        _entry("diff", "spec.diff", "show where this node differs from its configuration"),
     ),
 )

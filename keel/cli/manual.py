@@ -1,4 +1,7 @@
-"""`python3 -m keel.cli.manual DIRECTORY` writes the man pages and completions for the package."""
+"""Generates the man pages and the shell completions for the Debian package.
+
+Usage: python3 -m keel.cli.manual DIRECTORY
+"""
 
 import re
 import sys
@@ -7,16 +10,27 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import keel
-from keel.cli import command_tree, completion, parser
+from keel.cli import command_tree, completion, help_text, parser
 from keel.cli.command_types import Group
 
 REFERENCE = Path(keel.__file__).parent.parent / "docs/reference.md"
 PAGES = ("keel", "keel mesh", "keel mesh etcd")
-"""The groups that have a page. A command is on the page of the innermost one above it."""
+"""The groups that have a man page. A command is on the page of its innermost group in this list."""
 
 ENVIRONMENT = (
-    ("NO_COLOR", "Not empty: no colour, unless --color says otherwise."),
-    ("TERM", "dumb: no colour, unless --color says otherwise."),
+    ("COLUMNS", "The width of the output of --help. The default is the width of the terminal."),
+    ("NO_COLOR", "If set and not empty, keel uses no color. --color overrides this variable."),
+    ("TERM", "If set to `dumb`, keel uses no color. --color overrides this variable."),
+)
+SPEC_DESCRIPTION = (
+    "The spec is the configuration of one node. It is a YAML file of at most 64 KiB. Every setting "
+    "is optional. An unknown setting is an error."
+    "\n\n"
+    "A dot in the name of a setting stands for one level of nesting, as in the example below."
+    "\n\n"
+    "After editing the file, run `keel spec check` and then `keel spec apply`."
+    "\n\n"
+    "keel writes only the setting `overlays.etcd` into the file, and keeps comments and layout."
 )
 SPEC_EXAMPLE = """\
 installation: {mode: cloud_advanced}
@@ -29,7 +43,7 @@ overlays: {etcd: disabled}"""
 
 
 def everything() -> dict[str, str]:
-    """The content of each file, by its name."""
+    """Return the content of each generated file, by file name."""
     pages = {
         f"{path.replace(' ', '-')}.8": _group_page(path, node)
         for path, node in command_tree.TREE.paths().items()
@@ -39,22 +53,33 @@ def everything() -> dict[str, str]:
 
 
 def _group_page(page: str, group: Group) -> str:
-    synopsis, chapters, examples = [], [], []
+    synopsis: list[str] = []
+    chapters: list[str] = []
+    examples: list[str] = []
+    description = _paragraphs(group.description)
     for path, node in command_tree.TREE.paths().items():
-        above = [other for other in PAGES if path.startswith(f"{other} ")]
-        if isinstance(node, Group) or above[-1] != page:
+        pages_above = [other for other in PAGES if path.startswith(f"{other} ")]
+        if pages_above[-1:] != [page]:
             continue
-        command, options = node.load(), ArgumentParser(prog=path, add_help=False)
+        heading = f'.SS "{_escape(path)}"'
+        if path in PAGES:
+            description += [heading, _text(f"{_sentence(node.summary)} See {_link(path)}.")]
+            continue
+        if isinstance(node, Group):
+            description += [heading, *_paragraphs(node.description)]
+            continue
+        command = node.load()
+        options = ArgumentParser(prog=path, add_help=False)
         parser.add_arguments(options, command)
-        usage = " ".join(options.format_usage().removeprefix("usage: ").split())
-        synopsis += [f".B {_escape(usage)}", ".br"]
-        chapters += [f'.SS "{_escape(path)}"', _escape(command.description)]
+        usage = " ".join(options.format_usage().removeprefix(f"usage: {path}").split())
+        synopsis += [f".B {_escape(path)}", _escape(usage), ".br"]
+        chapters += [heading, *_paragraphs(command.description)]
         chapters += _terms(_options(options))
         examples.append(command.example)
-    others = [other.replace(" ", "-") + "(8)" for other in PAGES if other != page]
+    others = [_link(other) for other in PAGES if other != page]
     sections = {
         "SYNOPSIS": synopsis,
-        "DESCRIPTION": [_escape(group.description)],
+        "DESCRIPTION": description,
         "COMMANDS": chapters,
         "OPTIONS": _terms(_options(parser.build(command_tree.TREE.name, command_tree.TREE))),
         "EXIT STATUS": _terms(_reference_table("Exit statuses")),
@@ -70,17 +95,14 @@ def _spec_page() -> str:
     settings = _reference_table("The spec")
     sections = {
         "SYNOPSIS": ["/etc/keel/spec.yaml"],
-        "DESCRIPTION": [
-            "A YAML file of at most 64 KiB. Unknown keys are refused, and every key may be "
-            "left out.",
-            ".PP",
-            "keel changes overlays.etcd by itself and leaves everything else as it is.",
-        ],
-        "SETTINGS": _terms((key, f"{text}. Default: {value}.") for key, value, text in settings),
+        "DESCRIPTION": _paragraphs(SPEC_DESCRIPTION),
+        "SETTINGS": _terms(
+            (key, f"{_sentence(text)} Default: {default}.") for key, default, text in settings
+        ),
         "EXAMPLES": [".nf", _escape(SPEC_EXAMPLE), ".fi"],
         "SEE ALSO": ["keel(8)"],
     }
-    return _page("keel.spec", 5, "what the operator wants of a node of keel's mesh", sections)
+    return _page("keel.spec", 5, "configuration file of a keel node", sections)
 
 
 def _page(name: str, number: int, summary: str, sections: dict[str, list[str]]) -> str:
@@ -91,9 +113,9 @@ def _page(name: str, number: int, summary: str, sections: dict[str, list[str]]) 
 
 
 def _reference_table(heading: str) -> Iterator[tuple[str, ...]]:
-    """The rows of the first table below this heading of the reference, as plain text."""
+    """Yield the rows of the first table below this heading of docs/reference.md, without links."""
     chapter = REFERENCE.read_text().partition(f"\n## {heading}\n")[2]
-    table = chapter[chapter.index("\n|") :].partition("\n\n")[0].replace("`", "")
+    table = chapter[chapter.index("\n|") :].partition("\n\n")[0]
     for row in re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", table).split("\n")[3:]:
         yield tuple(row.strip("| ").split(" | "))
 
@@ -106,7 +128,29 @@ def _options(options: ArgumentParser) -> Iterator[tuple[str, str]]:
 
 
 def _terms(terms: Iterable[tuple[str, ...]]) -> list[str]:
-    return [f".TP\n.B {_escape(term)}\n{_escape(text)}" for term, text in terms]
+    return [f".TP\n.B {_escape(term.strip('`'))}\n{_text(text)}" for term, text in terms]
+
+
+def _paragraphs(text: str) -> list[str]:
+    return ["\n.PP\n".join(map(_text, help_text.paragraphs(text)))]
+
+
+def _sentence(phrase: str) -> str:
+    return f"{phrase[0].upper()}{phrase[1:].removesuffix('.')}."
+
+
+def _link(page: str) -> str:
+    return f"{page.replace(' ', '-')}(8)"
+
+
+def _text(text: str) -> str:
+    """Escape running text. The parts in backticks become bold, and are never hyphenated."""
+
+    def bold(quoted: re.Match[str]) -> str:
+        words = " ".join(f"\\%{word}" for word in quoted[1].split())
+        return f"\\fB{words}\\fR"
+
+    return help_text.QUOTED_COMMAND.sub(bold, _escape(text))
 
 
 def _escape(text: str) -> str:

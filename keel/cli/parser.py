@@ -16,18 +16,16 @@ from argparse import (
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import pairwise
-from textwrap import fill
 from typing import Any, NoReturn
 
 from msgspec import Struct
 
 import keel
-from keel.cli import suggest
+from keel.cli import help_text, suggest
 from keel.cli.command_types import Command, Entry, Group, absolute
 from keel.cli.values import READERS, read_word
 from keel.errors import UsageError
 
-TEXT_WIDTH = 78
 COLOR_CHOICES = ("auto", "always", "never")
 _TYPOGRAPHIC_DASH = re.compile("-?[\u2010-\u2015\u2212]+-?([a-z][a-z-]*(=.*)?)")
 _WHOLE_TOKEN = re.compile(r"keel[0-9]+\.[A-Za-z0-9_-]{40}")  # a file may be called keel1.txt
@@ -52,6 +50,13 @@ class Parser(ArgumentParser):
 
     def long_options(self) -> list[str]:
         return [name for name in self._option_string_actions if name.startswith("--")]
+
+
+class _HelpFormatter(RawDescriptionHelpFormatter):
+    """argparse would break an option's help at a hyphen, even inside the name of an option."""
+
+    def _split_lines(self, text: str, width: int) -> list[str]:
+        return help_text.wrap(text, width)
 
 
 class _StoreOnce(Action):
@@ -145,27 +150,52 @@ def color_of(argv: Sequence[str]) -> str:
 
 
 def build(path: str, node: Group | Entry) -> Parser:
+    """Return the parser of one command or group."""
     target = node.load() if isinstance(node, Entry) else node
+    width = help_text.width()
+    description = help_text.wrap_paragraphs(target.description, width)
     parser = Parser(
         prog=path,
-        description=fill(target.description, width=TEXT_WIDTH, break_on_hyphens=False),
-        formatter_class=partial(RawDescriptionHelpFormatter, width=TEXT_WIDTH),
+        description=description,
+        formatter_class=partial(_HelpFormatter, width=width),
+        add_help=False,
         allow_abbrev=False,  # a new option could make an abbreviation in a script ambiguous
     )
-    if " " not in path:
-        parser.add_argument("--version", action="version", version=f"keel {keel.VERSION}")
-    verbose = "show on stderr what is run and, after an error, where it came from"
-    parser.add_argument("-v", "--verbose", action="store_true", help=verbose)
-    color = "colour on terminals only (auto), always or never"
-    parser.add_argument("--color", choices=COLOR_CHOICES, default="auto", help=color)
-    if isinstance(target, Group):  # its commands are listed for --help only
-        commands = parser.add_subparsers(title="commands", metavar="COMMAND")
-        for child in target.children:
-            commands.add_parser(child.name, help=child.summary)
+    if isinstance(target, Group):
+        parser.usage = f"{path} [OPTION ...] COMMAND ..."
+        parser.description = f"{description}\n\n{help_text.command_list(target, width)}"
+        parser.epilog = help_text.wrap_paragraphs(
+            f"Run `{path} COMMAND --help` for details on a command.", width
+        )
     else:
         parser.epilog = f"example:\n  {target.example}"
         add_arguments(parser, target)
+    _add_common_options(parser, with_version=" " not in path)
     return parser
+
+
+def _add_common_options(parser: Parser, *, with_version: bool) -> None:
+    parser.add_argument("-h", "--help", action="help", help="show this help and exit")
+    if with_version:
+        parser.add_argument(
+            "--version",
+            action="version",
+            version=f"keel {keel.VERSION}",
+            help="show the version and exit",
+        )
+    parser.add_argument(
+        "-v",
+        "--verbose",
+        action="store_true",
+        help="show more detail, such as the programs that keel runs",
+    )
+    parser.add_argument(
+        "--color",
+        action="store",  # unlike other options, --color may be repeated
+        choices=COLOR_CHOICES,
+        default="auto",
+        help="use color always, never, or only on a terminal (auto, the default)",
+    )
 
 
 def add_arguments(parser: ArgumentParser, command: Command) -> None:
@@ -173,12 +203,12 @@ def add_arguments(parser: ArgumentParser, command: Command) -> None:
     for add in command.arguments:
         add(parser)
     for action in parser._actions:
-        if action.nargs != 0 and action.dest != "color":
+        if action.nargs != 0:
             action.type = partial(_read_value, action.metavar, action.type or str)
     if command.changes:
-        dry_run = "show what would be done and change nothing"
+        dry_run = "show what the command would do, and change nothing"
         parser.add_argument("--dry-run", action="store_true", help=dry_run)
-    parser.add_argument("--json", action="store_true", help="print one JSON document")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
 
 
 def _read_value(metavar: Any, convert: Any, text: str) -> Any:

@@ -1,4 +1,4 @@
-"""Errors, tables and plans as text and as JSON."""
+"""Formats errors, tables and plans as text and as JSON."""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -10,22 +10,24 @@ from keel.outcome import Plan, Waiting
 from keel.record_types import fields_of
 
 MAX_TEXT = 1000
+DRY_RUN = "Dry run: nothing was changed."
 _RED_BOLD = "\x1b[1;31m"
 _RESET = "\x1b[0m"
 
 
 def wants_color(choice: str, stream: TextIO, environ: Mapping[str, str]) -> bool:
-    """--color wins over the environment; an empty NO_COLOR means unset."""
+    """--color overrides the environment. An empty NO_COLOR counts as unset."""
     if choice != "auto":
         return choice == "always"
     return stream.isatty() and not environ.get("NO_COLOR") and environ.get("TERM") != "dumb"
 
 
 def error_text(error: KeelError, *, color: bool = False) -> str:
-    """The two lines of every failure: what is wrong, and what to type."""
+    """Return the two lines of an error: what is wrong, and what to do."""
     label = f"{_RED_BOLD}error:{_RESET}" if color else "error:"
-    summary, remedy = harmless(error.summary()), harmless(error.remedy())
-    if len(summary) > MAX_TEXT:  # it may quote a command line or another program
+    summary = harmless(error.summary())
+    remedy = harmless(error.remedy())
+    if len(summary) > MAX_TEXT:  # a summary may quote a command line or another program's output
         summary = f"{summary[:MAX_TEXT]}..."
     return f"keel: {label} {summary}\nkeel: hint: {remedy}"
 
@@ -40,20 +42,22 @@ def error_document(error: KeelError) -> dict[str, str]:
 
 
 def harmless(text: str) -> str:
-    """Escape control characters: text from another node or program must not steer a terminal."""
+    """Escape control characters, so that text from outside cannot control the terminal."""
     return "".join(
         char if char == "\n" or char.isprintable() else ascii(char)[1:-1] for char in text
     )
 
 
 def json_text(document: object) -> str:
-    """Printable ASCII only, for the same reason as in `harmless`."""
+    """Return JSON that has only printable ASCII, for the same reason as in `harmless`."""
     return json.dumps(document, indent=2, ensure_ascii=True).replace("\x7f", "\\u007f")
 
 
 def table(headers: Sequence[str], rows: Iterable[Iterable[object] | Mapping[str, object]]) -> str:
-    """Empty cells read <none>, so that awk counts columns right. A row that is a mapping has its
-    values in the order of the headers."""
+    """Return aligned columns. An empty cell shows <none>, so that awk still finds each column.
+
+    A row that is a mapping must have its values in the order of the headers.
+    """
     values = [row.values() if isinstance(row, Mapping) else row for row in rows]
     body = [["<none>" if cell in (None, "") else str(cell) for cell in row] for row in values]
     cells = [list(headers), *body]
@@ -65,9 +69,21 @@ def table(headers: Sequence[str], rows: Iterable[Iterable[object] | Mapping[str,
 
 
 def plan_text(plan: Plan) -> str:
-    lines = [step.text for step in plan.steps]
-    lines += [f"waits for {item.waiting_for}: {item.why}" for item in plan.waiting]
-    return "\n".join(lines) if lines else "nothing to do"
+    """Return the output of a dry run. To show a plan in a real run, use `plan_list`."""
+    if plan.steps:
+        return f"{DRY_RUN} This command would:\n{plan_list(plan)}"
+    if plan.waiting:
+        return f"{DRY_RUN} There is nothing to do yet.\n{plan_list(plan)}"
+    return f"{DRY_RUN} There is nothing to do."
+
+
+def plan_list(plan: Plan) -> str:
+    """Return the steps as an indented list, followed by the work that must wait."""
+    lines = [f"  - {step.text}" for step in plan.steps]
+    if plan.waiting:
+        lines.append("Pending:")
+        lines += [f"  - {wait.text}" for wait in plan.waiting]
+    return "\n".join(lines)
 
 
 def plan_report(plan: Plan) -> Report:
@@ -86,7 +102,7 @@ def waiting_rows(waiting: Iterable[Waiting]) -> list[dict[str, object]]:
 
 
 def refusable(refusal: Refused | None, schema: str, text: str, **fields: Any) -> Report:
-    """A dry run's report, followed by the refusal if the real run would meet one."""
+    """Return a dry run's report. If the real run would be refused, the report shows the error."""
     if refusal is None:
         return report(schema, text, **fields, refused=None)
     notes = [line.removeprefix("keel: ") for line in error_text(refusal).splitlines()]
