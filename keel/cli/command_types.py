@@ -13,6 +13,8 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import Exit
 
+NOTHING_TO_DO = "Nothing to do."
+
 
 class Report(Struct, frozen=True, kw_only=True):
     """The output of a command.
@@ -24,6 +26,10 @@ class Report(Struct, frozen=True, kw_only=True):
     document: object = None
     notes: tuple[str, ...] = ()
     exit: Exit = Exit.DONE
+    verbose_text: str = ""
+    """Replaces `text` with -v, if it is set."""
+    idle: bool = False
+    """A periodic command found nothing to do. Such a report is not written to the journal."""
 
 
 def report(
@@ -42,7 +48,7 @@ def report(
 
 def changes_text(changed: Iterable[str]) -> str:
     """Return one line for each change, or a sentence that says that there was none."""
-    return "\n".join(changed) or "Nothing to do."
+    return "\n".join(changed) or NOTHING_TO_DO
 
 
 RESUME = "run the same command again to continue"

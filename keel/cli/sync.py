@@ -1,31 +1,47 @@
-"""`keel mesh sync`."""
+"""`keel mesh sync`, and the report of a pass, which the worker also logs."""
 
 from keel.cli.command_types import Report, changes, report
 from keel.mesh.node.spec_file import read_or_recover
 from keel.mesh.reconcile import sync as sync_flow
 from keel.mesh.reconcile.repair import retry
-from keel.outcome import Incomplete
+from keel.mesh.reconcile.sync import Synced
+from keel.outcome import Done, Incomplete
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.record_types import fields_of, replace
 
 
 @changes("keel mesh sync")
 def sync(host: Host) -> Report:
-    """Exchanges records with every member, ends what has expired, and puts the interface's peers
-    right. keel-mesh-sync.timer does it every minute."""
+    """Synchronize this node with the other members of the mesh now.
+
+    The command exchanges the list of members with every other member, updates the WireGuard peers
+    and closes expired invites. keel-mesh-sync.timer runs the same command every minute.
+
+    The exit status is 4 if the exchange with a member has failed.
+    """
     outcome = retry.run_with_repair(host, lambda: sync_flow.sync(host, read_or_recover(host)))
-    value = outcome.value
+    return report_pass(outcome)
+
+
+def report_pass(outcome: Done[Synced] | Incomplete[Synced]) -> Report:
+    """Report a pass. The pass was idle if every member responded and no member had news."""
     notes = (*outcome.missing, f"hint: {outcome.remedy}") if isinstance(outcome, Incomplete) else ()
-    if value.reached or outcome.missing:
-        reached = f"reached {', '.join(value.reached) or 'nobody'}"
-    else:
-        reached = "there is no other member to be asked"
-    text = f"{reached}; {value.learned} new records"
-    return report(
+    result = report(
         "keel.sync/1",
-        text,
-        **fields_of(value),
+        _describe(outcome),
+        **fields_of(outcome.value),
         missing=outcome.missing,
         notes=notes,
         exit=outcome.exit,
     )
+    return replace(result, idle=isinstance(outcome, Done) and not outcome.changed)
+
+
+def _describe(outcome: Done[Synced] | Incomplete[Synced]) -> str:
+    synced = outcome.value
+    if synced.reached:
+        received = sync_flow.describe_received(synced.learned)
+        return f"Synchronized with {', '.join(synced.reached)}. {received}"
+    if outcome.missing:
+        return "Could not synchronize with any member."
+    return "There is no other member to synchronize with."

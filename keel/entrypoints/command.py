@@ -57,7 +57,7 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
     try:
         for report in _execute(call, host):
             host.console.end()
-            _print_report(report, stdout, stderr, json=call.json)
+            _print_report(report, call, stdout, stderr)
             status = report.exit
         ended = status
     except KeelError as error:
@@ -120,14 +120,33 @@ def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
     command_log.log_command(host, " ".join(words), user, status)
 
 
-def _print_report(report: Report, stdout: TextIO, stderr: TextIO, *, json: bool) -> None:
-    if json:
+def _print_report(report: Report, call: parser.Invocation, stdout: TextIO, stderr: TextIO) -> None:
+    if call.json:
         if report.document is not None:
             _write_data(stdout, render.json_text(report.document))
-    elif report.text:
-        _write_data(stdout, render.harmless(report.text.rstrip("\n")))
+    elif text := _select_text(report, stdout, verbose=call.verbose):
+        _write_data(stdout, render.harmless(text.rstrip("\n")))
     for note in report.notes:
         _write_note(stderr, f"keel: {render.harmless(note)}")
+
+
+def _select_text(report: Report, stdout: TextIO, *, verbose: bool) -> str:
+    if verbose:
+        return report.verbose_text or report.text
+    return "" if report.idle and _is_journal(stdout) else report.text
+
+
+def _is_journal(stream: TextIO) -> bool:
+    """Whether systemd has connected the stream to the journal.
+
+    A child process inherits JOURNAL_STREAM even if its output is redirected. So the variable is
+    compared with the stream's device and inode, as systemd.exec(5) asks.
+    """
+    try:
+        status = os.fstat(stream.fileno())
+    except (OSError, ValueError):
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
 def _print_error(error: KeelError, argv: Sequence[str], stdout: TextIO, stderr: TextIO) -> int:

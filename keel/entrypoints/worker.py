@@ -14,7 +14,9 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from keel.cli import render
+from keel.cli import render, sync as sync_command
+from keel.cli.command_types import Report
+from keel.cli.etcd import tend as tend_command
 from keel.entrypoints.composition_root import compose
 from keel.errors import KeelError
 from keel.mesh.etcdstate import Stage, files
@@ -117,14 +119,21 @@ def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
     host = replace(host, units=as_port)
 
     def run_tend() -> None:
-        # wait for a timer's pass: it may have read the state before the message came
-        for step in tend.tend(host, wait_seconds=store.PASS_SECONDS):
-            sys.stderr.write(f"{step.name}: {step.result}: {step.text}\n")
+        # Wait for a pass of the timer, which may have read the state before the message arrived.
+        steps = tend.tend(host, wait_seconds=store.PASS_SECONDS)
+        _log(tend_command.report_pass(host, steps))
 
     def run_sync() -> None:
-        reached = ", ".join(sync.sync(host, spec_file.read_or_recover(host)).value.reached)
-        sys.stderr.write(f"exchanged rosters with {reached or 'nobody'}\n")
+        outcome = sync.sync(host, spec_file.read_or_recover(host))
+        _log(sync_command.report_pass(outcome))
 
     jobs[TEND_UNIT] = Job("tend", partial(retry.run_with_repair, host, run_tend))
     jobs[SYNC_UNIT] = Job("sync", partial(retry.run_with_repair, host, run_sync))
     return host, units
+
+
+def _log(report: Report) -> None:
+    """Write the report of a pass to the journal, unless the pass was idle."""
+    if not report.idle:
+        lines = (report.text, *(f"keel: {note}" for note in report.notes))
+        sys.stderr.write(render.harmless("\n".join(lines)) + "\n")

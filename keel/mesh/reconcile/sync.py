@@ -16,6 +16,7 @@ from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter, joiner
 from keel.mesh.membership.members import list_names
+from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring import alert_watch, liveness_file
 from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import (
@@ -29,7 +30,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
-from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.mesh.wireguard.endpoints import endpoints_of, next_endpoint
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
@@ -55,19 +56,21 @@ class Synced(Struct, frozen=True, kw_only=True):
 def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     """Run one pass. Incomplete names the silent members; an error is also saved for status."""
     try:
-        synced, missing = _sync(host, spec)
+        outcome = _sync(host, spec)
     except KeelError as error:
         last_pass.note_failed_sync(host, error)
         raise
     host.files.remove(host.paths.sync_failed)
-    if missing:
-        remedy = "look at `keel mesh status`; the timer tries again every minute"
-        return Incomplete(value=synced, missing=missing, remedy=remedy)
-    changed = (f"{synced.learned} records learned",) if synced.learned else ()
-    return Done(value=synced, changed=changed)
+    return outcome
 
 
-def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
+def describe_received(records: int) -> str:
+    if records == 1:
+        return "Received 1 new record."
+    return f"Received {records or 'no'} new records."
+
+
+def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     if undone := commit_confirm.undo_abandoned(host, spec):
         host.console.say(f"{undone} was undone: its command and its timer are gone")
     if commit_confirm.stage_of(host) == "confirmed":
@@ -77,7 +80,7 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     spec = net_settings.in_force(host, spec)
     if host.dry_run:
         host.begin(_plan(host, spec))
-    node = _reconcile_local(host, spec)
+    node = before = _reconcile_local(host, spec)
     if self_record.is_capable(host, spec):
         alert_watch.report_silent_tend(host)
     _finish_join(host, node)
@@ -102,7 +105,26 @@ def _sync(host: Host, spec: Spec) -> tuple[Synced, tuple[str, ...]]:
     clock_check.advance_highest_time(host)
     alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
-    return synced, tuple(errors[name].summary() for name in sorted(errors))
+    if errors:
+        missing = tuple(errors[name].summary() for name in sorted(errors))
+        remedy = "run `keel mesh status` for details. The timer retries every minute"
+        return Incomplete(value=synced, missing=missing, remedy=remedy)
+    if synced.learned and _has_news(before, node):
+        return Done(value=synced, changed=(describe_received(synced.learned),))
+    return Done(value=synced)
+
+
+def _has_news(before: Node, after: Node) -> bool:
+    """Whether the new records are more than the members' hourly updates of their disk age."""
+    for record in after.roster.entries.keys() - before.roster.entries.keys():
+        new = after.roster.entries[record].body
+        if not isinstance(new, SelfRecord):
+            return True
+        member = before.view.by_key(new.ed25519)
+        old = member.self_record if member else None
+        if old is None or replace(new, lived=old.lived, counter=old.counter, time=old.time) != old:
+            return True
+    return False
 
 
 def _plan(host: Host, spec: Spec) -> Plan:
@@ -132,10 +154,18 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
     with store.locked_node(host) as node:
         store.keep_copies(host)
         spec_file.update_cache(host)
+        expired, _ = inviter.due_to_end(host, node, load_invites(host))
         invites = inviter.forget_ended(host, node)
+        for invite in expired:
+            host.console.say(f"Closed the expired invite {invite.invite}.")
         node = self_record.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
-        if not listens(host):  # systemd does not retry a socket that failed, as on a port in use
+        wanted = tunnel.wanted_peers(spec, node, invites, host.clock.now())
+        if wgconf.plan_peers(wanted, device.peers):  # `device` has the peers from before
+            host.console.say(f"Updated the WireGuard peers of {device.name}.")
+        # systemd does not retry a socket that has failed, for example because its port was in use.
+        if not listens(host):
+            host.console.say(f"Starting {CHANNEL_SOCKET}, which was not listening.")
             start_channel(host)
         # WireGuard ignores handshakes from a clock that went back, until the peer is removed
         for peer in _peers_to_renew(host, spec, node, invites, device):

@@ -47,6 +47,7 @@ ROUNDS_SECONDS = 30.0  # no round of the steps begins after this: the unit gives
 STATE_SECONDS = 5.0
 """An older State is read again: a step has waited, and messages may have come meanwhile."""
 
+CANNOT_RUN_ETCD = StepResult(name="etcd", result=Result.NOTHING, text="this node cannot run etcd")
 REMOVED = "removed"  # the step of a node that knows of its own removal
 ALREADY_RUNNING = "a pass of the timer is at work just now and goes on with it"
 """Printed by a command that would end with a pass, and finds one running."""
@@ -127,10 +128,7 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         if node.is_removed:
             results = (this.run(REMOVED), this.run("alerts"))
         elif not self_record.is_capable(host, this.state.spec):
-            unable = StepResult(
-                name="etcd", result=Result.NOTHING, text="this node cannot run etcd"
-            )
-            results = (unable, this.run("relay"), this.run("alerts"))
+            results = (CANNOT_RUN_ETCD, this.run("relay"), this.run("alerts"))
         else:
             results = _run_all(this)
         last_pass.note_tend(host)
@@ -159,6 +157,11 @@ def _merge(before: StepResult, after: StepResult) -> StepResult:
     return replace(before, text=text, waiting=after.waiting, open=before.open or after.open)
 
 
+def remedies_for(host: Host, step: str) -> list[str]:
+    """Return the remedies that the last pass stored for a failed step."""
+    return [failure.remedy for failure in _load_failures(host).entries if failure.subject == step]
+
+
 def _load_failures(host: Host) -> etcdstate.Failures:
     """A damaged list is emptied, so that it stops no step: this pass finds its entries again."""
     try:
@@ -175,17 +178,22 @@ def _reconcile_etcd(this: Pass) -> StepResult:
         local = this.local_status = local_status.LocalStatus()
     if local.status is None:
         member_removal.refuse_unlisted(host, state.node)
-    elif state.cluster.stage is etcdstate.Stage.FORMED:
+    is_repair = False
+    if state.cluster.stage is etcdstate.Stage.FORMED:
         plan = local_etcd.plan(state, local)
         if not plan.steps and not plan.waiting:
             return nothing(STAGES[state.cluster.stage])
+        is_repair = bool(plan.steps)
     before = files.load_cluster(host)
+    writes_before = host.files.changes
     plan = local_etcd.reconcile(host, state.node, local)
     after = files.load_cluster(host)
     if plan.waiting:
         return waits(*plan.waiting)
-    if before != after:  # the earlier steps have not seen this: another round follows
+    if before != after:  # The earlier steps have not seen this change, so another round follows.
         return done(STAGES[after.stage], is_open=True)
+    if is_repair or host.files.changes != writes_before:
+        return done("brought etcd's files and unit up to date")
     return nothing(STAGES[after.stage])
 
 
