@@ -39,6 +39,9 @@ from keel.ports import Host
 from keel.types import SigningKey
 from keel.unit_names import FAST_TIMER
 
+MAX_GIVEN_UP = 64
+"""Far more failed bootstraps than a mesh ever has. Only a signer of keel 0.1 sends `give-up`."""
+
 
 def kinds() -> Mapping[str, Handler]:
     return {
@@ -137,8 +140,22 @@ def _store_grant(request: Request) -> etcdmsg.TakeGrantAnswer:
 
 
 def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
-    """Promise never to start a formation whose leader this node never saw."""
-    statement = savereceived.give_up(request.host, request.node, request.body.formation)
+    """Promise never to start a formation. The promise is refused if this node saw its leader.
+
+    The formation may be unknown here, because its record may never have arrived. Each promise stays
+    in cluster.json forever, so the number of promises about unknown formations is limited.
+    """
+    host = request.host
+    formation = request.body.formation
+    cluster = files.load_cluster(host)
+    is_known = formation == cluster.formation or formation in cluster.given_up
+    if not is_known and len(cluster.given_up) >= MAX_GIVEN_UP:
+        raise Refused(
+            "give-up-limit",
+            f"the limit of {MAX_GIVEN_UP} abandoned bootstrap attempts is reached",
+            "run `keel mesh etcd status` on the signer to see the state of the bootstrap",
+        )
+    statement = savereceived.give_up(host, request.node, formation)
     return etcdmsg.GiveUpAnswer(statement=statement)
 
 
