@@ -1,13 +1,13 @@
-# This node's spec; keel.spec(5) describes every key. `keel spec check` checks it, `keel diff` shows
-# what differs, `keel spec apply` makes it so.
+# keel's configuration for this node. `man keel.spec` describes every setting.
+# After a change, run `keel spec check`, then `keel spec apply`. `keel diff` shows what would change.
 
-# local, cloud or cloud_advanced: only the last may carry the etcd cluster, and only with the package
-# keel-overlay-etcd.
+# The mode is local, cloud or cloud_advanced. To run etcd, a node needs the last of these modes and
+# the package keel-overlay-etcd.
 installation: {mode: cloud_advanced}
 
 network:
   wireguard:
     port: 51820
-    # Where other members reach this node. Empty: its own global addresses. Behind NAT: the outer
-    # address, as in ["203.0.113.7:51820"].
+    # The addresses at which other members reach this node. If the list is empty, keel uses this
+    # host's global addresses. Behind NAT, set the public address, such as ["203.0.113.7:51820"].
     endpoints: []

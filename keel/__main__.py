@@ -1,9 +1,13 @@
-"""Where `keel` and its services start. Python exits with 1 on an uncaught exception, which
-`keel diff` uses for "differs" and `status --check` for "degraded": every bug becomes 70 here."""
+"""The entry point of `keel` and of its services.
+
+Python exits with status 1 after an uncaught exception. But `keel diff` uses that status for
+"differs", and `keel mesh status --check` for "has warnings". So this module catches every
+exception, and reports a bug with status 70.
+"""
 
 from __future__ import annotations
 
-import _signal  # type: ignore[import-not-found]  # `signal` would load enum, for --version too
+import _signal  # type: ignore[import-not-found]  # `signal` would load enum, which is slow
 import gc
 import importlib
 import os
@@ -11,7 +15,7 @@ import sys
 
 from keel import VERSION
 
-TYPE_CHECKING = False  # likewise for `typing`
+TYPE_CHECKING = False  # `typing` is slow to load, too
 if TYPE_CHECKING:
     from typing import Any, NoReturn, TextIO
 
@@ -20,11 +24,11 @@ INCOMPLETE = 4
 
 
 def entry() -> NoReturn:
-    """The console script."""
+    """Run the `keel` command."""
     _swap_interrupt(_signal.default_int_handler, _signal.SIG_DFL)
-    gc.disable()  # a command is too short to need it, and it slows imports by a twentieth
+    gc.disable()  # a short command needs no garbage collection, which slows imports by 5%
     _prepare_streams()
-    if sys.argv[1:] == ["--version"]:  # loading the parser takes five times Python's own start
+    if sys.argv[1:] == ["--version"]:  # the parser takes five times as long to load as Python
         _exit(0, f"keel {VERSION}\n")
     guarded("keel.entrypoints.command")
 
@@ -36,7 +40,7 @@ def guarded(module: str) -> NoReturn:
         _swap_interrupt(_signal.SIG_DFL, _signal.default_int_handler)
         status = run()
     except KeyboardInterrupt:
-        _print_error("interrupted", "run it again")
+        _print_error("interrupted", "run the same command again")
         status = 128 + _signal.SIGINT
     except Exception as error:  # noqa: BLE001  # the outermost guard
         status = _report(error)
@@ -44,20 +48,25 @@ def guarded(module: str) -> NoReturn:
 
 
 def _swap_interrupt(before: object, after: object) -> None:
-    """During the first imports Ctrl-C just kills: Python would print a traceback, or lose the
-    signal in one of importlib's callbacks. An ignored SIGINT stays ignored."""
+    """Replace the handler of SIGINT if it is `before`. An ignored SIGINT therefore stays ignored.
+
+    During the first imports Ctrl-C must simply kill the process. Python's own handler would print a
+    traceback, or lose the signal in one of importlib's callbacks.
+    """
     if _signal.getsignal(_signal.SIGINT) == before:
         _signal.signal(_signal.SIGINT, after)
 
 
 def _prepare_streams() -> None:
-    """Open /dev/null for closed standard streams, or the first file opened would take their place.
-    Without a stdout the command does not start."""
+    """Open /dev/null for each closed standard stream, and exit if standard output was closed.
+
+    Otherwise the first file that keel opens would get the descriptor of the closed stream.
+    """
     closed = [name for name in ("stdin", "stdout", "stderr") if getattr(sys, name) is None]
-    for name in closed:  # each gets the lowest free descriptor, which is its own
+    for name in closed:  # open() takes the lowest free descriptor, which is this stream's
         setattr(sys, name, open(os.devnull, "r" if name == "stdin" else "w"))  # noqa: SIM115
     if "stdout" in closed:
-        _exit(_output_lost("it is closed"))
+        _exit(_output_lost("the stream is closed"))
     for stream, errors in ((sys.stdin, "replace"), (sys.stdout, "backslashreplace")):
         if hasattr(stream, "reconfigure"):
             stream.reconfigure(errors=errors)
@@ -78,8 +87,8 @@ def _print_error(problem: str, hint: str) -> None:
 
 
 def _output_lost(why: str) -> int:
-    hint = "run the same command again with an output that works"
-    _print_error(f"standard output takes nothing: {why}", hint)
+    hint = "send the output to a writable file or to a terminal"
+    _print_error(f"cannot write to standard output: {why}", hint)
     return INCOMPLETE
 
 
@@ -90,21 +99,24 @@ def _exit(status: int, output: str = "") -> NoReturn:
     elif error is not None:
         status = _output_lost(os.strerror(error.errno or 0).lower())
     _write(sys.stderr, "")
-    os._exit(status)  # all is flushed; freeing every object would cost a tenth of a pass
+    os._exit(status)  # the streams are flushed, and freeing all objects would add 10% to a pass
 
 
 def _report(error: Any) -> int:
-    """Without -v a bug shows only its type and place: its message might quote a secret."""
+    """Print an uncaught exception, and return the exit status.
+
+    Without -v, a bug shows only its type and location, because its message might quote a secret.
+    """
     import traceback
 
-    if hasattr(error, "remedy"):  # a KeelError; keel.errors may be what failed to load
+    if hasattr(error, "remedy"):  # a KeelError, but keel.errors itself may have failed to load
         _print_error(error.summary(), error.remedy())
         return int(error.exit)
     if {"-v", "--verbose"} & set(sys.argv):
         traceback.print_exception(error)
     last = traceback.extract_tb(error.__traceback__)[-1]
     problem = f"a bug in keel: {type(error).__name__} at {last.filename}:{last.lineno}"
-    _print_error(problem, "report it with the output of the same command and -v")
+    _print_error(problem, "run the command again with -v, and send the output in a bug report")
     return INTERNAL
 
 

@@ -39,25 +39,25 @@ __all__ = [
 
 
 def local_host(root: Path = Path("/")) -> Host:
-    """This machine, with keel's files below `root`. Progress messages go to standard error."""
+    """Return this machine, with keel's files below `root`. Progress goes to standard error."""
     return compose(verbose=False, stderr=sys.stderr, paths=Paths(root))
 
 
 def load_spec(host: Host) -> Spec:
-    """The settings in /etc/keel/spec.yaml, with the defaults filled in."""
+    """Return the settings in /etc/keel/spec.yaml, with the defaults filled in."""
     return spec_file.load(host)
 
 
 def load_node(host: Host) -> Node:
-    """This node's keys and its view of the mesh. Raises KeelError if the node is in no mesh."""
+    """Return this node's keys and its view of the mesh. Raises KeelError outside a mesh."""
     return store.require(host)
 
 
 def client_files(host: Host) -> ClientFiles:
-    """keel's own certificates for etcd. keel renews them, so do not keep the result for long."""
+    """Return keel's own certificates for etcd. keel renews them, so do not cache the result."""
     return newest_client_files(host)
 
 
 def inviter_of(node: Node, token: Token) -> Member | None:
-    """The member that made the token, or None if that node is not in the mesh."""
+    """Return the member that created the token, or None if that node is not in the mesh."""
     return node.view.by_key(token.inviter)

@@ -1,12 +1,15 @@
-"""Records to JSON and back, by their annotations; bounded, and strict where strangers write.
+"""Converts records to JSON and back, guided by their type annotations.
 
-Rules:
-(C1) Sizes are checked before anything is parsed; duplicate keys, deep nesting, NaN and numbers that
-     no machine word holds are refused.
-(C2) Strict (messages, records): an unknown field is refused. Lenient (keel's own state files): it
-     is kept in the record's field `extra: Mapping[str, object]` and written back unchanged.
-(C3) Bytes travel as standard base64, times as RFC 3339 in UTC with a Z, addresses compressed.
-     Optional fields that are None are left out, and `extra` is spread.
+Invariants:
+(C1) The size of the input is checked before it is parsed. Duplicate keys, deep nesting, NaN,
+     infinity and integers beyond MAX_INTEGER are rejected.
+(C2) Strict parsing rejects an unknown field. It is used for messages and signed records. Lenient
+     parsing is used for keel's own state files. It keeps an unknown field in the record's
+     `extra: Mapping[str, object]`, from where it is written back unchanged. A record without
+     `extra` rejects unknown fields in both modes.
+(C3) Bytes are written as standard base64, times as RFC 3339 in UTC with a Z, and IPv6 addresses in
+     their compressed form. Fields that are None are left out. The entries of `extra` are written
+     beside the record's other fields.
 (C4) `dumps` is deterministic (sorted keys, no white space), so equal values give equal bytes.
 """
 
@@ -36,23 +39,23 @@ T = TypeVar("T")
 
 MAX_DEPTH = 24
 MAX_STATE_BYTES = 1 << 20
-MAX_INTEGER = 2**64  # etcd's numbers have 64 bits; a larger one could overflow a later calculation
+MAX_INTEGER = 2**64  # etcd's numbers have 64 bits; larger numbers could overflow a calculation
 
 
 _Reader = Callable[[object, str, bool], Any]
 
 
 def dumps(value: object) -> bytes:
-    """The deterministic JSON of a record (C3, C4)."""
+    """Return the deterministic JSON of a record (C3, C4)."""
     return json.dumps(
         to_json(value), sort_keys=True, separators=(",", ":"), ensure_ascii=True, allow_nan=False
     ).encode()
 
 
 def loads(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = True) -> T:
-    """Parse bytes into `cls`; BadValue names the path of what is wrong (C1, C2)."""
+    """Parse bytes into `cls` (C1, C2). Raises BadValue with the path of the first bad value."""
     if len(raw) > max_bytes:
-        raise BadValue("", f"{len(raw)} bytes are more than the {max_bytes} allowed here")
+        raise BadValue("", f"the size of {len(raw)} bytes exceeds the limit of {max_bytes} bytes")
     try:
         value = json.loads(raw.decode("utf-8"), object_pairs_hook=_no_duplicates)
     except (ValueError, RecursionError) as error:
@@ -62,7 +65,7 @@ def loads(cls: type[T], raw: bytes, *, max_bytes: int, strict: bool = True) -> T
 
 
 def read_state(cls: type[T], path: Path, raw: bytes | None) -> T | None:
-    """A state file's record; None when there is no file; StateCorrupt when it does not parse."""
+    """Parse a state file. Returns None if the file is missing; raises StateCorrupt if it is bad."""
     if raw is None:
         return None
     try:
@@ -72,7 +75,7 @@ def read_state(cls: type[T], path: Path, raw: bytes | None) -> T | None:
 
 
 def to_json(value: object) -> Any:
-    """Plain JSON values of a tree of records (C3)."""
+    """Convert a tree of records to plain JSON values (C3)."""
     match value:
         case Enum():
             return value.value
@@ -100,35 +103,35 @@ def to_json(value: object) -> Any:
 
 
 def from_json(cls: type[T], value: object, *, path: str = "", strict: bool = True) -> T:
-    """Build `cls` from plain JSON values; BadValue with the path of the first bad one."""
+    """Build `cls` from plain JSON values. Raises BadValue with the first bad value's path."""
     kind: Any = cls
     result: T = _reader(kind)(value, path, strict)
     return result
 
 
 def format_time(when: datetime) -> str:
-    """RFC 3339, UTC, with microseconds only where there are any."""
+    """Format a time as RFC 3339 in UTC. Microseconds are left out if they are zero."""
     if when.tzinfo is None:
         raise TypeError("a time without a zone")
     return when.astimezone(UTC).isoformat().replace("+00:00", "Z")
 
 
 def time_text(when: datetime) -> str:
-    """The time for people: to the second."""
+    """Format a time for people, in whole seconds."""
     return format_time(when.replace(microsecond=0))
 
 
 def parse_time(text: str) -> datetime:
-    """The inverse of format_time; ValueError for every other spelling."""
+    """Parse the output of `format_time`. Raises ValueError for any other form."""
     if not re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z", text):
-        raise ValueError("a time is YYYY-MM-DDTHH:MM:SSZ")
+        raise ValueError("expected a time in the form YYYY-MM-DDTHH:MM:SSZ")
     return datetime.fromisoformat(text)
 
 
 def _no_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
     mapping = dict(pairs)
     if len(mapping) != len(pairs):
-        raise BadValue("", "a key stands twice in one object")
+        raise BadValue("", "a JSON object has a duplicate key")
     return mapping
 
 
@@ -145,13 +148,16 @@ def _check_bounds(value: Any, depth: int = 1) -> None:
 
 @functools.cache
 def _reader(cls: Any) -> _Reader:
-    """The function (value, path, strict) that builds a `cls`. Cached: inspecting annotations costs
-    more than parsing."""
+    """Return the function (value, path, strict) that builds a `cls`.
+
+    The function is cached, because inspecting annotations takes longer than parsing.
+    """
     if cls in _TEXTS:
         return _text_reader(_TEXTS[cls])
     if isinstance(cls, typing.NewType):
         return _reader(cls.__supertype__)
-    origin, options = typing.get_origin(cls), typing.get_args(cls)
+    origin = typing.get_origin(cls)
+    options = typing.get_args(cls)
     if origin in (Union, types.UnionType):
         (only,) = set(options) - {type(None)}  # no other union is supported
         read = _reader(only)
@@ -196,7 +202,7 @@ def _record_reader(cls: Any) -> _Reader:
                 raise BadValue(_join(path, name), "missing")
         try:
             return cls(**known)
-        except ValueError as error:  # a record's own __post_init__
+        except ValueError as error:  # raised by the record's __post_init__
             raise BadValue(path, str(error)) from error
 
     return read
@@ -223,12 +229,12 @@ def _parse_base64(text: str) -> bytes:
 def _parse_address(text: str) -> IPv6Address:
     address = IPv6Address(text)
     if address.compressed != text:
-        raise ValueError("an address is written in its compressed form")
+        raise ValueError("expected an IPv6 address in its compressed form")
     return address
 
 
 def _expect(cls: type[T], value: Any, path: str) -> T:
-    """Check a plain JSON type. A bool is no int here, and an int is a float."""
+    """Check a plain JSON type. A bool does not count as an int, but an int counts as a float."""
     if cls is float and type(value) is int:
         value = float(value)
     if not isinstance(value, cls) or (isinstance(value, bool) and cls is not bool):
@@ -241,8 +247,12 @@ def _join(path: str, key: str) -> str:
 
 
 _KINDS: Mapping[Any, str] = {
-    **{str: "a string", bool: "true or false", int: "an integer", float: "a number"},
-    **{dict: "an object", list: "a list"},
+    str: "a string",
+    bool: "true or false",
+    int: "an integer",
+    float: "a number",
+    dict: "an object",
+    list: "a list",
 }
 _TEXTS: Mapping[Any, Callable[[str], Any]] = {
     **FORMATS,

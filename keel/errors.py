@@ -1,7 +1,8 @@
 """keel's errors. Each has a stable code, an exit status, a summary and a remedy.
 
-The summary is one lower-case sentence without a final period; the remedy names a command. What is
-merely not ready yet is no error but an outcome (keel.outcome).
+The summary says what is wrong. The remedy says what to do, in the imperative, and names a command.
+Both begin in lower case and have no final period. Work that is only not finished yet is not an
+error, but an outcome (keel.outcome).
 """
 
 from __future__ import annotations
@@ -28,21 +29,24 @@ class Exit(IntEnum):
 
 
 class KeelError(Exception):
-    """The base class; never raised itself."""
+    """The base class of keel's errors. Only its subclasses are raised."""
 
     code: ClassVar[str] = "keel"
     exit: ClassVar[Exit] = Exit.INTERNAL
-    for_others: ClassVar[str | None] = "it failed, for a reason that is its own"
-    """What other nodes get instead of the summary, which may name local paths and quote programs.
-    None where the summary is fit to be sent."""
+    for_others: ClassVar[str | None] = "the request failed because of a local error"
+    """The text that other nodes get instead of the summary, or None if the summary may be sent.
+
+    A summary may name local paths and quote programs. The other node prints this text after the
+    name of the member that failed.
+    """
     for_others_remedy: ClassVar[str | None] = None
-    """The remedy for other nodes, if there is a better one than reading this node's journal."""
+    """The remedy that other nodes get. By default they are referred to this node's journal."""
 
     def __init__(self, summary: str, remedy: str) -> None:
         self._summary = summary
         self._remedy = remedy
         self.rule = self.code
-        self.text = summary  # a PeerError's lacks the member's name
+        self.text = summary  # in a PeerError, this is the summary without the member's name
 
     def summary(self) -> str:
         return self._summary
@@ -55,27 +59,31 @@ class KeelError(Exception):
 
 
 class UsageError(KeelError):
-    """A bad command line. `command` is the one whose help explains; `meant` is a guess."""
+    """The command line is not valid.
+
+    The remedy refers to the help of `command`, and suggests the command line `meant`, if any.
+    """
 
     code = "usage"
     exit = Exit.USAGE
 
     def __init__(self, problem: str, *, command: str = "keel", meant: str = "") -> None:
-        guess = f"did you mean `{meant}`? otherwise " if meant else ""
+        guess = f"did you mean `{meant}`? If not, " if meant else ""
         super().__init__(problem, f"{guess}see `{command} --help`")
         self.command = command
 
 
 class OutputLost(KeelError):
-    """Writing to stdout failed: a full disk, a closed file."""
+    """Writing to standard output failed, for example because a disk is full."""
 
     code = "output-lost"
     exit = Exit.INCOMPLETE
 
     def __init__(self, error_number: int) -> None:
         super().__init__(
-            f"standard output takes nothing: {os.strerror(error_number).lower()}",
-            "what was done stays done; run the same command again with an output that works",
+            f"cannot write to standard output: {os.strerror(error_number).lower()}",
+            "send the output to a writable file or to a terminal. Any changes that the command"
+            " made remain in effect",
         )
 
 
@@ -84,25 +92,30 @@ class NotRoot(KeelError):
     exit = Exit.NOT_ROOT
 
     def __init__(self) -> None:
-        super().__init__("this command needs root", "run it again as root, for instance with sudo")
+        super().__init__(
+            "this command needs root privileges", "run the command as root, for example with sudo"
+        )
 
 
 class SpecError(KeelError):
-    """The operator's spec is not valid; `where` is the dotted path of the bad value."""
+    """The spec is not valid. `where` is the dotted path of the bad value."""
 
     code = "spec-invalid"
     exit = Exit.USAGE
-    for_others = "its spec cannot be read"
+    for_others = "/etc/keel/spec.yaml is not valid"
 
     def __init__(self, where: str, problem: str, *, file: Path | None = None) -> None:
         places = [str(place) for place in (file, where) if place]
-        super().__init__(": ".join((*places, problem)), "mend the spec, then run `keel spec check`")
+        super().__init__(
+            ": ".join((*places, problem)),
+            "fix the file, then run `keel spec check`. `man keel.spec` describes every setting",
+        )
         self.where = where
         self.problem = problem
 
 
 class Refused(KeelError):
-    """A rule forbids it and nothing was changed; `rule` is the stable reason within this code."""
+    """A rule forbids the operation, and nothing was changed. `rule` is that rule's stable name."""
 
     code = "refused"
     exit = Exit.REFUSED
@@ -114,36 +127,38 @@ class Refused(KeelError):
 
 
 class BadValue(KeelError):
-    """A value that came from outside does not parse; `path` leads to it inside its document."""
+    """A value from outside does not parse. `path` is the value's position in its document."""
 
     code = "bad-value"
     exit = Exit.REFUSED
     for_others = None
 
     def __init__(self, path: str, problem: str, *, remedy: str = "") -> None:
-        self.path = ascii(path)[1:-1]  # its keys come from outside
+        self.path = ascii(path)[1:-1]  # the keys in the path come from outside, too
         self.problem = problem
         super().__init__(
-            f"{self.path or 'value'}: {problem}",
-            remedy or "ask its sender for it again; both sides should run the same version of keel",
+            f"{self.path or 'invalid data'}: {problem}",
+            remedy or "check that both nodes run the same version of keel, then try again",
         )
 
 
 class BadSignature(KeelError):
-    """A signature, a MAC or an envelope does not verify."""
+    """A signature, a MAC or an envelope failed verification."""
 
     code = "bad-signature"
     exit = Exit.REFUSED
     for_others = None
 
-    def __init__(self, what: str, problem: str = "does not verify", *, remedy: str = "") -> None:
+    def __init__(
+        self, what: str, problem: str = "failed verification", *, remedy: str = ""
+    ) -> None:
         super().__init__(
-            f"{what} {problem}", remedy or "do not use it; get it again from the node that made it"
+            f"{what} {problem}", remedy or "do not use this data. Get a new copy from its source"
         )
 
 
 class PkiRejected(KeelError):
-    """A certificate, request or CRL does not fit the profile."""
+    """A certificate, a certificate request or a CRL violates keel's certificate profile."""
 
     code = "pki-rejected"
     exit = Exit.REFUSED
@@ -152,8 +167,9 @@ class PkiRejected(KeelError):
 
     def __init__(self, check: str, *, got: str, expected: str) -> None:
         super().__init__(
-            f"certificate check {check}: got {got}, expected {expected}",
-            "keep the old one in use and look at `keel mesh status`; it names the signer to ask",
+            f"certificate check {check} failed: got {got}, expected {expected}",
+            "keep the current certificates. Run `keel mesh status` to find the signer, and check"
+            " the warnings on that member",
         )
         self.check = check
         self.got = got
@@ -161,10 +177,10 @@ class PkiRejected(KeelError):
 
 
 class PeerError(KeelError):
-    """A member answered wrongly, refused, or did not answer.
+    """A member refused a request, sent an invalid response, or did not respond.
 
-    `signed_at` is the time in a signed refusal, which proves the member alive. `shut`: the TCP
-    connection timed out, as it does behind a firewall.
+    `signed_at` is the time in a signed refusal, which proves that the member is running. `shut`
+    means that opening the TCP connection timed out, as happens when a firewall drops packets.
     """
 
     code = "peer"
@@ -183,7 +199,7 @@ class PeerError(KeelError):
     ) -> None:
         super().__init__(
             f"{member}: {text}",
-            remedy or f"look at `keel mesh status` on {member}, then run this again",
+            remedy or f"run `keel mesh status` on {member} to find the cause, then try again",
         )
         self.signed_at = signed_at
         self.shut = shut
@@ -193,7 +209,7 @@ class PeerError(KeelError):
 
 
 class EtcdError(KeelError):
-    """etcd's gateway answered with an error, or not at all."""
+    """etcd's gateway returned an error, or did not respond."""
 
     code = "etcd"
     exit = Exit.INCOMPLETE
@@ -203,8 +219,9 @@ class EtcdError(KeelError):
         self.grpc_code = grpc_code
         self.message = "".join(char if char.isprintable() else "?" for char in message)
         super().__init__(
-            f"etcd says: {self.message}",
-            "`keel mesh etcd status` and `journalctl -u etcd` say why; then run this again",
+            f"etcd request failed: {self.message}",
+            "run `keel mesh etcd status` and `journalctl -u etcd` to find the cause, then try"
+            " again",
         )
 
 
@@ -214,22 +231,25 @@ class AlertFailed(KeelError):
 
     def __init__(self, problem: str) -> None:
         super().__init__(
-            f"an alert was not taken: {problem}",
-            "see monitor.channels in the spec; `keel mesh etcd alert --test` tries each",
+            f"cannot deliver an alert: {problem}",
+            "check monitor.channels in /etc/keel/spec.yaml, then run `keel mesh etcd alert --test`",
         )
         self.problem = problem
 
 
 class ProcFailed(KeelError):
     code = "program-failed"
-    for_others = "a program on it failed"
+    for_others = "a program that keel ran has failed"
 
     def __init__(self, argv: Sequence[str], returncode: int, stderr_tail: str) -> None:
         lines = stderr_tail.strip().splitlines()
-        how = f"signal {-returncode}" if returncode < 0 else f"status {returncode}"
+        if returncode < 0:
+            failure = f"{argv[0]} was killed by signal {-returncode}"
+        else:
+            failure = f"{argv[0]} failed with exit status {returncode}"
         super().__init__(
-            f"{argv[0]} ended with {how}" + (f": {lines[-1]}" if lines else ""),
-            f"try it by hand: `{' '.join(argv)}`",
+            f"{failure}: {lines[-1]}" if lines else failure,
+            f"find the cause in the output of `{' '.join(argv)}`",
         )
         self.returncode = returncode
         self.stderr_tail = stderr_tail
@@ -241,48 +261,64 @@ class PortTaken(KeelError):
 
     def __init__(self, port: int) -> None:
         super().__init__(
-            f"another program has UDP port {port}",
-            f"`ss -lunp 'sport = :{port}'` names it: stop it, or choose another port in the"
-            " spec: network.wireguard.port; then run the same command again",
+            f"UDP port {port} is already in use",
+            f"find the program with `ss -lunp 'sport = :{port}'` and stop it, or set"
+            " network.wireguard.port in /etc/keel/spec.yaml to a free port. Then run the same"
+            " command again",
         )
 
 
 class StateCorrupt(KeelError):
-    """A state file cannot be read. keel.mesh.reconcile.repair.replacements replaces all but
-    keys."""
+    """A state file is missing or cannot be read.
+
+    keel.mesh.reconcile.repair.replacements can replace such a file, unless the file is a key.
+    """
 
     code = "state-corrupt"
     exit = Exit.REFUSED
-    for_others = "a file of its state cannot be read"
+    for_others = "a state file of keel is damaged or missing"
 
     def __init__(self, path: Path, problem: str) -> None:
-        sync = "`keel mesh sync` and `keel mesh etcd tend` replace most files; where they cannot, "
-        super().__init__(
-            f"{path}: {problem}",
-            f"{'' if path.suffix == '.key' else sync}put {path} back from a backup, that"
-            " one file alone; docs/trouble.md says what to do without one",
+        remedy = (
+            f"restore {path} from a backup, and no other file. Without a backup, see"
+            " state-corrupt in docs/trouble.md"
         )
+        if path.suffix != ".key":
+            remedy = (
+                "run `keel mesh sync` and `keel mesh etcd tend`, which repair most state files."
+                f" If the error remains, {remedy}"
+            )
+        super().__init__(f"{path}: {problem}", remedy)
         self.path = path
         self.problem = problem
 
 
 class DiskTrouble(KeelError):
-    """The file system would not do what keel asked: full, read-only, not permitted, broken."""
+    """A file operation failed: the disk is full, read-only or broken, or access was denied."""
 
     code = "disk-trouble"
     exit = Exit.INCOMPLETE
-    for_others = "its disk does not do what keel asked"
+    for_others = "a disk operation failed"
 
     def __init__(self, path: Path, error_number: int) -> None:
         match error_number:
             case errno.ENOSPC | errno.EDQUOT:
-                remedy = f"make room (`df -h {path.parent}`), then run the same command again"
+                remedy = (
+                    f"free some disk space (see `df -h {path.parent}`), then run the same command"
+                    " again"
+                )
             case errno.EROFS:
-                remedy = f"see why it is read-only (`findmnt -T {path.parent}`), then run it again"
+                remedy = (
+                    f"make the file system writable (see `findmnt -T {path.parent}`), then run the"
+                    " same command again"
+                )
             case errno.EACCES | errno.EPERM:
-                remedy = f"check the permissions (`namei -l {path}`), or run the command as root"
+                remedy = f"check the permissions with `namei -l {path}`, or run the command as root"
             case _:
-                remedy = f"look at `namei -l {path}` and `dmesg`, then run the same command again"
+                remedy = (
+                    f"check the path with `namei -l {path}` and the disk with `dmesg`, then run the"
+                    " same command again"
+                )
         super().__init__(f"{path}: {os.strerror(error_number).lower()}", remedy)
         self.path = path
         self.error_number = error_number
@@ -291,12 +327,15 @@ class DiskTrouble(KeelError):
 class LockHeld(KeelError):
     code = "locked"
     exit = Exit.LOCKED
-    for_others = "another command is at work on it"
+    for_others = "another keel command is running"
     for_others_remedy = "try again in a moment"
 
     def __init__(self, pid: int | None, what: str) -> None:
-        by = f"process {pid}" if pid else "another process"
-        super().__init__(f"{what} is held by {by}", "wait until it is done, then run this again")
+        owner = f"process {pid}" if pid else "another process"
+        super().__init__(
+            f"the lock for {what} is held by {owner}",
+            "wait until that process has finished, then run the same command again",
+        )
 
 
 class DeadlinePassed(KeelError):
@@ -306,8 +345,8 @@ class DeadlinePassed(KeelError):
 
     def __init__(self, what: str, waiting_for: str) -> None:
         super().__init__(
-            f"{what} took too long; still waiting for {waiting_for}",
-            "run the same command again; it goes on where it stopped",
+            f"{what} timed out while waiting for {waiting_for}",
+            "run the same command again to continue",
         )
 
 
@@ -317,5 +356,6 @@ class Internal(KeelError):
 
     def __init__(self, problem: str) -> None:
         super().__init__(
-            f"a bug in keel: {problem}", "report it with the output of the same command and -v"
+            f"a bug in keel: {problem}",
+            "run the command again with -v, and send the output in a bug report",
         )

@@ -1,4 +1,7 @@
-"""A parallel map in threads. Not concurrent.futures, which would load `logging` in every pass."""
+"""Calls a function for several items in parallel threads.
+
+concurrent.futures is not used, because it would load `logging` in every pass.
+"""
 
 import threading
 from collections.abc import Callable, Collection
@@ -7,7 +10,7 @@ from typing import TypeVar
 K = TypeVar("K")
 T = TypeVar("T")
 
-MAX_THREADS = 256  # the limit of threads: enough to ask a mesh of 200 in one round
+MAX_THREADS = 256  # enough to query a mesh of 200 members in one round
 
 
 def in_parallel(
@@ -16,8 +19,11 @@ def in_parallel(
     *,
     meanwhile: Callable[[], object] | None = None,
 ) -> dict[K, T]:
-    """The result for each item, in their order. `meanwhile` runs in the calling thread. The first
-    exception is raised once all threads have ended."""
+    """Return the result for each item, in the order of the items.
+
+    `meanwhile` runs in the calling thread. The first exception is raised after all threads have
+    finished.
+    """
     results: dict[K, T] = {}
     errors: list[BaseException] = []
     pending = iter(items)
@@ -29,7 +35,7 @@ def in_parallel(
         except BaseException as error:  # noqa: BLE001  # raised again below
             errors.append(error)
 
-    # daemons, or Ctrl-C would wait for a silent member
+    # The threads are daemons. Otherwise the exit after Ctrl-C would wait for an offline member.
     count = min(MAX_THREADS, len(items))
     threads = [threading.Thread(target=work, daemon=True) for _ in range(count)]
     for thread in threads:

@@ -1,6 +1,6 @@
-"""The two kinds of record: dataclasses for other programs, msgspec.Structs for keel alone.
+"""The two kinds of record. Public records are dataclasses; private records are msgspec.Structs.
 
-A pass defines hundreds of records, and a Struct is much quicker to define.
+A pass defines hundreds of record classes when it starts, and a Struct is much faster to define.
 """
 
 import dataclasses
@@ -14,8 +14,11 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True, kw_only_default=True)
 def public_record(cls: type[T]) -> type[T]:
-    """Make a frozen, keyword-only dataclass. All share three methods: compiling those for each,
-    and a docstring from its signature, would more than double the time."""
+    """Turn the class into a frozen, keyword-only dataclass.
+
+    All public records share `__eq__`, `__hash__` and `__repr__`. Generating these methods and a
+    docstring for each class would more than double the time to define the class.
+    """
     for name, method in (("__eq__", _eq), ("__hash__", _hash), ("__repr__", _repr)):
         setattr(cls, name, method)
     cls.__doc__ = cls.__doc__ or cls.__name__
@@ -41,7 +44,7 @@ def fields_of(record: Any) -> dict[str, Any]:
 
 
 def replace(record: T, /, **changes: object) -> T:
-    """A changed copy of a record of either kind."""
+    """Return a copy of a record of either kind, with the given fields changed."""
     if isinstance(record, Struct):
         return structs.replace(record, **changes)
     return type(record)(**fields_of(record) | changes)

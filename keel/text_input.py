@@ -24,19 +24,19 @@ class UnreadableFile(Exception):
 
 
 def read_file(path: Path, *, max_bytes: int) -> bytes:
-    """All bytes of a file that an operator named. A pipe can be read only once."""
+    """Return the content of a file that an operator named. A pipe can be read only once."""
     try:
         with path.open("rb") as file:
             raw = file.read(max_bytes + 1)
     except OSError as error:
         raise UnreadableFile(str(error.strerror).lower(), error.errno) from error
     if len(raw) > max_bytes:
-        raise UnreadableFile(f"is larger than the {max_bytes} bytes allowed here")
+        raise UnreadableFile(f"the file is larger than the limit of {max_bytes} bytes")
     return raw
 
 
 def encoding_of(raw: bytes) -> str:
-    """UTF-8, unless the first bytes are those of UTF-16 or UTF-32, as Windows writes them."""
+    """Detect UTF-16 and UTF-32, which Windows writes, by the first bytes. The default is UTF-8."""
     for mark, encoding in _BYTE_ORDER_MARKS.items():
         if raw.startswith(mark):
             return encoding
@@ -49,5 +49,5 @@ def encoding_of(raw: bytes) -> str:
 
 
 def decode_text(raw: bytes) -> str:
-    """The text without its byte order mark. Raises UnicodeDecodeError, which is a ValueError."""
+    """Return the text without its byte order mark. Raises UnicodeDecodeError, a ValueError."""
     return raw.decode(encoding_of(raw)).removeprefix("\ufeff")

@@ -16,7 +16,7 @@ MeshId = NewType("MeshId", str)
 """The first 16 bytes of SHA-256 over the genesis payload, as 32 lower-case hex digits."""
 
 SigningKey = NewType("SigningKey", str)
-"""An Ed25519 public key as 64 lower-case hex digits; it is a member's identity."""
+"""An Ed25519 public key as 64 lower-case hex digits. This key is a member's identity."""
 
 WgKey = NewType("WgKey", str)
 """A WireGuard (X25519) public key as `wg` prints it: 44 characters of base64."""
@@ -33,7 +33,7 @@ InviteId = NewType("InviteId", str)  # 16 random bytes as 32 lower-case hex digi
 Nonce = NewType("Nonce", str)  # 16 random bytes as 32 lower-case hex digits
 
 FormationId = NewType("FormationId", str)
-"""8 random bytes as 16 lower-case hex digits; names one attempt to bootstrap a cluster."""
+"""8 random bytes as 16 lower-case hex digits. The ID names one attempt to bootstrap a cluster."""
 
 EtcdMemberId = NewType("EtcdMemberId", int)
 EtcdClusterId = NewType("EtcdClusterId", int)
@@ -42,7 +42,7 @@ LOCALHOST = IPv6Address("::1")
 
 
 class Mode(StrEnum):
-    """How a node is installed; only `cloud_advanced` can carry etcd."""
+    """How a node is installed. Only a `cloud_advanced` node can run etcd."""
 
     LOCAL = "local"
     CLOUD = "cloud"
@@ -50,14 +50,14 @@ class Mode(StrEnum):
 
 
 class Capability(StrEnum):
-    """Whether a member can run etcd: mode and the etcd overlay together."""
+    """Whether a member can run etcd. That needs the mode `cloud_advanced` and etcd's software."""
 
     NONE = "none"
     ETCD = "etcd"
 
 
 class Secret:
-    """Bytes that never show in a repr, a log or a traceback."""
+    """Bytes that never appear in a repr, a log or a traceback."""
 
     __slots__ = ("_value",)
 
@@ -65,7 +65,7 @@ class Secret:
         self._value = bytes(value)
 
     def reveal(self) -> bytes:
-        """The bytes themselves; call it as late as possible."""
+        """Return the bytes. Call this method as late as possible."""
         return self._value
 
     def __repr__(self) -> str:
@@ -79,9 +79,9 @@ class Secret:
 
 
 class Endpoint(Struct, frozen=True, kw_only=True):
-    """Where a WireGuard socket can be reached on the underlay: a literal address and a UDP port.
+    """The IP address and UDP port at which a WireGuard socket is reachable from outside the mesh.
 
-    Host names are refused: WireGuard resolves once, when it is set, and never again.
+    Host names are rejected, because WireGuard resolves a name only once, when the peer is set.
     """
 
     host: IPv4Address | IPv6Address
@@ -89,32 +89,37 @@ class Endpoint(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
-        """From `203.0.113.7:51820` or `[2001:db8::7]:51820`; ValueError says what is wrong. An
-        IPv4-mapped address becomes plain IPv4."""
+        """Parse `203.0.113.7:51820` or `[2001:db8::7]:51820`, or raise ValueError with the cause.
+
+        An IPv4-mapped address becomes a plain IPv4 address.
+        """
         host, colon, port_text = text.rpartition(":")
         if not colon or not port_text.isascii() or not port_text.isdigit():
             raise ValueError(
-                "an endpoint is ADDRESS:PORT, as in 203.0.113.7:51820 or [2001:db8::7]:51820"
+                "expected ADDRESS:PORT, such as 203.0.113.7:51820 or [2001:db8::7]:51820"
             )
         port = int(port_text)
         if not 1 <= port <= 65535:
-            raise ValueError("a port is a number from 1 to 65535")
+            raise ValueError("the port must be a number from 1 to 65535")
         bracketed = host.startswith("[") and host.endswith("]")
         if bracketed != (":" in host):
             raise ValueError(
-                "brackets belong around an IPv6 address, as in [2001:db8::7]:51820, and only there"
+                "write an IPv6 address in brackets, as in [2001:db8::7]:51820, and an IPv4 address"
+                " without brackets"
             )
         try:
             address = ip_address(host[1:-1] if bracketed else host)
         except ValueError as error:
-            raise ValueError(f"{host} is no address; a host name is not taken") from error
+            raise ValueError(
+                f"{host} is not an IP address. Host names are not supported"
+            ) from error
         if isinstance(address, IPv6Address) and address.scope_id is not None:
-            raise ValueError("a link-local zone means nothing to other nodes")
+            raise ValueError("other nodes cannot use an address with a zone, such as %eth0")
         mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
         return cls(host=mapped or address, port=port)
 
     def is_special(self) -> bool:
-        """Whether the address cannot be another machine's on the underlay."""
+        """Whether the address is of a kind at which no other machine can be reached."""
         host = self.host
         return host.is_unspecified or host.is_loopback or host.is_multicast or host.is_link_local
 
@@ -124,24 +129,27 @@ class Endpoint(Struct, frozen=True, kw_only=True):
 
 
 def parse_hex(text: str, *, size: int) -> str:
-    """Lower-case hex of exactly `size` bytes; ValueError otherwise."""
+    """Accept exactly `size` bytes in lower-case hex, or raise ValueError."""
     if len(text) != 2 * size or not re.fullmatch("[0-9a-f]+", text):
         raise ValueError(f"expected {2 * size} lower-case hex digits")
     return text
 
 
 def parse_wg_key(text: str) -> WgKey:
-    """A WireGuard key in its one canonical base64 form; ValueError otherwise."""
-    # 32 bytes leave two bits of the 43rd character unused; they must be zero
+    """Accept a WireGuard key in canonical base64, or raise ValueError."""
+    # 32 bytes leave two bits of the 43rd character unused. Those bits must be zero.
     if not re.fullmatch("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", text):
-        raise ValueError("a WireGuard key is 44 characters of base64")
+        raise ValueError("expected a WireGuard key, which is 44 characters of base64")
     return WgKey(text)
 
 
 def parse_name(text: str) -> NodeName:
-    """A node's name: a DNS label in lower case; ValueError otherwise."""
+    """Accept a node's name, which is a DNS label in lower case, or raise ValueError."""
     if not re.fullmatch(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", text):
-        raise ValueError("a name has 1 to 63 of a-z, 0-9 and -, and neither starts nor ends with -")
+        raise ValueError(
+            "a name must have 1 to 63 lower-case letters, digits or hyphens, and must not start or"
+            " end with a hyphen"
+        )
     return NodeName(text)
 
 
@@ -154,10 +162,10 @@ FORMATS: Mapping[object, Callable[[str], str]] = {
     WgKey: parse_wg_key,
     NodeName: parse_name,
 }
-"""The parser that keel.codec checks each of these types with."""
+"""The parser with which keel.codec checks each of these types."""
 
 
 def parse_version(text: str) -> tuple[int, ...]:
-    """The first x.y.z in the text; () if there is none."""
+    """Return the first version of the form x.y.z in the text, or () if there is none."""
     match = re.search(r"(\d+)\.(\d+)\.(\d+)", text)
     return tuple(int(number) for number in match.groups()) if match else ()

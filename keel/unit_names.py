@@ -13,11 +13,11 @@ FAST_TIMER = "keel-mesh-etcd-fast.timer"
 FAST_UNIT = "keel-mesh-etcd-fast.service"
 ALERT_UNIT = "keel-mesh-alert.service"
 BACKUP_UNIT = "keel-mesh-backup.service"
-ETCD_UNIT = "etcd.service"  # Debian's own, with keel's drop-in
+ETCD_UNIT = "etcd.service"  # Debian's unit, with a drop-in from keel
 
 TIMERS = (SYNC_TIMER, TEND_TIMER)
 ENABLED_UNITS = (MESH_UNIT, CHANNEL_SOCKET, *TIMERS)
-"""Enabled on every member; the tend's timer idles on a node that is not capable."""
-PASSES = (SYNC_UNIT, TEND_UNIT, FAST_UNIT)  # what timers start
+"""The units that are enabled on every member, even on a member that cannot run etcd."""
+PASSES = (SYNC_UNIT, TEND_UNIT, FAST_UNIT)  # the services that timers start
 PULLED_IN = (CHANNEL_UNIT, PASSES_SOCKET, PASSES_UNIT)
-"""Started through the channel's socket; never enabled."""
+"""The units that the channel's socket starts. They are never enabled."""

@@ -1,1 +1,1 @@
-"""The command line: commands, parser, rendering."""
+"""The command line: the commands, the parser, and the formatting of output."""

@@ -1,4 +1,4 @@
-"""Completion for bash, zsh and fish: each shell's script runs keel with --complete."""
+"""Completion for bash, zsh and fish. Each shell's script runs keel with --complete."""
 
 import argparse
 from collections.abc import Mapping, Sequence
@@ -48,12 +48,14 @@ def _takes_path(action: argparse.Action) -> bool:
 
 
 def complete(tree: Group, typed: Sequence[str]) -> list[str]:
-    """The completions of the last word; [FILE] where the shell should offer file names."""
-    nodes, path = tree.paths(), tree.name
+    """Return the completions of the last word, or [FILE] if the shell should offer file names."""
+    nodes = tree.paths()
+    path = tree.name
     for word in typed[1:-1]:
         if f"{path} {word}" in nodes:
             path += f" {word}"
-    node, (previous, current) = nodes[path], typed[-2:]
+    node = nodes[path]
+    previous, current = typed[-2:]
     options = parser.build(path, node)
     action = options._option_string_actions.get(previous)
     if action is not None and action.nargs != 0:

@@ -82,8 +82,8 @@ def _group_page(page: str, group: Group) -> str:
         "DESCRIPTION": description,
         "COMMANDS": chapters,
         "OPTIONS": _terms(_options(parser.build(command_tree.TREE.name, command_tree.TREE))),
-        "EXIT STATUS": _terms(_reference_table("Exit statuses")),
-        "FILES": _terms(_reference_table("Files")),
+        "EXIT STATUS": _terms(_as_sentences(_reference_table("Exit statuses"))),
+        "FILES": _terms(_as_sentences(_reference_table("Files"))),
         "ENVIRONMENT": _terms(ENVIRONMENT),
         "EXAMPLES": [".nf", *map(_escape, examples), ".fi"],
         "SEE ALSO": [", ".join([*others, "keel.spec(5)", "wg(8)", "etcdctl(1)"])],
@@ -133,6 +133,10 @@ def _terms(terms: Iterable[tuple[str, ...]]) -> list[str]:
 
 def _paragraphs(text: str) -> list[str]:
     return ["\n.PP\n".join(map(_text, help_text.paragraphs(text)))]
+
+
+def _as_sentences(terms: Iterable[tuple[str, ...]]) -> list[tuple[str, str]]:
+    return [(term, _sentence(phrase)) for term, phrase in terms]
 
 
 def _sentence(phrase: str) -> str:

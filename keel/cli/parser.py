@@ -1,7 +1,7 @@
-"""From a command line to a command with its options.
+"""Parses a command line into a command with its options.
 
-The words are looked up in the table; argparse reads the options between and after them, and
-keel.cli.values reads each value.
+The command's words are looked up in keel.cli.command_tree. argparse reads the options between and
+after the words, and keel.cli.values reads each value.
 """
 
 import re
@@ -23,16 +23,16 @@ from msgspec import Struct
 import keel
 from keel.cli import help_text, suggest
 from keel.cli.command_types import Command, Entry, Group, absolute
-from keel.cli.values import READERS, read_word
+from keel.cli.values import READERS, UNSET_VARIABLE, read_word
 from keel.errors import UsageError
 
 COLOR_CHOICES = ("auto", "always", "never")
 _TYPOGRAPHIC_DASH = re.compile("-?[\u2010-\u2015\u2212]+-?([a-z][a-z-]*(=.*)?)")
-_WHOLE_TOKEN = re.compile(r"keel[0-9]+\.[A-Za-z0-9_-]{40}")  # a file may be called keel1.txt
+_WHOLE_TOKEN = re.compile(r"keel[0-9]+\.[A-Za-z0-9_-]{40}")  # must not match keel1.txt
 
 
 class Invocation(Struct, frozen=True, kw_only=True):
-    """A parsed command line. `path` is its words; `options` are the command's own."""
+    """A parsed command line. `path` is the command's full name, and `options` its arguments."""
 
     path: str
     command: Command
@@ -60,19 +60,22 @@ class _HelpFormatter(RawDescriptionHelpFormatter):
 
 
 class _StoreOnce(Action):
-    """argparse would silently drop the first value of `--root a --root b`."""
+    """Rejects `--root a --root b`. argparse would silently drop the first value."""
 
     def __call__(self, *arguments: Any, **_: Any) -> None:
         _parser, values, value, *_option = arguments
         if getattr(values, self.dest) not in (self.default, value):
-            raise ArgumentError(self, "the option takes one value, and was given twice")
+            raise ArgumentError(self, "the option was given twice, with different values")
         setattr(values, self.dest, value)
 
 
 def parse(tree: Group, argv: Sequence[str]) -> Invocation:
-    """UsageError for a bad command line; SystemExit(0) after --help or --version."""
-    nodes, path = tree.paths(), tree.name
-    rest, values, unknown = list(argv), Namespace(), []
+    """Raises UsageError for a bad command line, and SystemExit(0) after --help or --version."""
+    nodes = tree.paths()
+    path = tree.name
+    rest = list(argv)
+    values = Namespace()
+    unknown: list[str] = []
     while isinstance(node := nodes[path], Group):
         if leading := _pop_options(rest):
             unknown += build(path, node).parse_known_args(leading, values)[1]
@@ -81,7 +84,7 @@ def parse(tree: Group, argv: Sequence[str]) -> Invocation:
         if rest[0] not in (child.name for child in node.children):
             refuse_token(rest[0])
             raise UsageError(
-                f"there is no command `{path} {rest[0]}`; there are {_names(node)}",
+                f"unknown command `{path} {rest[0]}`. The commands are: {_names(node)}",
                 command=suggest.help_topic(tree, path, rest),
                 meant=suggest.command(tree, path, rest),
             )
@@ -90,7 +93,7 @@ def parse(tree: Group, argv: Sequence[str]) -> Invocation:
     _check_words(parser, argv)
     try:
         unknown += parser.parse_known_args(rest, values)[1]
-    except UsageError as error:  # a missing option may be there, misspelt
+    except UsageError as error:  # a required option may be misspelled instead of missing
         known = parser.long_options()
         others = [word for word in rest if word.partition("=")[0] not in known]
         meant = suggest.option(path, others, known)
@@ -99,27 +102,28 @@ def parse(tree: Group, argv: Sequence[str]) -> Invocation:
         refuse_token(" ".join(unknown))
         raise suggest.unknown_arguments(path, unknown, parser.long_options())
     if isinstance(node, Group):
-        parser.error(f"`{path}` needs a command after it: {_names(node)}")
+        parser.error(f"`{path}` needs one of these commands: {_names(node)}")
     options = vars(values)
     common = {name: options.pop(name) for name in ("json", "verbose", "color")}
     return Invocation(path=path, command=node.load(), options=options, **common)
 
 
 def _check_words(parser: Parser, argv: Sequence[str]) -> None:
-    """Refuse words that argparse would take for something that was not meant."""
+    """Reject arguments that argparse would accept, but with a meaning that was not intended."""
     for previous, word in pairwise(("", *argv)):
-        # An unset shell variable must not pass for an omitted option: that may be another command.
+        # An unset shell variable must not count as an omitted option. Without the option, the
+        # command may do something else.
         if not word or re.fullmatch("--[^=]*=", word):
-            parser.error(f"the value after `{word or previous}` is empty: is a variable not set?")
-        # A word processor changes the hyphens of --dry-run, which then passes for a file's name.
+            parser.error(f"the value after `{word or previous}` is empty. {UNSET_VARIABLE}")
+        # A word processor changes the hyphens of --dry-run, which then looks like a file name.
         if option := _TYPOGRAPHIC_DASH.fullmatch(word):
-            parser.error(f"`{word}` begins with a typographic dash: type `--{option[1]}`")
+            parser.error(f"`{word}` begins with a typographic dash. Type `--{option[1]}` instead")
         if _WHOLE_TOKEN.search(word):
             refuse_token(word)
 
 
 def _pop_options(words: list[str]) -> list[str]:
-    """Take the options that precede a group's next word; of these only --color has a value."""
+    """Remove and return the options before a group's next word. Only --color has a value."""
     options: list[str] = []
     while words and (words[0].startswith("-") or options[-1:] == ["--color"]):
         options.append(words.pop(0))
@@ -131,17 +135,17 @@ def _names(group: Group) -> str:
 
 
 def refuse_token(text: str) -> None:
-    """UsageError if an invite's token is in the text. It is not echoed: stderr may be a log."""
+    """Raise UsageError if the text has a token. The error omits it, as stderr may be a log."""
     if re.search(r"keel[0-9]+\.[A-Za-z0-9_-]", text):
         raise UsageError(
-            "a token is never an argument: everyone on this host could read it; leave it out"
-            " and it is asked for",
+            "do not put a token on the command line, where every user of this host can read it."
+            " Run `keel mesh join` without the token, and paste the token at the prompt",
             command="keel mesh join",
         )
 
 
 def color_of(argv: Sequence[str]) -> str:
-    """The value of the last --color, even in a command line that does not parse."""
+    """Return the value of the last --color, even from a command line that does not parse."""
     color = "auto"
     for previous, word in pairwise(("", *argv)):
         if previous == "--color" or word.startswith("--color="):
@@ -212,9 +216,9 @@ def add_arguments(parser: ArgumentParser, command: Command) -> None:
 
 
 def _read_value(metavar: Any, convert: Any, text: str) -> Any:
-    """Read the text as its kind requires, and then convert it to the argument's own type."""
+    """Read the text with the reader for its metavar, then convert it to the argument's type."""
     if text == "-" and convert is absolute:
-        raise ArgumentTypeError("a file's name is needed here, not - for a standard stream")
+        raise ArgumentTypeError("expected a path. - for standard input or output is not supported")
     try:
         return convert(READERS.get(metavar, read_word)(text))
     except ValueError as error:

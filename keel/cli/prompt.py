@@ -1,4 +1,4 @@
-"""Input from the operator: an invite's token, a passphrase, the node's name before it leaves.
+"""Reads the operator's input: an invite's token, a passphrase, or the name of a node that leaves.
 
 Files, standard input and the terminal are all read as bytes, so that a value is decoded in the same
 way whichever way it comes in.
@@ -22,11 +22,11 @@ from keel.types import Secret
 MAX_FILE_BYTES = 256 * 1024  # room for the longest passphrase, in any encoding
 
 PASTE_SECONDS = 0.1
-"""The next line of a paste arrives within this time, even over ssh; a typed one does not."""
+"""The next line of a paste arrives within this time, even over SSH. A typed line takes longer."""
 
 
 def read_token(source: str | None) -> token.Token:
-    """Read from a file, from stdin (-), or without a source from the terminal."""
+    """Read a token from a file, from stdin for -, or from the terminal if `source` is None."""
     if source is not None and not os.path.lexists(source):
         parser.refuse_token(source)
     with _open(source, "the token", "--token-file") as file:
@@ -36,8 +36,10 @@ def read_token(source: str | None) -> token.Token:
 
 
 def read_passphrase(source: str | None, *, twice: bool) -> Secret:
-    """The bytes that were entered, for keel.mesh.etcd.signer.passphrase to decode. They come from
-    the first line of a file or of stdin (-), or without a source from the terminal."""
+    """Read the first line of a file, of stdin for -, or of the terminal if `source` is None.
+
+    The result is the raw bytes. keel.mesh.etcd.signer.passphrase decodes them.
+    """
     with _open(source, "the passphrase", "--passphrase-file") as file:
         if file.isatty():
             entered = _ask_passphrase(file, twice=twice and source is None)
@@ -53,9 +55,12 @@ def read_passphrase(source: str | None, *, twice: bool) -> Secret:
 
 @contextmanager
 def _open(source: str | None, what: str, option: str) -> Iterator[BinaryIO]:
-    """A file, stdin for -, or without a source the terminal."""
+    """Open a file, stdin for -, or the terminal if `source` is None."""
     if source is None and not sys.stdin.isatty():
-        raise UsageError(f"no terminal to ask for {what}; use {option} FILE or -")
+        raise UsageError(
+            f"cannot prompt for {what} without a terminal. Use {option} FILE, or {option} - for"
+            " standard input"
+        )
     try:
         if source is None or source == "-":
             yield sys.stdin.buffer
@@ -63,7 +68,7 @@ def _open(source: str | None, what: str, option: str) -> Iterator[BinaryIO]:
             with Path(source).open("rb") as file:
                 yield file
     except OSError as error:
-        raise UsageError(f"{_describe(source)}: {error.strerror}") from error
+        raise UsageError(f"cannot read {_describe(source)}: {error.strerror}") from error
 
 
 def _describe(source: str | None) -> str:
@@ -77,17 +82,15 @@ def _decode(raw: bytes) -> str:
 def _ask_passphrase(terminal: BinaryIO, *, twice: bool) -> bytes:
     with _no_echo(terminal):
         typed = _ask_line(terminal, "passphrase (not shown): ")
-        if (
-            twice
-            and typed.strip()
-            and _ask_line(terminal, "the same again: ").strip() != typed.strip()
-        ):
-            raise UsageError("the two passphrases are not the same")
+        if twice and typed.strip():
+            repeated = _ask_line(terminal, "repeat the passphrase: ")
+            if repeated.strip() != typed.strip():
+                raise UsageError("the passphrases do not match")
     return typed
 
 
 def _ask_token(terminal: BinaryIO) -> token.Token:
-    """Read lines until they make a token: mail programs break lines and add empty ones."""
+    """Read lines until they form a token. Mail programs wrap long lines and add empty lines."""
     text = ""
     prompt = "token (not shown): "
     with _no_echo(terminal):
@@ -97,16 +100,21 @@ def _ask_token(terminal: BinaryIO) -> token.Token:
                 return token.parse_token(text)
             except Refused as error:
                 incomplete = error.rule in ("token-damaged", "token-empty")
-                if not incomplete and not (error.rule == "token-prefix" and _is_pasting(terminal)):
-                    raise  # more lines would not make it a token
-                prompt = "goes on (empty line: that was all): " if text else prompt
+                token_may_follow = error.rule == "token-prefix" and _is_pasting(terminal)
+                if not incomplete and not token_may_follow:
+                    raise  # more lines would not complete the token
+                if text:
+                    prompt = "rest of the token (press Enter if there is no more): "
         return token.parse_token(text)
 
 
 @contextmanager
 def _no_echo(terminal: BinaryIO) -> Iterator[None]:
-    """Unlike getpass, this keeps all lines of a paste. Unread input is dropped at the end, so that
-    the rest of a token does not reach the shell's history."""
+    """Turn off the terminal's echo. Unlike getpass, this keeps all lines of a paste.
+
+    Unread input is dropped at the end, so that the rest of a token does not reach the shell's
+    history.
+    """
     before = termios.tcgetattr(terminal)
     silent = [*before]
     silent[3] &= ~termios.ECHO
@@ -114,14 +122,16 @@ def _no_echo(terminal: BinaryIO) -> Iterator[None]:
     try:
         yield
     finally:
-        with suppress(termios.error):  # the terminal was closed meanwhile
+        with suppress(termios.error):  # the terminal may have been closed
             termios.tcsetattr(terminal, termios.TCSAFLUSH, before)
 
 
 def _ends_input(terminal: BinaryIO, line: bytes, *, begun: bool) -> bool:
-    """Ctrl-D, or an empty line after the token has begun, unless a paste is still arriving."""
-    if not line or line.strip() or not begun:
-        return not line
+    """The input ends at Ctrl-D, or at an empty line after the token's start, except in a paste."""
+    if not line:
+        return True
+    if line.strip() or not begun:
+        return False
     return not _is_pasting(terminal)
 
 
@@ -144,19 +154,21 @@ def _show(text: str) -> None:
 
 
 def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
-    """Have the operator confirm this node's name, by --confirm or at a prompt; None for --yes."""
+    """Return this node's name as confirmed by --confirm or at a prompt, or None with only --yes."""
     if given is None and yes:
         return None
     if given is None and not sys.stdin.isatty():
         raise Refused(
             "name-not-typed",
-            f"this takes {name} out of its mesh for good, and there is no terminal to ask on",
-            f"`keel mesh leave --yes` in a script, or `keel mesh leave --confirm {name}`",
+            f"cannot ask for confirmation without a terminal. This command removes {name} from"
+            " the mesh permanently",
+            f"run `keel mesh leave --confirm {name}`, with the same other options",
         )
     if given is None:
         _show(
-            f"keel: {name} leaves its mesh, for good: a node that joins again has new keys and a"
-            " new address\nkeel: type its name to go on: "
+            f"keel: This removes {name} from the mesh permanently.\n"
+            f"keel: If {name} joins again, it gets new keys and a new address.\n"
+            "keel: Type this node's name to continue: "
         )
         given = sys.stdin.readline().strip()
         with suppress(ValueError):  # a line that is not a name is refused below
@@ -164,7 +176,8 @@ def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
     if given != name:
         raise Refused(
             "name-not-typed",
-            f"this node is {name}, not {given}" if given else "no name was typed; nothing changed",
-            f"type {name} if it is this node that goes; else give the command on the one that does",
+            f"this node is {name}, not {given}" if given else "no name was entered",
+            f"to remove this node, run the command again and confirm with the name {name}. To"
+            " make another node leave, run the command on that node",
         )
     return given

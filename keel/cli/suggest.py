@@ -1,4 +1,4 @@
-"""The "did you mean" of a command line that does not parse."""
+"""Finds the suggestion ("did you mean") for a command line that does not parse."""
 
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
@@ -6,14 +6,17 @@ from difflib import get_close_matches
 from keel.cli.command_types import Group
 from keel.errors import UsageError
 
-SIMILAR, VERY_SIMILAR = 0.6, 0.8
-"""difflib's cutoffs. A word of another group must be closer: `adopt` is no typo of `drop`."""
+SIMILAR = 0.6
+"""difflib's cutoff for a command of the same group."""
+VERY_SIMILAR = 0.8
+"""The cutoff for options and for commands of other groups: `adopt` is not a typo of `drop`."""
 
 NEVER_GUESSED = frozenset({"keel mesh leave", "keel mesh remove", "keel mesh etcd recover"})
 CONSENTS = frozenset(
     {"--lost", "--without-quorum", "--one-voter", "--end-cluster", "--discard-pending", "--cancel"}
 )
-"""Nothing destructive is suggested for a mere likeness: `rename` is no typo of `remove`."""
+"""Destructive commands and options, like those in NEVER_GUESSED, are never suggested for a similar
+word: `rename` is not a typo of `remove`."""
 
 _SHOW = ("keel mesh status", "keel mesh etcd status", "keel spec show", "keel mesh trust list")
 _MAKE = ("keel mesh create", "keel mesh etcd form")
@@ -33,22 +36,24 @@ OTHER_TOOLS: Mapping[str, tuple[str, ...]] = {
     "replace": ("keel mesh etcd recover",),
     "renew": ("keel mesh etcd tend",),
 }
-"""Other programs' words for keel's commands; one in the typed group wins, else the first."""
+"""Maps the commands of other tools to keel's commands. A command of the current group is preferred.
+Otherwise the first command is suggested."""
 NO_WORD: Mapping[str, tuple[str, str]] = {
     "keel mesh join": (
-        "it takes no argument: a token is asked for, or read from a file, - for stdin",
+        "takes no argument. The command prompts for the token, or reads it from --token-file",
         "keel mesh join --token-file FILE",
     ),
     "keel mesh leave": (
-        "it takes out the node that it runs on, and no name",
+        "takes no name. The command always removes the node that it runs on",
         "keel mesh remove {word}",
     ),
 }
-"""Error and suggestion for a stray argument. Join's may be part of a token: it is not echoed."""
+"""The error and the suggestion for an unexpected argument. The argument of `join` is not repeated,
+because it may be part of a token."""
 
 
 def command(tree: Group, group: str, words: Sequence[str]) -> str:
-    """The command meant by `words`, the first of which `group` does not have; "" for no guess."""
+    """Guess the intended command when `group` has no command `words[0]`. "" means no guess."""
     word, *following = words
     if word in ("version", "verbose", "color"):
         return f"{tree.name} --{word}"
@@ -68,7 +73,7 @@ def command(tree: Group, group: str, words: Sequence[str]) -> str:
 
 
 def help_topic(tree: Group, group: str, words: Sequence[str]) -> str:
-    """The command whose --help to recommend: the group, or X for somebody who typed `help X`."""
+    """Return the command whose --help to recommend: X after `help X`, otherwise the group."""
     topic = " ".join((group, *words[1:]))
     return topic if words[0] == "help" and topic in tree.paths() else group
 
@@ -77,13 +82,13 @@ def unknown_arguments(path: str, unknown: Sequence[str], options: Sequence[str])
     word = unknown[0]
     if path in NO_WORD and (word == "-" or not word.startswith("-")):
         problem, meant = NO_WORD[path]
-        return UsageError(f"`{path}`: {problem}", command=path, meant=meant.format(word=word))
+        return UsageError(f"`{path}` {problem}", command=path, meant=meant.format(word=word))
     meant = option(path, unknown, options)
     return UsageError(f"unrecognized arguments: {' '.join(unknown)}", command=path, meant=meant)
 
 
 def option(path: str, words: Sequence[str], options: Sequence[str]) -> str:
-    """The command with the option that was misspelt, misplaced or typed without its dashes."""
+    """Suggest an option that was misspelled, misplaced or typed without its dashes."""
     for name in (word.partition("=")[0] for word in words):
         if f"--{name}" in options and f"--{name}" not in CONSENTS:
             return f"{path} --{name}"

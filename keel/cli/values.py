@@ -10,19 +10,23 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from ipaddress import IPv6Interface
 
+UNSET_VARIABLE = "Check for a shell variable that is not set"
 MAX_WORD = 255
 MAX_COMMAND = 64 * 1024
-PATH_MAX, NAME_MAX = 4096, 255  # Linux's limits, in bytes
+PATH_MAX = 4096  # Linux's limit for a path, in bytes
+NAME_MAX = 255  # Linux's limit for one name in a path
 _QUOTES = "\"'`\u2018\u2019\u201c\u201d\u201e\u00ab\u00bb"
 
 
 def read_word(text: str) -> str:
-    """A word without what a paste or a script with CRLF line endings adds: blanks, quotes and
-    invisible characters."""
+    """Read a word, and strip blanks, quotes and invisible characters.
+
+    Pasting adds such characters, and so does a script with CRLF line endings.
+    """
     visible = "".join(char for char in text if unicodedata.category(char) != "Cf")
     word = visible.strip().strip(_QUOTES).strip()
     if not word:
-        raise ValueError("the value is blank: is a variable not set?")
+        raise ValueError(f"the value is blank. {UNSET_VARIABLE}")
     if len(word) > MAX_WORD:
         raise ValueError(f"the value is longer than {MAX_WORD} characters")
     if not word.isprintable():
@@ -31,8 +35,11 @@ def read_word(text: str) -> str:
 
 
 def read_name(text: str) -> str:
-    """The name of a member or a program, or a member's key or address. Case does not matter. keel
-    prints a member as `member/NAME`, a URL has its address in brackets, and `wg` adds `/128`."""
+    """Read the name of a member or a program, or a member's key or address, in any case.
+
+    The forms in which these get copied are accepted, too: `member/NAME` from keel's output, an
+    address in brackets from a URL, and an address with `/128` from `wg`.
+    """
     name = read_word(text).lower().removeprefix("member/")
     with suppress(ValueError):
         address = IPv6Interface(name.removeprefix("[").removesuffix("]"))
@@ -46,8 +53,10 @@ def read_invite_id(text: str) -> str:
 
 
 def read_path(text: str) -> str:
-    """A path with `~` expanded: the shell does not expand it in quotes or in `--option=~/file`.
-    Blanks and case are kept, because a file's name may have them."""
+    """Read a path and expand `~`, which the shell leaves alone in quotes and in `--option=~/file`.
+
+    Blanks and case are kept, because they may be part of a file name.
+    """
     path = text if os.path.lexists(text) else os.path.expanduser(text)
     if not os.path.lexists(path):
         _check_new_path(path)
@@ -55,15 +64,15 @@ def read_path(text: str) -> str:
         try:
             os.getcwd()
         except OSError as error:
-            raise ValueError("the current directory was deleted: use an absolute path") from error
+            raise ValueError("the current directory was deleted. Use an absolute path") from error
     return path
 
 
 def _check_new_path(path: str) -> None:
     if path.endswith("\r"):
-        raise ValueError("the path ends in a carriage return: save the script with LF line endings")
+        raise ValueError("the path ends in a carriage return. Save the script with LF line endings")
     if not path.strip():
-        raise ValueError("the path is blank: is a variable not set?")
+        raise ValueError(f"the path is blank. {UNSET_VARIABLE}")
     if any(unicodedata.category(char) == "Cc" for char in path):
         raise ValueError("the path contains a control character")
     raw = os.fsencode(path)
@@ -72,9 +81,9 @@ def _check_new_path(path: str) -> None:
 
 
 def read_command(text: str) -> str:
-    """A shell command, without the CR that a script with CRLF line endings adds."""
+    """Read a shell command, without the CR that a script with CRLF line endings adds."""
     if len(os.fsencode(text)) > MAX_COMMAND:
-        raise ValueError(f"the command is longer than {MAX_COMMAND} bytes: put it into a script")
+        raise ValueError(f"the command is longer than {MAX_COMMAND} bytes. Use a script instead")
     return text.removesuffix("\r")
 
 

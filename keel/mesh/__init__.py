@@ -1,2 +1,4 @@
-"""The mesh, and the etcd cluster over it: a package imports those below it in pyproject.toml's
-list, and none above."""
+"""The mesh, and the etcd cluster inside it.
+
+pyproject.toml lists the packages in layers. A package may import only the packages below it.
+"""

@@ -41,5 +41,5 @@ def after_join(
     enable_spec: object,  # noqa: ARG001  # ignored, and kept for the callers that pass it
     joined: Joined,
 ) -> tuple[str, ...]:
-    """Start etcd where that is due. Returns a sentence for each step that waits or has failed."""
+    """Start etcd if it is due to start. Returns a text for each step that waits or has failed."""
     return etcd_hooks.after_join(host, load_spec(), joined)

@@ -16,7 +16,7 @@ WorkerCall = Callable[[str], bytes]
 
 
 class Channel(Protocol):
-    """Carries bytes only. keel.mesh.channel signs and verifies them."""
+    """Transports bytes only. keel.mesh.channel signs and verifies the messages."""
 
     def post(
         self, address: IPv6Address, path: str, body: bytes, *, timeout_seconds: float

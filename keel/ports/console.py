@@ -5,7 +5,7 @@ from typing import Protocol
 
 class Console(Protocol):
     def say(self, text: str) -> None:
-        """Print a line that stays."""
+        """Print a permanent line."""
 
     def waiting(self, text: str) -> None:
         """Show progress. On a terminal the next message replaces this line."""

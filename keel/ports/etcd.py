@@ -33,7 +33,7 @@ class Alarm(StrEnum):
 
 @public_record
 class EtcdMember:
-    """A member as etcd lists it; one that never started has no name and no client URLs."""
+    """A member as etcd lists it. A member that has never started has no name and no client URLs."""
 
     id: int
     name: str = ""
@@ -48,8 +48,11 @@ class EtcdMember:
 
 @public_record
 class EtcdStatus:
-    """One etcd's own status, which needs no quorum. `members` is the linearizable list that
-    GatewayClient.look adds: None without a leader, on a learner, or after a timeout."""
+    """The status of one etcd. Reading the status needs no quorum.
+
+    `members` is the linearizable member list, which GatewayClient.look adds. It is None without a
+    leader, on a learner, and after a timeout.
+    """
 
     member_id: int
     cluster_id: int
@@ -71,7 +74,7 @@ class KeyCount(Struct, frozen=True, kw_only=True):
 
 
 class KeyValue(Struct, frozen=True, kw_only=True):
-    """`lease` is 0 for a key without one."""
+    """`lease` is 0 for a key that has no lease."""
 
     key: bytes
     value: bytes = b""
@@ -93,7 +96,7 @@ class EtcdApi(Protocol):
         """`credential` is a PEM file with a certificate and a key, to use instead of keel's own."""
 
     def look(self, *, timeout_seconds: float = ...) -> EtcdStatus:
-        """The status. It includes the members if this etcd is a voter and has a leader."""
+        """Return the status, with the members if this etcd is a voter and has a leader."""
 
     def members(self, *, timeout_seconds: float = ...) -> tuple[EtcdMember, ...]:
         """The members, read through the leader."""

@@ -12,7 +12,7 @@ from keel.types import Secret
 
 
 class StrayMember(StrEnum):
-    """What is in the data directory of Debian's own unit."""
+    """The content of /var/lib/etcd/default, which Debian's etcd.service uses without keel."""
 
     NONE = "none"
     MARKED = "marked"
@@ -21,7 +21,7 @@ class StrayMember(StrEnum):
 
 
 class DataState(StrEnum):
-    """What is in the data directory of keel's etcd."""
+    """The content of the data directory of the etcd that keel manages."""
 
     ABSENT = "absent"
     EMPTY = "empty"
@@ -39,7 +39,7 @@ class ForeignEtcd(StrEnum):
 
 
 class DataIdentity(Struct, frozen=True, kw_only=True):
-    """The cluster and the member that a data directory belongs to, by its write-ahead log."""
+    """The IDs of the cluster and of the member in a data directory's write-ahead log."""
 
     cluster_id: int
     member_id: int
@@ -82,4 +82,4 @@ class LocalEtcd(Protocol):
     def stray(self) -> StrayMember: ...
 
     def remove_stray(self) -> None:
-        """Remove the member that Debian's package started. Refused unless that one is marked."""
+        """Remove the member that Debian's package started. Raises Refused if it is not marked."""

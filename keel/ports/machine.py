@@ -1,4 +1,4 @@
-"""The machine that keel runs on: its facts, its source of randomness, and keel's installation."""
+"""The machine that keel runs on: its properties, its randomness, and keel's installation."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -30,7 +30,7 @@ class Machine(Protocol):
         """Limit TCP's retransmission backoff on the whole machine. Returns `tcp_bound_now()`."""
 
     def tcp_bound_now(self) -> str:
-        """The limit in force, as `NAME=VALUE` or `off`."""
+        """The limit in effect, as `NAME=VALUE` or `off`."""
 
     def unbound_tcp(self) -> None:
         """Undo `bound_tcp`."""
@@ -63,7 +63,7 @@ class Machine(Protocol):
 
 class Random(Protocol):
     def bytes(self, size: int) -> bytes:
-        """Unpredictable bytes, fit for keys."""
+        """Unpredictable bytes, suitable for keys."""
 
     def rsa_key(self, bits: int) -> Secret:
         """A new RSA key as PKCS #8 PEM. This takes seconds."""

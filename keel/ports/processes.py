@@ -1,4 +1,4 @@
-"""Other programs."""
+"""Running other programs."""
 
 from collections.abc import Sequence
 from typing import Protocol

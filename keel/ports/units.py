@@ -6,8 +6,10 @@ from msgspec import Struct
 
 
 class UnitRuns(Struct, frozen=True, kw_only=True):
-    """A unit's ExecStart, ExecStartPre, User and Environment as `systemctl show` prints them, one
-    command a line. All empty if the unit is not loaded."""
+    """A unit's ExecStart, ExecStartPre, User and Environment, as `systemctl show` prints them.
+
+    Each command is on a separate line. All fields are empty if the unit is not loaded.
+    """
 
     start: str = ""
     before: str = ""
@@ -23,7 +25,7 @@ class UnitState(Struct, frozen=True, kw_only=True):
     enabled: str
     stale: bool = False  # the unit needs a daemon-reload
     runs: UnitRuns = UnitRuns()
-    comes_up: bool = False  # a start is queued or under way, and is not a retry after a failure
+    comes_up: bool = False  # a start is queued or running, and is not a retry after a failure
 
 
 class Units(Protocol):

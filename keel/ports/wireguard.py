@@ -60,7 +60,7 @@ class WireGuard(Protocol):
         """Make this the interface's only overlay address, and route the prefix to the interface."""
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
-        """Add or change a peer. A peer without an endpoint keeps the one that WireGuard learned."""
+        """Add or change a peer. A peer without an endpoint keeps its current endpoint."""
 
     def remove_peer(self, interface: str, key: WgKey) -> None: ...
 

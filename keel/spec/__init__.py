@@ -1,1 +1,1 @@
-"""The wanted configuration, /etc/keel/spec.yaml."""
+"""The spec: this node's configuration file, /etc/keel/spec.yaml."""

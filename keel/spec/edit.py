@@ -13,7 +13,7 @@ from keel.text_input import decode_text, encoding_of
 
 
 def set_etcd_overlay(raw: bytes, state: Overlay) -> bytes:
-    """The same file with overlays.etcd set; unchanged bytes when it says so already."""
+    """Return the file with overlays.etcd set. A file that already has the value is unchanged."""
     if parse_spec(raw).overlays.etcd is state:
         return raw
     text = decode_text(raw)
@@ -22,11 +22,14 @@ def set_etcd_overlay(raw: bytes, state: Overlay) -> bytes:
     with suppress(SpecError):
         if parse_spec(changed).overlays.etcd is state:
             return changed
-    raise SpecError("overlays.etcd", f"set it to {state.value} by hand; this file's form is odd")
+    raise SpecError(
+        "overlays.etcd",
+        f"keel cannot edit a file with this YAML layout. Set the value to {state.value} yourself",
+    )
 
 
 def _splice(text: str, root: Node | None, value: str) -> str:
-    """The text with one value replaced, or with one line or pair more."""
+    """Replace the value of overlays.etcd in the text, or add the setting if it is missing."""
     overlays_key, overlays = _pair(root, "overlays")
     etcd_key, etcd = _pair(overlays, "etcd")
     if etcd_key and etcd:
@@ -45,7 +48,7 @@ def _splice(text: str, root: Node | None, value: str) -> str:
 
 def _replace_value(text: str, key: Node, value: Node, new: str) -> str:
     start, end = value.start_mark.index, value.end_mark.index
-    if start == end:  # an empty value; its mark may stand behind a comment
+    if start == end:  # the value is empty, and its mark may be after a comment
         start = end = text.index(":", key.end_mark.index) + 1
         new = f" {new}"
     return text[:start] + new + text[end:]

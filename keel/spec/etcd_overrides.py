@@ -1,9 +1,16 @@
-"""Finds harmful changes that somebody made to etcd.service: settings, program, user or guard.
+"""Finds harmful local changes to etcd.service: to its settings, program, user or start guard.
 
-Most additions, such as a log level, are the operator's own affair. Those in HARM are not, and
-neither is another value for most of keel's settings. HARM covers all settings of etcd 3.5 and 3.6;
-tests/spec/harmless-etcd-settings.txt lists the others. etcd ignores a variable that it does not
-know, and so does this module.
+The operator may add most settings, such as a log level. The `find_` functions describe a change as
+a noun phrase that continues "etcd.service would start etcd with ...".
+
+Invariants:
+(O1) A setting in HARM is reported, as a variable or as a flag, unless its value has no effect.
+(O2) `find_override` reports a setting of etcd.env that is missing, or that is also given as a flag.
+     It reports a changed value, too, unless the setting is in FREE.
+(O3) `find_unit_override` reports a unit that runs another program, runs as another user, or would
+     start etcd although the start guard has refused.
+(O4) Every setting of etcd 3.5 and 3.6 is classified. tests/spec/harmless-etcd-settings.txt lists
+     the harmless settings. etcd ignores an unknown variable, and so does this module.
 """
 
 from __future__ import annotations
@@ -17,24 +24,24 @@ TYPE_CHECKING = False  # the start guard must not load keel.ports
 if TYPE_CHECKING:
     from keel.ports import UnitRuns
 
-_SKIPS_SAN = "lets any member speak for another"
-_EXPIRES = "cuts this member off once that certificate expires"
+_SKIPS_SAN = "lets any member impersonate another member"
+_EXPIRES = "disconnects the member when that certificate expires"
 _DISCOVERY = "conflicts with keel's list of members, so etcd would not start"
 _PROXIED = "sends the traffic between members through that proxy"
 
 HARM: Mapping[str, str] = {
-    "ETCD_FORCE_NEW_CLUSTER": "makes a cluster of its own of this member, beside the others'",
-    "ETCD_WAL_DIR": "has etcd look for its log where keel does not, and start over without it",
-    "ETCD_CONFIG_FILE": "has etcd read that file, and nothing of keel's",
-    "ETCD_UNSAFE_NO_FSYNC": "has etcd acknowledge what is not on the disk",
-    "ETCD_LISTEN_CLIENT_HTTP_URLS": "lets revoked certificates in",
-    "ETCD_ENABLE_V2": "serves the v2 API, whose data is in no snapshot and stops etcd 3.6",
+    "ETCD_FORCE_NEW_CLUSTER": "splits the member off into a separate cluster",
+    "ETCD_WAL_DIR": "moves etcd's log out of keel's checks, so etcd could start without its log",
+    "ETCD_CONFIG_FILE": "makes etcd ignore all of keel's settings",
+    "ETCD_UNSAFE_NO_FSYNC": "makes etcd acknowledge writes before they are on disk",
+    "ETCD_LISTEN_CLIENT_HTTP_URLS": "makes etcd accept revoked certificates",
+    "ETCD_ENABLE_V2": "enables the v2 API, whose data is not backed up and blocks etcd 3.6",
     "ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION": _SKIPS_SAN,
     "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION": _SKIPS_SAN,
-    "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME": "shuts keel out",
+    "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME": "makes etcd reject keel's client certificate",
     "ETCD_PEER_CLIENT_CERT_FILE": _EXPIRES,
     "ETCD_PEER_CLIENT_KEY_FILE": _EXPIRES,
-    "ETCD_PROXY": "makes a proxy of this member, which keeps no data",
+    "ETCD_PROXY": "turns the member into a proxy that stores no data",
     "ETCD_PEER_CERT_ALLOWED_CN": "conflicts with keel's check of peers, so etcd would not start",
     "ETCD_CIPHER_SUITES": "conflicts with TLS 1.3, so etcd would not start",
     "ETCD_TLS_MAX_VERSION": "conflicts with TLS 1.3, so etcd would not start",
@@ -57,36 +64,36 @@ HARMLESS_VALUES: Mapping[str, tuple[str, ...]] = {
     "ETCD_PROXY": ("off",),
     "ETCD_TLS_MAX_VERSION": ("TLS1.3",),
 }
-"""The values with which a setting in HARM does nothing. etcd also ignores an empty value."""
+"""The values with which a setting in HARM has no effect. etcd also ignores an empty value."""
 GATES = "ETCD_FEATURE_GATES"
 OWN_GATES = ("InitialCorruptCheck", "CompactHashCheck")
-"""keel enables these by their older variables. etcd 3.6 does not start if both forms are set."""
+"""keel enables these features by their older variables. etcd 3.6 does not start with both forms."""
 UNSET = ("HTTPS_PROXY", "https_proxy")
-"""These reach etcd only if somebody overrides keel's UnsetEnvironment=."""
+"""These variables reach etcd only if the operator overrides keel's UnsetEnvironment=."""
 ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's arguments
 FREE = frozenset(
     {
-        "ETCD_INITIAL_CLUSTER_STATE",  # the guard itself may write another one
-        "ETCD_QUOTA_BACKEND_BYTES",  # in an etcd.env of the last release
-        # a certificate that etcd reads elsewhere is harmless, and reported as `renewal-not-served`
+        "ETCD_INITIAL_CLUSTER_STATE",  # the start guard may write another value
+        "ETCD_QUOTA_BACKEND_BYTES",  # keel 0.1 wrote this setting into etcd.env
+        # Another path for a certificate is harmless, and is reported as `renewal-not-served`.
         *(f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")),
     }
 )
-"""keel's settings that may be given another value, though not unset."""
+"""The settings of keel that the operator may change, but must not unset."""
 DEBIAN = frozenset({"ETCD_NAME", "ETCD_DATA_DIR=/var/lib/etcd/default"})
-"""Debian's own Environment= entries, as NAME or NAME=VALUE; not worth a warning."""
+"""The Environment= entries of Debian's unit, as NAME or NAME=VALUE. They cause no warning."""
 ENV_FILE = "etcd.env"
 PROGRAM = "/usr/bin/etcd"
 GUARD = "/usr/libexec/keel/etcd-guard"
 LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
-"""The guard of an installation without the package."""
+"""The start guard of an installation with pip."""
 USER = "etcd"
 
 _RUN = re.compile(r"path=(?P<path>\S+) ; argv\[\]=(?P<argv>.*?) ;")
 
 
 def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
-    """The first harmful setting, with the harm that it does."""
+    """Describe the first harmful setting and its effect (O1)."""
     for name, value in (*_flags(environment).items(), *environment.items()):
         if name in HARM and value and value not in HARMLESS_VALUES.get(name, ()):
             return f"{name}, which {HARM[name]}"
@@ -96,8 +103,10 @@ def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
 
 
 def find_override(environment: Mapping[str, str], etcd_env: bytes) -> str | None:
-    """The first harmful setting, or the first of etcd.env that is missing or overridden. An
-    environment without any of etcd.env's is not etcd's, and is not compared."""
+    """Describe the first harmful, missing or overridden setting (O1, O2).
+
+    An environment that has no setting of etcd.env does not belong to etcd, and is not compared.
+    """
     harm = find_harmful_setting(environment)
     own = _settings(etcd_env)
     if harm is not None or not own.keys() & environment.keys():
@@ -106,45 +115,46 @@ def find_override(environment: Mapping[str, str], etcd_env: bytes) -> str | None
     for name, value in own.items():
         given = environment.get(name, "")
         if name in flags:
-            return f"a flag for {name}, which keel sets: etcd does not start with both"
+            return f"a flag for {name}, which conflicts with the variable that keel sets"
         if not given:
-            return f"no {name}, which keel sets"
+            return f"no value for {name}, which keel needs"
         if given != value and name not in FREE:
-            return f"another {name} than keel's"
+            return f"a value for {name} that differs from keel's value"
     return None
 
 
 def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
-    """The unit's Environment= entries that etcd.env overrides, as systemd reads it later."""
+    """Return the Environment= entries that etcd.env overrides, because systemd reads it last."""
     own = _settings(etcd_env)
-    return tuple(
-        word
-        for word in _words(runs.environment)
-        for name, _, value in [word.partition("=")]
-        if own.get(name, value) != value and not {name, word} & DEBIAN
-    )
+    overridden = []
+    for entry in _words(runs.environment):
+        name, _, value = entry.partition("=")
+        is_debians = name in DEBIAN or entry in DEBIAN
+        if name in own and own[name] != value and not is_debians:
+            overridden.append(entry)
+    return tuple(overridden)
 
 
 def find_unit_override(runs: UnitRuns) -> str | None:
-    """How etcd.service's program, settings, user or guard differ from keel's, if they do."""
+    """Describe the first harmful change to the unit's program, settings, user or guard (O1, O3)."""
     if not runs.start:
         return None
     start = _RUN.search(runs.start)
     if start is None or start["path"] != PROGRAM:
-        return f"another program, {start['path'] if start else runs.start}"
+        return f"the program {start['path'] if start else runs.start} instead of {PROGRAM}"
     pairs = (word.partition("=") for word in _words(runs.environment))
     variables = {name: value for name, _, value in pairs if name not in UNSET}
     harm = find_harmful_setting({ARGUMENTS: start["argv"]}) or find_harmful_setting(variables)
     if harm is not None:
         return harm
     if runs.user != USER:
-        return f"the user {runs.user or 'root'}, whose files etcd itself cannot read later"
+        return f"the user {runs.user or 'root'}, whose files the user {USER} cannot read later"
     guarded = any(
         guard in line and "ignore_errors=yes" not in line  # a `-` before the command
         for line in runs.before.splitlines()
         for guard in (GUARD, LOCAL_GUARD)
     )
-    return None if guarded else "no guard of keel's before it"
+    return None if guarded else "keel's start guard (ExecStartPre=) removed or ignored"
 
 
 def _settings(etcd_env: bytes) -> Mapping[str, str]:
@@ -154,8 +164,9 @@ def _settings(etcd_env: bytes) -> Mapping[str, str]:
 
 
 def _flags(environment: Mapping[str, str]) -> Mapping[str, str]:
-    """etcd's arguments as the variables that mean the same. A flag without a value is true."""
-    words, variables = _words(environment.get(ARGUMENTS, "")), {}
+    """Convert etcd's flags to the equivalent variables. A flag without a value is true."""
+    words = _words(environment.get(ARGUMENTS, ""))
+    variables = {}
     for word, following in itertools.pairwise((*words, "-")):
         if word.startswith("-"):
             flag, equals, value = word.lstrip("-").partition("=")
@@ -170,5 +181,5 @@ def _flags(environment: Mapping[str, str]) -> Mapping[str, str]:
 def _words(text: str) -> list[str]:
     try:
         return shlex.split(text)
-    except ValueError:  # a value with a quote of its own
+    except ValueError:  # a value contains an unbalanced quote
         return text.split()

@@ -8,16 +8,16 @@ from keel.types import Capability, Endpoint, Mode, NodeName
 
 DEFAULT_INTERFACE = "keel0"
 MAX_KEEP = 365
-MIN_MTU = 1280  # IPv6 does not work on a link below it
+MIN_MTU = 1280  # IPv6 does not work on a link with a smaller MTU
 MAX_MTU = 1420
-"""1500 less WireGuard's 80 bytes over IPv6; more would be cut on every underlay we know."""
+"""Ethernet's 1500 bytes, minus the 80 bytes that WireGuard adds over IPv6."""
 MAX_ENDPOINTS = 8
-MIN_QUOTA_MB, MAX_QUOTA_MB = 64, 8192
-"""Less would be full at once; more is beyond what etcd's makers advise."""
+MIN_QUOTA_MB = 64  # a smaller database would be full almost at once
+MAX_QUOTA_MB = 8192  # the largest size that etcd's documentation recommends
 
 
 class TcpBound(StrEnum):
-    """Whether this host bounds TCP's silence after a cut, for all its programs."""
+    """Whether keel limits TCP's retransmissions for all programs on this host."""
 
     AUTO = "auto"
     HOST = "host"
@@ -32,7 +32,7 @@ class Overlay(StrEnum):
 class Installation(Struct, frozen=True, kw_only=True):
     mode: Mode = Mode.CLOUD
     stated: bool = False
-    """Whether the file names a mode. Ignored in comparisons."""
+    """Whether the file sets a mode. Comparisons ignore this field."""
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Installation) and self.mode is other.mode
@@ -63,7 +63,7 @@ class Overlays(Struct, frozen=True, kw_only=True):
 
 
 class _Redacted(Struct, frozen=True, kw_only=True):
-    """A setting that may hold a secret."""
+    """A setting that may contain a secret, and therefore shows no values in its repr."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(...)"
@@ -102,7 +102,7 @@ SnapshotCopy = DirectoryCopy | CommandTarget
 
 
 class Backup(Struct, frozen=True, kw_only=True):
-    """Snapshots of etcd's data: how many stay here, and where else each goes."""
+    """How many snapshots of etcd's data this node keeps, and where the snapshots are copied."""
 
     keep: int = 7
     limit_mb: int = 4096
@@ -115,7 +115,7 @@ class Etcd(Struct, frozen=True, kw_only=True):
 
 
 class Spec(Struct, frozen=True, kw_only=True):
-    """The whole spec; `Spec()` is what an empty file means."""
+    """The whole spec. An empty file gives `Spec()`."""
 
     installation: Installation = Installation()
     node: Node = Node()
@@ -125,7 +125,7 @@ class Spec(Struct, frozen=True, kw_only=True):
     backup: Backup = Backup()
     etcd: Etcd = Etcd()
     unread: str = ""
-    """The file's error, if this spec was rebuilt from the node's state because of it."""
+    """The error in the file, if keel had to rebuild this spec from the node's state."""
 
     @property
     def etcd_enabled(self) -> bool:
@@ -133,7 +133,7 @@ class Spec(Struct, frozen=True, kw_only=True):
 
 
 def capability(spec: Spec, *, overlay_installed: bool) -> Capability:
-    """Whether this node can run etcd: its mode and the installed overlay together."""
+    """A node can run etcd if its mode is `cloud_advanced` and etcd's software is installed."""
     if spec.installation.mode is Mode.CLOUD_ADVANCED and overlay_installed:
         return Capability.ETCD
     return Capability.NONE

@@ -1,7 +1,7 @@
-"""From YAML to Spec and back.
+"""Converts YAML to a Spec and back.
 
-Unknown keys are refused. The first fault raises a SpecError with its dotted path, its line and,
-unless it may be a secret, its value.
+Unknown keys are rejected. The first error raises a SpecError with the setting's dotted path and its
+line. The message quotes the value, unless the value may be a secret.
 """
 
 import json
@@ -28,17 +28,17 @@ _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characte
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
 _NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of an address
 _ADDRESS_LITERAL = re.compile(r"\[[\w.:]+\]")  # as in ops@[192.0.2.1]
-MAX_KEEPALIVE = 25  # a member is suspect at 25 s without a packet
+MAX_KEEPALIVE = 25  # a member becomes suspect after 25 s without a packet
 
 S = TypeVar("S", bound=Struct)
 Reader = Callable[[object, str], Any]
-"""Checks and converts a value; the second argument is its dotted path."""
+"""Checks and converts a value. The second argument is the value's dotted path."""
 
 
 @lru_cache(maxsize=8)
 def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
-    """Cached: YAML is slow, and every message and every step of a pass asks for the spec."""
-    from keel.spec import yaml_text  # a pass uses the stored parse, and loads no YAML
+    """Parse a spec. The result is cached, because YAML is slow and the spec is read very often."""
+    from keel.spec import yaml_text  # a pass normally reads the cached spec, and needs no YAML
 
     try:
         return spec_of(yaml_text.load(raw))
@@ -50,21 +50,21 @@ def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
 
 
 def render_spec(spec: model.Spec) -> str:
-    """The spec with every default filled in, as YAML that parses to the same spec."""
+    """Return the spec as YAML with all defaults filled in. The text parses to the same spec."""
     from keel.spec import yaml_text
 
     return yaml_text.dump(as_document(spec))
 
 
 def as_document(spec: model.Spec) -> dict[str, Any]:
-    """Plain values of the spec in the file's own shape; also what `--json` shows."""
+    """Return the spec as plain values with the structure of the file, as `--json` prints it."""
     document: dict[str, Any] = codec.to_json(spec)
     del document["unread"], document["installation"]["stated"]
     return document
 
 
 def spec_of(value: object) -> model.Spec:
-    """The spec from the plain values of its YAML."""
+    """Build the spec from the plain values of its YAML."""
     spec = _section(model.Spec(), value, "")
     section = value.get("installation") if isinstance(value, Mapping) else None
     installation = replace(spec.installation, stated=bool(section and section.get("mode")))
@@ -72,7 +72,7 @@ def spec_of(value: object) -> model.Spec:
 
 
 def _section(default: S, value: object, path: str) -> S:
-    """`default` with the values that this section of the spec gives."""
+    """Return a copy of `default` with the values that this section of the spec sets."""
     below = f"{path}." if path else ""
     known = [key.removeprefix(below).partition(".")[0] for key in READERS if key.startswith(below)]
     given = _mapping({} if value is None else value, path, tuple(dict.fromkeys(known)))
@@ -87,20 +87,20 @@ def _section(default: S, value: object, path: str) -> S:
 
 def _mapping(value: object, path: str, keys: tuple[str, ...]) -> Mapping[str, Any]:
     if not isinstance(value, Mapping):
-        glued = isinstance(value, str) and ":" in value
-        hint = "; behind a colon belongs a space" if glued else ""
+        lacks_space = isinstance(value, str) and ":" in value
+        hint = ". Put a space after the colon" if lacks_space else " of keys to values"
         raise SpecError(path, f"expected a mapping{hint}")
     for key in value:
         if not isinstance(key, str):
-            raise SpecError(path, f"{_quote(key)} is not a key; known are {', '.join(keys)}")
+            raise SpecError(path, f"{_quote(key)} is not a key. Valid keys: {', '.join(keys)}")
         if key not in keys:
             where = f"{path}.{key}" if path else key
-            raise SpecError(where, f"unknown key; known are {', '.join(keys)}")
+            raise SpecError(where, f"unknown key. Valid keys: {', '.join(keys)}")
     return value
 
 
 def _quote(value: object) -> str:
-    """A value for an error message, with invisible characters escaped."""
+    """Format a value for an error message, with invisible characters escaped."""
     try:
         text = json.dumps(value, default=str, skipkeys=True)
     except ValueError:  # Python does not print a number of more than 4300 digits
@@ -110,15 +110,14 @@ def _quote(value: object) -> str:
 
 def _text(value: object, path: str) -> str:
     if not isinstance(value, str):
-        raise SpecError(path, "expected a text; put it in quotes")
+        raise SpecError(path, "expected a string. Put the value in quotes")
     if re.search("[\0\ud800-\udfff]", value):
-        raise SpecError(path, "the escape for U+0000, or for half a surrogate pair, is not allowed")
+        raise SpecError(path, "a string must not contain U+0000 or half of a surrogate pair")
     return value
 
 
 def _word(value: object, path: str) -> str:
-    """A text in which blanks at either end have no meaning. A paste into quotes adds them, and a
-    block scalar adds a newline."""
+    """Read a string and strip its blanks, which pasting or a block scalar may have added."""
     return _text(value, path).strip()
 
 
@@ -138,7 +137,7 @@ def _recipient(value: object, path: str) -> str:
 
 
 def _name(value: object, path: str) -> NodeName:
-    """Case does not matter, as in the host name, which is the default."""
+    """Read a node's name. Case is ignored, as it is in the host name, which is the default."""
     name: NodeName = _parse(lambda text: parse_name(text.lower()), value, path)
     return name
 
@@ -146,7 +145,7 @@ def _name(value: object, path: str) -> NodeName:
 def _interface(value: object, path: str) -> str:
     name = _word(value, path)
     if not _INTERFACE.fullmatch(name):
-        fault = f"an interface of keel's is keel and up to 11 letters or digits, not {_quote(name)}"
+        fault = f'expected "keel" followed by up to 11 letters or digits, not {_quote(name)}'
         raise SpecError(path, fault)
     return name
 
@@ -155,7 +154,7 @@ def _number(low: int, high: int, value: object, path: str) -> int:
     if type(value) is not int or not low <= value <= high:
         fault = f"expected a number from {low} to {high}, not {_quote(value)}"
         quoted = isinstance(value, str) and value.isdecimal()
-        raise SpecError(path, f"{fault}: leave its quotes out" if quoted else fault)
+        raise SpecError(path, f"{fault}. Remove the quotes" if quoted else fault)
     return value
 
 
@@ -167,13 +166,13 @@ def _choice(kind: type[StrEnum], value: object, path: str) -> StrEnum:
 
 
 def _keyword(value: object) -> str:
-    """`Cloud-Advanced` is `cloud_advanced`. What is not a text matches no keyword."""
+    """Normalize `Cloud-Advanced` to `cloud_advanced`. A value that is not a string gives ""."""
     return value.strip().lower().replace("-", "_") if isinstance(value, str) else ""
 
 
 def _list(read: Reader, value: object, path: str) -> tuple[Any, ...]:
     if not isinstance(value, list):
-        raise SpecError(path, "expected a list, in [] also when it is a single one")
+        raise SpecError(path, "expected a list. Put even a single entry in brackets: [...]")
     return tuple(read(entry, f"{path}[{number}]") for number, entry in enumerate(value))
 
 
@@ -187,28 +186,28 @@ def _endpoint(value: object, path: str) -> Endpoint:
 def _endpoints(value: object, path: str) -> tuple[Endpoint, ...]:
     endpoints = _list(_endpoint, value, path)
     if len(endpoints) > model.MAX_ENDPOINTS:
-        raise SpecError(path, f"at most {model.MAX_ENDPOINTS}")
+        raise SpecError(path, f"expected at most {model.MAX_ENDPOINTS} endpoints")
     if len(set(endpoints)) != len(endpoints):
-        raise SpecError(path, "the same endpoint stands twice")
+        raise SpecError(path, "an endpoint is listed twice")
     return endpoints
 
 
 def _tagged(value: object, path: str, **kinds: tuple[type, str, Reader]) -> Any:
-    """A mapping of a `type` and one more key; `kinds` has each type's class, key and reader."""
+    """Read a mapping with `type` and one more key. `kinds` has each type's class, key, reader."""
     kind = _keyword(value.get("type")) if isinstance(value, Mapping) else ""
     if kind not in kinds:
         raise SpecError(f"{path}.type", f"expected one of {', '.join(kinds)}")
     cls, key, read = kinds[kind]
     given = _mapping(value, path, ("type", key)).get(key)
     if given is None:
-        raise SpecError(f"{path}.{key}", "missing")
+        raise SpecError(f"{path}.{key}", "this key is missing")
     return cls(**{key: read(given, f"{path}.{key}")})
 
 
 def _directory(value: object, path: str) -> str:
     directory = _text(value, path).rstrip("\r\n")  # a block scalar ends in a newline
     if directory.startswith(("~", "$")):
-        raise SpecError(path, "expected an absolute path; ~ and variables are not expanded")
+        raise SpecError(path, "expected an absolute path. keel does not expand ~ or variables")
     if not directory.startswith("/"):
         raise SpecError(path, "expected an absolute path")
     return directory
@@ -217,23 +216,25 @@ def _directory(value: object, path: str) -> str:
 def _argv(value: object, path: str) -> tuple[str, ...]:
     argv = _list(_text, value, path)
     if not argv or not argv[0].startswith("/"):
-        raise SpecError(path, "begins with the absolute path of a program")
+        raise SpecError(path, "the list must begin with the absolute path of a program")
     return argv
 
 
 def _url(value: object, path: str) -> str:
     text = _word(value, path)
     if any(char.isspace() or not char.isprintable() for char in text):
-        raise SpecError(path, "a URL has no spaces: write each as %20")
+        raise SpecError(
+            path, "the URL contains a space or a control character. Write a space as %20"
+        )
     try:
         parts = urlsplit(text)
         port = parts.port
-    except ValueError as error:  # its message may quote the URL
-        raise SpecError(path, "not a URL: see its host and port") from error
+    except ValueError as error:  # the error's message may quote the URL, which may contain a secret
+        raise SpecError(path, "the URL's host or port is not valid") from error
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise SpecError(path, "expected an http or https URL")
     if port == 0 or not (":" in parts.hostname or _HOST.fullmatch(parts.hostname)):
-        raise SpecError(path, "not a URL: see its host and port")
+        raise SpecError(path, "the URL's host or port is not valid")
     return text
 
 

@@ -23,7 +23,7 @@ _EXPECTED = (
     "expected one public key: an age key (age1...), an SSH key (ssh-ed25519 or ssh-rsa), "
     "or the key that `keel mesh etcd backup key` prints"
 )
-_DAMAGED = "the key is incomplete or has a typing error: copy the public key again"
+_DAMAGED = "the key is incomplete or has a typing error. Copy the public key again"
 
 
 class Format(StrEnum):
@@ -39,12 +39,14 @@ def format_for(recipient: str) -> Format:
 
 
 def parse_recipient(text: str) -> str:
-    """The key in its canonical form, without blanks around it and without an SSH key's comment.
-    ValueError says what is wrong."""
+    """Return the key in its canonical form, or raise ValueError with the cause.
+
+    The canonical form has no blanks at either end, and no comment after an SSH key.
+    """
     text = text.strip()
     if _PRIVATE.search(text):
         raise ValueError(
-            "this is a private key: remove it from the spec and use its public key, which "
+            "this is a private key. Remove it from the spec and use its public key, which "
             "`age-keygen -y FILE` or `ssh-keygen -y -f FILE` prints"
         )
     if text.startswith("---- BEGIN SSH2"):
@@ -81,7 +83,7 @@ def _check_x25519(key: bytes) -> None:
 def _age_key(text: str) -> str:
     """Bech32 (BIP 173) with the prefix `age`: 32 bytes, four zero bits and a checksum."""
     if re.match(r"age1[a-z-]+1[a-z0-9]{58}", text):
-        raise ValueError("keys of age plugins are not supported: use a key from `age-keygen`")
+        raise ValueError("keys of age plugins are not supported. Use a key from `age-keygen`")
     digits = [_BECH32_ALPHABET.find(char) for char in text.removeprefix("age1")]
     if len(digits) != 58 or -1 in digits or _bech32_checksum(b"age", digits) != 1:
         raise ValueError(_DAMAGED)
@@ -103,9 +105,9 @@ def _bech32_checksum(prefix: bytes, digits: list[int]) -> int:
 
 
 def _ssh_key(kind: str, encoded: str) -> str:
-    """A key from a line of a .pub or authorized_keys file."""
+    """Check a key from a line of a .pub or authorized_keys file."""
     if kind not in ("ssh-ed25519", "ssh-rsa"):
-        raise ValueError("age cannot encrypt to this type of SSH key: use ssh-ed25519 or ssh-rsa")
+        raise ValueError("age cannot encrypt to this type of SSH key. Use ssh-ed25519 or ssh-rsa")
     try:
         fields = _ssh_fields(base64.b64decode(encoded, validate=True))
     except ValueError as error:
@@ -123,7 +125,7 @@ def _ssh_key(kind: str, encoded: str) -> str:
 
 
 def _ssh_fields(data: bytes) -> list[bytes]:
-    """The strings of RFC 4251, each preceded by its length in four bytes."""
+    """Split the data into the strings of RFC 4251. Each begins with its length in four bytes."""
     fields = []
     while data:
         end = 4 + int.from_bytes(data[:4])

@@ -1,6 +1,9 @@
-"""YAML text to plain values and back. Bounded: at most 64 KiB of UTF-8 or UTF-16, one YAML 1.2
-document, no aliases, no tags, no depth, no key twice. Errors name their line, and invisible
-characters."""
+"""Converts YAML text to plain values and back.
+
+The input is one YAML 1.2 document of at most 64 KiB, in UTF-8 or UTF-16. Aliases, tags, deep
+nesting and duplicate keys are rejected. Syntax errors name the line, and any invisible character
+that may be the cause.
+"""
 
 import io
 import re
@@ -23,7 +26,7 @@ MAX_DEPTH = 8  # the spec itself has five levels
 _QUOTED = re.compile(r"""'[^'\n]*'|"[^"\n]*"|(?:^|(?<=\s))#.*""", re.MULTILINE)
 """Quoted values and comments, in which any character is allowed."""
 _BARE_ENDPOINT = re.compile(r"\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*\]:\d+")
-"""YAML takes an unquoted IPv6 endpoint for a list followed by junk."""
+"""YAML reads an unquoted IPv6 endpoint as a list that is followed by invalid text."""
 _OTHER_VERSION = re.compile(r"(?:^|[\n\x85\u2028\u2029])%YAML +(?!1\.[12]\b)\d")
 _CONTROLS = {"\t": "tab", "\v": "vertical tab", "\f": "form feed", "\0": "null"}
 _ODD = frozenset({"Cc", "Cf", "Pi", "Pf", "Zl", "Zp", "Zs"})
@@ -31,32 +34,32 @@ _ODD = frozenset({"Cc", "Cf", "Pi", "Pf", "Zl", "Zp", "Zs"})
 
 
 def decode(raw: bytes) -> str:
-    """The text with LF line endings, so that all messages count lines as YAML does."""
+    """Return the text with LF line endings, so that all messages count lines as YAML does."""
     return re.sub("\r\n?", "\n", decode_text(raw))
 
 
 def load(raw: bytes) -> object:
     if len(raw) > MAX_SPEC_BYTES:
-        raise SpecError("", f"{len(raw)} bytes are more than the {MAX_SPEC_BYTES} allowed")
+        raise SpecError("", f"the size of {len(raw)} bytes exceeds the limit of {MAX_SPEC_BYTES}")
     try:
         text = decode(raw)
         if _OTHER_VERSION.search(text):
-            raise SpecError("", "this version of YAML is not supported: remove the %YAML line")
+            raise SpecError("", "this version of YAML is not supported. Remove the %YAML line")
         yaml = YAML(typ="safe", pure=True)
         yaml.Parser = _PlainParser
         return yaml.load(text)
     except UnicodeDecodeError as error:
         raise SpecError("", explain_encoding(raw, error)) from error
     except YAMLError as error:
-        raise SpecError("", f"not YAML: {explain_yaml(text, error)}") from error
+        raise SpecError("", f"invalid YAML: {explain_yaml(text, error)}") from error
     except (ValueError, OverflowError, IndexError) as error:  # for a bad date, number or escape
-        raise SpecError("", f"not YAML: {ascii(str(error))[1:-1]}") from error
-    except TypeError as error:  # ruamel's, for a key that Python cannot hash
-        raise SpecError("", "a key is a list or a mapping: check the brackets") from error
+        raise SpecError("", f"invalid YAML: {ascii(str(error))[1:-1]}") from error
+    except TypeError as error:  # ruamel raises this for a key that Python cannot hash
+        raise SpecError("", "a key is a list or a mapping. Check the brackets") from error
 
 
 class _PlainParser(Parser):
-    """No aliases, tags and deep nesting; stops at the first, for ruamel slows with depth."""
+    """Rejects aliases, tags and deep nesting while parsing, because deep nesting slows ruamel."""
 
     depth = 0
 
@@ -65,18 +68,18 @@ class _PlainParser(Parser):
         self.depth += isinstance(event, CollectionStartEvent)
         self.depth -= isinstance(event, CollectionEndEvent)
         if self.depth > MAX_DEPTH:
-            raise SpecError("", "nested too deeply")
+            raise SpecError("", "the YAML is nested too deeply")
         if getattr(event, "anchor", None):
-            raise SpecError("", "anchors and aliases are not allowed")
+            raise SpecError("", "YAML anchors and aliases are not allowed")
         if getattr(event, "tag", None):
-            raise SpecError("", "tags are not allowed")
+            raise SpecError("", "YAML tags are not allowed")
         return event
 
 
 def dump(value: object) -> str:
     yaml = YAML(typ="safe", pure=True)
     yaml.default_flow_style = False
-    yaml.sort_base_mapping_type_on_output = False  # type: ignore[assignment]  # untyped knob
+    yaml.sort_base_mapping_type_on_output = False  # type: ignore[assignment]  # not in the stubs
     out = io.StringIO()
     yaml.dump(value, out)
     return out.getvalue()
@@ -85,23 +88,24 @@ def dump(value: object) -> str:
 def explain_encoding(raw: bytes, error: UnicodeDecodeError) -> str:
     encoding = encoding_of(raw)
     line = raw[: error.start].decode(encoding, errors="replace").count("\n") + 1
-    return f"line {line}: not {encoding.upper()}: save the file as UTF-8"
+    return f"line {line} is not valid {encoding.upper()}. Save the file as UTF-8"
 
 
 def explain_yaml(text: str, error: YAMLError) -> str:
-    """The parser's message, unless the cause is an odd character or an unquoted endpoint."""
+    """Explain a syntax error. Common causes get a clearer message than the parser's."""
     if isinstance(error, ReaderError):
         line = text.count("\n", 0, error.position)
         return _describe_character(line + 1, chr(error.character))
     mark = error.problem_mark if isinstance(error, MarkedYAMLError) else None
     if not isinstance(error, MarkedYAMLError) or mark is None:
-        return "cannot be read"
+        return "the file cannot be parsed"
     if twice := re.match(r'found duplicate key ("[^"]*")', error.problem or ""):
-        return f"line {mark.line + 1}: {twice[1]} is there twice: merge the two"  # no secret values
+        # The parser's own message quotes both values, which may be secret.
+        return f"line {mark.line + 1}: the key {twice[1]} appears twice. Merge the two entries"
     bare = _BARE_ENDPOINT.search(_strip_quoted(text).split("\n")[mark.line])
     if bare:
-        return f'line {mark.line + 1}: an IPv6 endpoint belongs in quotes: "{bare[0]}"'
-    # the parser may fail some lines after the character
+        return f'line {mark.line + 1}: put the IPv6 endpoint in quotes, as in "{bare[0]}"'
+    # The parser may fail several lines after the character that caused the error.
     return _find_odd_character(text, 0, mark.line) or f"line {mark.line + 1}: {error.problem}"
 
 
@@ -109,15 +113,15 @@ def add_line(text: str, where: str, problem: str) -> str:
     """Add to `problem` the line of the value at the dotted path `where`."""
     root = YAML(pure=True).compose(text)
     spans = dict(_spans(root, "", 0)) if root else {}
-    while where and where not in spans:  # what is missing has its section's line
+    while where and where not in spans:  # a missing key gets the line of its section
         where = re.sub(r"(^|\.)[^.]*$", "", where)
     first, last = spans.get(where, (0, 0))
     odd = _find_odd_character(text, first, last)
-    return f"{problem}; {odd}" if odd else f"{problem} (line {first + 1})"
+    return f"{problem}. Note that {odd}" if odd else f"{problem} (line {first + 1})"
 
 
 def _spans(node: Node, path: str, first: int) -> Iterator[tuple[str, tuple[int, int]]]:
-    """Each value's path, with the lines from its key to its end."""
+    """Yield each value's path, with the line of its key and its last line."""
     yield path, (first, node.end_mark.line)
     if isinstance(node, MappingNode):
         for key, value in node.value:
@@ -138,8 +142,8 @@ def _find_odd_character(text: str, first: int, last: int) -> str | None:
 
 def _describe_character(line: int, char: str) -> str:
     name = _CONTROLS.get(char) or unicodedata.name(char, "control character").lower()
-    plain = "put a plain space or quote there, or nothing"
-    return f"line {line} holds U+{ord(char):04X} ({name}): {plain}"
+    remedy = "Remove the character, or replace it with a plain space or quote"
+    return f"line {line} contains U+{ord(char):04X} ({name}). {remedy}"
 
 
 def _strip_quoted(text: str) -> str:

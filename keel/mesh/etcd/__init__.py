@@ -1,7 +1,8 @@
 """etcd's flows, one package for each subject.
 
-Other programs import the names in `__all__` from here. keel.mesh.etcd_public defines them, and is
-loaded on first use: it imports most of keel, which a command that needs one subject must not load.
+Other programs import the names in `__all__` from here. keel.mesh.etcd_public defines those names.
+That module imports most of keel, so it is loaded only on first use. A command that needs just one
+subject does not load it.
 """
 
 from importlib import import_module
