@@ -96,7 +96,7 @@ class Paths:
         """Names the signer and the trusted roots. Written when either of them changes."""
         self.bootstrap_log = self.etcd / "formation.json"
         self.learner_log = self.etcd / "growth.json"
-        """The learner that the signer is adding, and the member IDs that are permanently removed."""
+        """The learner that the signer is adding, and the IDs of permanently removed members."""
         self.signer_state = self.etcd / "signer-state.json"
         """State handed over by the old signer, kept here until the record names this node."""
         self.signer_parts = self.etcd / "signer-parts"

@@ -111,7 +111,7 @@ class Endpoint(Struct, frozen=True, kw_only=True):
             address = ip_address(host[1:-1] if bracketed else host)
         except ValueError as error:
             raise ValueError(
-                f"{host} is not an IP address. Host names are not supported"
+                f"{host or 'the host'} is not an IP address. Host names are not supported"
             ) from error
         if isinstance(address, IPv6Address) and address.scope_id is not None:
             raise ValueError("other nodes cannot use an address with a zone, such as %eth0")

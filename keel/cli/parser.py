@@ -11,7 +11,7 @@ from argparse import (
     ArgumentParser,
     ArgumentTypeError,
     Namespace,
-    RawDescriptionHelpFormatter,
+    RawTextHelpFormatter,
 )
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -26,6 +26,7 @@ from keel.cli.command_types import Command, Entry, Group, absolute
 from keel.cli.values import READERS, UNSET_VARIABLE, read_word
 from keel.errors import UsageError
 
+OPTION_HELP_COLUMN = 24
 COLOR_CHOICES = ("auto", "always", "never")
 _TYPOGRAPHIC_DASH = re.compile("-?[\u2010-\u2015\u2212]+-?([a-z][a-z-]*(=.*)?)")
 _WHOLE_TOKEN = re.compile(r"keel[0-9]+\.[A-Za-z0-9_-]{40}")  # must not match keel1.txt
@@ -48,15 +49,15 @@ class Parser(ArgumentParser):
         refuse_token(message)
         raise UsageError(message, command=self.prog)
 
+    def format_help(self) -> str:
+        """Wrap the options' help first. argparse would break lines inside an option's name."""
+        width = help_text.width() - OPTION_HELP_COLUMN
+        for action in self._actions:
+            action.help = "\n".join(help_text.wrap(action.help or "", width))
+        return super().format_help()
+
     def long_options(self) -> list[str]:
         return [name for name in self._option_string_actions if name.startswith("--")]
-
-
-class _HelpFormatter(RawDescriptionHelpFormatter):
-    """argparse would break an option's help at a hyphen, even inside the name of an option."""
-
-    def _split_lines(self, text: str, width: int) -> list[str]:
-        return help_text.wrap(text, width)
 
 
 class _StoreOnce(Action):
@@ -161,7 +162,9 @@ def build(path: str, node: Group | Entry) -> Parser:
     parser = Parser(
         prog=path,
         description=description,
-        formatter_class=partial(_HelpFormatter, width=width),
+        formatter_class=partial(
+            RawTextHelpFormatter, width=width, max_help_position=OPTION_HELP_COLUMN
+        ),
         add_help=False,
         allow_abbrev=False,  # a new option could make an abbreviation in a script ambiguous
     )
