@@ -40,6 +40,7 @@ network:
     port: 51820
     endpoints: ["203.0.113.7:51820"]
 overlays: {etcd: disabled}"""
+_START_OF_OPTION_OR_PATH = re.compile(r"(?<!\S)(?=[\[(]?(?:\\-\\-|/))")  # in escaped text
 
 
 def everything() -> dict[str, str]:
@@ -72,7 +73,7 @@ def _group_page(page: str, group: Group) -> str:
         options = ArgumentParser(prog=path, add_help=False)
         parser.add_arguments(options, command)
         usage = " ".join(options.format_usage().removeprefix(f"usage: {path}").split())
-        synopsis += [f".B {_escape(path)}", _escape(usage), ".br"]
+        synopsis += [f".B {_escape(path)}", _text(usage), ".br"]
         chapters += [heading, *_paragraphs(command.description)]
         chapters += _terms(_options(options))
         examples.append(command.example)
@@ -140,7 +141,9 @@ def _as_sentences(terms: Iterable[tuple[str, ...]]) -> list[tuple[str, str]]:
 
 
 def _sentence(phrase: str) -> str:
-    return f"{phrase[0].upper()}{phrase[1:].removesuffix('.')}."
+    """Give the phrase a capital letter and a period. The name keel stays in lower case."""
+    first = phrase[0] if phrase.startswith("keel") else phrase[0].upper()
+    return f"{first}{phrase[1:].removesuffix('.')}."
 
 
 def _link(page: str) -> str:
@@ -148,13 +151,15 @@ def _link(page: str) -> str:
 
 
 def _text(text: str) -> str:
-    """Escape running text. The parts in backticks become bold, and are never hyphenated."""
+    """Escape running text. Parts in backticks become bold. Those parts, options and paths are
+    never hyphenated."""
 
     def bold(quoted: re.Match[str]) -> str:
         words = " ".join(f"\\%{word}" for word in quoted[1].split())
         return f"\\fB{words}\\fR"
 
-    return help_text.QUOTED_COMMAND.sub(bold, _escape(text))
+    marked = help_text.QUOTED_COMMAND.sub(bold, _escape(text))
+    return _START_OF_OPTION_OR_PATH.sub(r"\\%", marked)
 
 
 def _escape(text: str) -> str:
