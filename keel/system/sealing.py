@@ -11,10 +11,10 @@ import nacl.exceptions
 from nacl import bindings
 
 from keel.errors import BadSignature
+from keel.mesh.etcd.backup.copy_formats import SEALED_MAGIC
 from keel.mesh.membership.key_pairs import seal, unseal
 from keel.types import Secret, WgKey
 
-MAGIC = b"keel sealed 1\n"
 PIECE = 1 << 20
 KEY_BYTES = bindings.crypto_secretstream_xchacha20poly1305_KEYBYTES
 HEADER_BYTES = bindings.crypto_secretstream_xchacha20poly1305_HEADERBYTES
@@ -28,7 +28,7 @@ def encrypt(source: BinaryIO, target: BinaryIO, recipient: WgKey) -> None:
     key = bindings.crypto_secretstream_xchacha20poly1305_keygen()
     state = bindings.crypto_secretstream_xchacha20poly1305_state()
     header = bindings.crypto_secretstream_xchacha20poly1305_init_push(state, key)
-    target.write(MAGIC + seal(recipient, key) + header)
+    target.write(SEALED_MAGIC + seal(recipient, key) + header)
     for piece, last in _pieces(source, PIECE):
         tag = FINAL if last else MESSAGE
         target.write(bindings.crypto_secretstream_xchacha20poly1305_push(state, piece, None, tag))
@@ -37,8 +37,10 @@ def encrypt(source: BinaryIO, target: BinaryIO, recipient: WgKey) -> None:
 def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> bool:
     """False if the file is for another key, BadSignature if it is damaged. In both cases the caller
     must discard the target."""
-    magic, sealed, header = map(source.read, (len(MAGIC), SEALED_BYTES, HEADER_BYTES))
-    if magic != MAGIC or len(header) != HEADER_BYTES:
+    magic = source.read(len(SEALED_MAGIC))
+    sealed = source.read(SEALED_BYTES)
+    header = source.read(HEADER_BYTES)
+    if magic != SEALED_MAGIC or len(header) != HEADER_BYTES:
         raise BadSignature("the start of the file")
     try:
         key = unseal(private, sealed)

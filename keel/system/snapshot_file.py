@@ -24,7 +24,7 @@ from typing import IO
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.etcd.backup import encryption, protobuf
+from keel.mesh.etcd.backup import copy_formats, protobuf
 from keel.paths import Paths
 from keel.ports import Clock, Console, Files, Machine, Pace
 from keel.ports.etcd import KeyValue
@@ -224,7 +224,7 @@ def _truncated(name: Path, detail: str) -> Refused:
 
 
 def _require_database(unpacked: bytes, name: Path) -> None:
-    if unpacked.startswith(tuple(encryption.FIRST_LINES)):
+    if unpacked.startswith(tuple(copy_formats.FIRST_LINES)):
         raise _unreadable(
             f"{name} is an encrypted copy that was compressed afterwards",
             "unpack it with `gunzip`, then restore the result with --key FILE",

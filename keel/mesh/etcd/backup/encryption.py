@@ -13,17 +13,13 @@ from pathlib import Path
 
 from keel import text_input
 from keel.errors import BadSignature, BadValue, ProcFailed, Refused
+from keel.mesh.etcd.backup.copy_formats import FIRST_LINES
 from keel.mesh.membership.key_pairs import KEY_BYTES, wg_pair
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.spec.recipient import Format, format_for
 from keel.types import Secret, WgKey
 
-FIRST_LINES = {
-    b"keel sealed 1\n": Format.SEALED,
-    b"age-encryption.org/v1\n": Format.AGE,
-    b"-----BEGIN AGE ENCRYPTED FILE-----": Format.AGE,
-}
 MAX_KEY_BYTES = 64 << 10
 AGE_SECONDS = 3600.0  # for etcd's largest database on a slow disk
 NOT_FOUND = 127
