@@ -155,8 +155,10 @@ def _daily_path(host: Host) -> Path:
 
 
 def _remove_encrypted(host: Host) -> None:
+    """Remove the temporary files of `_prepare`. A copy that the operator stored here stays."""
     for name in host.files.names(host.paths.snapshots):
-        if name.endswith(snapshots.ENCRYPTED):
+        match = snapshots.NAME.fullmatch(name)
+        if match and match[2] == snapshots.ENCRYPTED:
             host.files.remove(host.paths.snapshots / name)
 
 

@@ -226,14 +226,14 @@ def _unused_time(host: Host) -> datetime:
 
 
 def _sweep(host: Host) -> None:
-    """Delete what interrupted snapshots left behind."""
+    """Delete the files that interrupted snapshots left behind."""
     directory = host.paths.snapshots
     names = host.files.names(directory)
-    for name in names:
-        match = NAME.fullmatch(name)
-        if match is None or match[2] in (DATA, ENCRYPTED):
-            continue
-        if match[2] != NOTE or f"{match[1]}{DATA}" not in names:
+    for match in filter(None, map(NAME.fullmatch, names)):
+        name, time, suffix = match.group(0, 1, 2)
+        is_partial = suffix.startswith(PARTIAL)  # etcdctl appends .part while it writes
+        is_orphaned_note = suffix == NOTE and f"{time}{DATA}" not in names
+        if is_partial or is_orphaned_note:
             host.files.remove(directory / name)
 
 
