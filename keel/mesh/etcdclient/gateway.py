@@ -268,7 +268,7 @@ class GatewayClient:
         context._msg_callback = trace  # type: ignore[attr-defined]  # `ssl` has no public way
         address = (self._address.compressed, port)
         with (
-            _network_errors(f"no handshake with {self._address}"),
+            _network_errors("the TLS handshake"),
             socket.create_connection(address, deadline.timeout(self._clock)) as plain,
             context.wrap_socket(plain) as secured,
         ):
@@ -295,8 +295,9 @@ class GatewayClient:
 
     @contextmanager
     def _connect(self, port: int, credential: Path, deadline: Deadline) -> Iterator[ssl.SSLSocket]:
-        address, context = self._address.compressed, self._context(credential)
-        with _network_errors(f"no answer from {self._address}"):
+        address = self._address.compressed
+        context = self._context(credential)
+        with _network_errors("the connection"):
             timeout = min(CONNECT_SECONDS, deadline.timeout(self._clock))
             with (
                 socket.create_connection((address, port), timeout=timeout) as plain,
@@ -354,15 +355,17 @@ def _operations(puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> list[Json
 
 
 @contextmanager
-def _network_errors(summary: str) -> Iterator[None]:
+def _network_errors(what: str) -> Iterator[None]:
+    """Convert a network error into an EtcdError. The text has no address, because the caller knows
+    the member's name."""
     try:
         yield
     except TimeoutError as error:
-        raise EtcdError(GrpcCode.DEADLINE, summary) from error
+        raise EtcdError(GrpcCode.DEADLINE, f"{what} timed out") from error
     except TooLarge as error:
-        raise EtcdError(GrpcCode.EXHAUSTED, "the answer has too many bytes") from error
-    except OSError as error:  # also a refused certificate, which TLS 1.3 shows at the first read
-        text = f"{summary}: {type(error).__name__}: {error}"
+        raise EtcdError(GrpcCode.EXHAUSTED, "the response is too large") from error
+    except OSError as error:  # also a rejected certificate, which TLS 1.3 reports at the first read
+        text = f"{what} failed: {error.strerror or error}"
         raise EtcdError(GrpcCode.UNAVAILABLE, text[:MAX_ERROR_WORDS]) from error
 
 

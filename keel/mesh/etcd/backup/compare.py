@@ -1,14 +1,16 @@
 """Compares two sets of keys: a snapshot with the cluster, or two of the cluster's members."""
 
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 from msgspec import Struct
 
+from keel.errors import EtcdError
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.membership.members import find
 from keel.mesh.node.store import Node
 from keel.ports import Host, Pace
-from keel.ports.etcd import KeyValue
+from keel.ports.etcd import EtcdApi, KeyValue
 from keel.types import LOCALHOST
 
 MAX_NAME_CHARS = 200
@@ -53,11 +55,33 @@ class Progress:
 
 def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
     """Compare this member (`then`) with another (`now`) at a revision that both have."""
-    here, there = host.etcd_at(LOCALHOST), host.etcd_at(find(node.view, name).address)
-    own, other = here.count_keys(), there.count_keys()
+    own_etcd = host.etcd_at(LOCALHOST)
+    other_etcd = host.etcd_at(find(node.view, name).address)
+    with _errors_naming(node.name):
+        own = own_etcd.count_keys()
+    with _errors_naming(name):
+        other = other_etcd.count_keys()
     revision = min(own.revision, other.revision)
     progress = Progress(host, f"comparing with {name}", own.count + other.count)
-    return differences(*(progress.counted(read_all(etcd, revision)) for etcd in (here, there)))
+    return differences(
+        progress.counted(_keys_of(node.name, own_etcd, revision)),
+        progress.counted(_keys_of(name, other_etcd, revision)),
+    )
+
+
+def _keys_of(name: str, etcd: EtcdApi, revision: int) -> Iterator[KeyValue]:
+    with _errors_naming(name):
+        yield from read_all(etcd, revision)
+
+
+@contextmanager
+def _errors_naming(name: str) -> Iterator[None]:
+    """Add the member's name to an error of the etcd client, which names no member."""
+    try:
+        yield
+    except EtcdError as error:
+        text = f"cannot read the keys of {name}: {error.message}"
+        raise EtcdError(error.grpc_code, text) from error
 
 
 def differences(then: Iterable[KeyValue], now: Iterable[KeyValue]) -> Iterator[Change]:
