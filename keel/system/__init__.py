@@ -1,1 +1,1 @@
-"""The only code that touches the machine; flows get it as one keel.ports.Host."""
+"""The adapters for the Protocols in keel.ports. No other code touches the machine."""

@@ -1,11 +1,13 @@
 """Reads a bbolt database, the file format of etcd's snapshots and of its member/snap/db.
 
-The file is a B+ tree of pages. The first two pages are headers, of which the newer valid one names
-the root. The root's entries are buckets, and each bucket is a tree of its own.
+The file is a B+ tree of pages. The first two pages are headers, and the newest valid header names
+the root page. The root's entries are buckets, and each bucket is another tree.
+
+Invariants:
 (B1) The file is only read.
-(B2) Any file is read in bounded time and memory: no page is visited twice, a bucket's entries
+(B2) Any file is read in bounded time and memory. No page is visited twice, a bucket's entries
      together are no larger than the file, and one entry has at most MAX_ENTRY_BYTES.
-(B3) A file that breaks the format is a ValueError, whose text quotes none of the content.
+(B3) A file that violates the format raises ValueError. The error never quotes the file's content.
 """
 
 import os
@@ -37,7 +39,7 @@ class Header(Struct, frozen=True, kw_only=True):
 
 
 class Entry(Struct, frozen=True):
-    """A key, and the place of its value in the file."""
+    """A key, and the position of its value in the file."""
 
     key: bytes
     offset: int
@@ -45,12 +47,12 @@ class Entry(Struct, frozen=True):
 
 
 def is_database(start: bytes) -> bool:
-    """Whether a file that starts with these bytes claims to be a database."""
+    """Whether a file that starts with these bytes has bbolt's magic number."""
     return start[PAGE.size :].startswith(MAGIC.to_bytes(4, "little"))
 
 
 def read_header(descriptor: int) -> Header | None:
-    """The newest valid header. A crash may have damaged the other one."""
+    """Return the newest valid header. A crash may have damaged one of the two headers."""
     headers = filter(None, (_header_at(descriptor, offset) for offset in (0, *PAGE_SIZES)))
     return max(headers, key=lambda header: header.transaction, default=None)
 
@@ -70,7 +72,7 @@ def _header_at(descriptor: int, offset: int) -> Header | None:
 
 
 def checksum(raw: bytes) -> int:
-    """FNV-1a with 64 bits."""
+    """Compute the 64-bit FNV-1a hash."""
     value = 0xCBF29CE484222325
     for byte in raw:
         value = (value ^ byte) * 0x100000001B3 % (1 << 64)
@@ -99,7 +101,8 @@ class Database(Struct, frozen=True):
         return raw
 
     def _tree(self, root: int) -> Iterator[Entry]:
-        previous, total = b"", 0
+        previous = b""
+        total = 0
         for entry in self._leaves(root):
             total += LEAF_ENTRY.size + len(entry.key) + entry.size
             if entry.key <= previous or total > self.header.size_bytes:
@@ -108,7 +111,8 @@ class Database(Struct, frozen=True):
             yield entry
 
     def _leaves(self, root: int) -> Iterator[Entry]:
-        pending, seen = [root], {root}
+        pending = [root]
+        seen = {root}
         while pending:
             offset = pending.pop()
             _, kind, count, _ = PAGE.unpack(self.read(offset, PAGE.size))

@@ -1,4 +1,4 @@
-"""The channel's HTTP client, with a total deadline and a size limit for each answer."""
+"""The channel's HTTP client. Each request has a total deadline, and each response a size limit."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ from keel.system.http_answer import TooLarge, read_answer
 MAX_ANSWER_BYTES = 1 << 20
 CONNECT_SECONDS = 10.0
 KEEP_SECONDS = 15.0
-"""A connection idle for longer is not reused: the server closes it at 30 s, and a cut link may have
-killed it silently."""
+"""A connection that was idle for longer is not reused. The server closes an idle connection after
+30 s, and a link failure may have broken the connection unnoticed."""
 SILENCE_MILLISECONDS = 10_000
-"""TCP_USER_TIMEOUT: unacknowledged data kills the connection, not the kernel's 15 minutes."""
+"""TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged for this long.
+The kernel's default is about 15 minutes."""
 
 
 class HttpChannel:
-    """One kept-alive connection per peer, one request at a time on it. Thread-safe."""
+    """Keeps one connection to each member, with one request at a time. The class is thread-safe."""
 
     def __init__(
         self, clock: Clock, *, port: int = CHANNEL_PORT, max_answer_bytes: int = MAX_ANSWER_BYTES
@@ -38,8 +39,8 @@ class HttpChannel:
     def post(
         self, address: IPv6Address, path: str, body: bytes, *, timeout_seconds: float
     ) -> bytes:
-        """The body of any HTTP answer; PeerError `unreachable`, `timeout`, or `too-large` for one
-        beyond the bound."""
+        """Send the request on the kept connection. If the member has closed that connection, send
+        the request once more on a new one."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._lock:
             peer = self._peers.setdefault(address, _Peer())
@@ -54,7 +55,7 @@ class HttpChannel:
             except ConnectionError:
                 if not reused:
                     raise
-            # The peer may have closed the idle connection just as it was used again.
+            # The peer may have closed the idle connection at the moment of the request.
             peer.close()
             return self._exchange(address, peer, path, body, deadline)
         except OSError as error:
@@ -73,8 +74,7 @@ class HttpChannel:
         timeout_seconds: float,
         meanwhile: Meanwhile | None = None,
     ) -> Mapping[IPv6Address, bytes | PeerError]:
-        """Post to many in parallel, under one deadline; a failure is returned in place of the
-        answer. `meanwhile` runs in the calling thread."""
+        """Send each request in a separate thread. `meanwhile` runs in the calling thread."""
         left = partial(Deadline.after(self._clock, timeout_seconds).remaining, self._clock)
 
         def ask(address: IPv6Address) -> bytes | PeerError:
@@ -86,7 +86,7 @@ class HttpChannel:
         return in_parallel(ask, requests, meanwhile=meanwhile)
 
     def close(self) -> None:
-        """Close every kept connection (an address may have changed); a later post opens new."""
+        """Close all kept connections, for example because an address has changed."""
         with self._lock:
             for peer in self._peers.values():
                 peer.close()
@@ -109,7 +109,7 @@ class HttpChannel:
             _, answer = read_answer(peer.sock, self._clock, deadline, max_bytes=self._max_bytes)
         except TooLarge as error:
             peer.close()
-            text = f"its answer is larger than {self._max_bytes} bytes"
+            text = f"the response is larger than {self._max_bytes} bytes"
             raise PeerError(str(address), "too-large", text) from error
         return answer
 
@@ -132,5 +132,5 @@ class _Peer:
 
 def _no_answer(address: IPv6Address, *, late: bool, shut: bool = False) -> PeerError:
     if late:
-        return PeerError(str(address), "timeout", "it did not answer in time", shut=shut)
-    return PeerError(str(address), "unreachable", "it cannot be reached", shut=shut)
+        return PeerError(str(address), "timeout", "the request timed out", shut=shut)
+    return PeerError(str(address), "unreachable", "the member is unreachable", shut=shut)

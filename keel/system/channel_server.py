@@ -1,11 +1,15 @@
-"""The channel's HTTP server: a thread for each connection, and these bounds.
+"""The channel's HTTP server, which runs one thread for each connection.
 
-(S1) A connection has 10 s to complete a request and 30 s to take the answer; it may idle 30 s
-     between two.
-(S2) A source has two connections and all together 64. An idle one makes room for a new one;
-     without an idle one the new one waits a second for room and is closed then.
-(S3) A request costs a token of its source's bucket and one of everybody's, before it is looked at.
-(S4) From a temporary address there is `/v1/join` and nothing else.
+Invariants (the numbers are the defaults of keel.mesh.channel.limits.Limits):
+(S1) A client has 10 s to send a request and 30 s to read the response. A connection may be idle for
+     30 s between two requests.
+(S2) Each source may have two connections, and all sources together 64. An idle connection is closed
+     to admit a new one. If no connection is idle, the new one waits a second and is then closed.
+(S3) A request must pass the rate limit of its source and the total rate limit before its body is
+     parsed.
+(S4) The temporary address of a joining node can reach only `/v1/join`.
+(S5) A response never contains the details of a handler's error, because the sender may be
+     unverified.
 """
 
 import contextlib
@@ -45,12 +49,12 @@ class HttpReply(NamedTuple):
 
 
 Handler = Callable[[str, IPv6Address, bytes], tuple[int, bytes]]
-"""From path, source and body to the reply, in one of several threads of the server. A KeelError
-becomes a 503 with its code; anything else a 500 without details."""
+"""Takes the path, the source and the body, and returns the reply. Handlers run in several threads.
+A KeelError becomes status 503 with the error's code. Any other exception becomes status 500."""
 
 
 class _Connection(Struct, eq=False):
-    """Closed at `deadline`, also while it still waits to be admitted."""
+    """A client's connection. The server closes it at `deadline`, even before it is admitted."""
 
     sock: socket.socket
     source: str
@@ -60,14 +64,14 @@ class _Connection(Struct, eq=False):
     gone: bool = False
 
     def hang_up(self, how: int = socket.SHUT_RDWR) -> None:
-        """Wakes the connection's thread, which then ends."""
+        """Shut the socket down. This wakes the connection's thread, which then exits."""
         self.gone = True
-        with contextlib.suppress(OSError):  # the other side may have been faster
+        with contextlib.suppress(OSError):  # the client may have closed the connection first
             self.sock.shutdown(how)
 
 
 class ChannelServer:
-    """A server on listening sockets; `run` blocks until `stop` is called by another thread."""
+    """Serves on listening sockets. `run` blocks until another thread calls `stop`."""
 
     def __init__(
         self,
@@ -79,7 +83,9 @@ class ChannelServer:
         limits: Limits | None = None,
     ) -> None:
         if not sockets:
-            raise UsageError("no socket was passed; the channel is started by keel-channel.socket")
+            raise UsageError(
+                "no socket was passed. The channel must be started by keel-channel.socket"
+            )
         self._sockets = sockets
         self._clock = clock
         self._limits = limits or Limits()
@@ -93,10 +99,10 @@ class ChannelServer:
         self._stopped, self._stop = socket.socketpair()
 
     def run(self) -> None:
-        """Serve; when stopped, close the sockets and end every connection."""
+        """Serve until `stop` is called, then close the listening sockets and all connections."""
         watched = (*self._sockets, self._stopped)
         for listening in self._sockets:
-            listening.setblocking(False)  # another process may be faster to accept
+            listening.setblocking(False)  # another process may accept the connection first
         interval = self._limits.look_seconds
         while self._stopped not in (ready := select.select(watched, (), (), interval)[0]):
             for listening in ready:
@@ -114,7 +120,7 @@ class ChannelServer:
         self._stop.close()
 
     def _accept(self, listening: socket.socket) -> None:
-        with contextlib.suppress(OSError):  # the other side may be gone already
+        with contextlib.suppress(OSError):  # the client may have disconnected already
             sock, address = listening.accept()
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             conn = _Connection(sock, address[0])
@@ -122,7 +128,9 @@ class ChannelServer:
                 conn.admitted = self._make_room(conn.source)
                 waiting = [other for other in self._connections if not other.admitted]
                 if not conn.admitted and len(waiting) == self._limits.waiting:
-                    log.info("too many connections, closing one from %s", conn.source)
+                    log.info(
+                        "rejected a connection from %s: too many connections are open", conn.source
+                    )
                     sock.close()
                     return
                 if not conn.admitted:
@@ -135,7 +143,7 @@ class ChannelServer:
         with self._changed:
             for conn in self._connections:
                 if now >= conn.deadline and not conn.gone:
-                    log.info("hanging up on %s", conn.source)
+                    log.info("closing a connection from %s after a timeout", conn.source)
                     conn.hang_up()
             self._changed.notify_all()
 
@@ -150,7 +158,8 @@ class ChannelServer:
                 self._changed.notify_all()
 
     def _wait_for_room(self, conn: _Connection) -> bool:
-        """A client that reconnects at once may arrive before its old connection's end is seen."""
+        """Wait until the connection is admitted or closed. A client that reconnects at once may
+        arrive before the server notices that the client's old connection is closed."""
         with self._changed:
             self._changed.wait_for(
                 lambda: conn.admitted or conn.gone or self._make_room(conn.source)
@@ -159,7 +168,7 @@ class ChannelServer:
             return conn.admitted
 
     def _make_room(self, source: str) -> bool:
-        """Whether another connection from this source fits; closes an idle one if need be."""
+        """Whether the limits allow another connection. Closes an idle connection if necessary."""
         admitted = [conn for conn in self._connections if conn.admitted and not conn.gone]
         own = [conn for conn in admitted if conn.source == source]
         for group, limit in ((own, self._limits.per_source), (admitted, self._limits.connections)):
@@ -172,9 +181,11 @@ class ChannelServer:
 
     def _converse(self, conn: _Connection, file: BufferedReader) -> None:
         """Answer requests until the client or a deadline closes the connection."""
-        limits, now = self._limits, self._clock.monotonic
+        limits = self._limits
+        now = self._clock.monotonic
         while True:
-            conn.idle, conn.deadline = False, now() + limits.request_seconds
+            conn.idle = False
+            conn.deadline = now() + limits.request_seconds
             request = _read_request(file, limits.max_body_bytes)
             conn.deadline = math.inf
             if isinstance(request, HttpReply):
@@ -184,8 +195,9 @@ class ChannelServer:
             conn.deadline = now() + limits.answer_seconds
             head = f"HTTP/1.1 {status} \r\nContent-Length: {len(body)}\r\n\r\n"
             conn.sock.sendall(head.encode() + body)
-            conn.idle, conn.deadline = True, now() + limits.idle_seconds
-            # after a rejected request, the start of the next one is unknown
+            conn.deadline = now() + limits.idle_seconds
+            conn.idle = True
+            # After a rejected request, the server cannot know where the next request starts.
             if isinstance(request, HttpReply) or not file.peek(1):
                 return
 
@@ -202,15 +214,15 @@ class ChannelServer:
             with self._handling:
                 return self._handler(path, source, body)
         except KeelError as error:
-            log.info("%s from %s: %s", path, source, error)
-            return _plain(503, error.code, "this node cannot answer now")  # sender unverified
-        except Exception:  # a bug in a handler must not show outside
-            log.exception("%s from %s: a bug in keel", path, source)
+            log.info("the request for %s from %s failed: %s", path, source, error)
+            return _plain(503, error.code, "the request cannot be handled at the moment")  # S5
+        except Exception:  # S5
+            log.exception("the request for %s from %s failed: a bug in keel", path, source)
             return _plain(500, "internal", "internal error")
 
 
 def inherited_sockets(environ: Mapping[str, str]) -> tuple[socket.socket, ...]:
-    """The sockets that systemd passed to this very process (LISTEN_PID, LISTEN_FDS), or none."""
+    """Return the sockets that systemd passed to this process (LISTEN_PID, LISTEN_FDS), if any."""
     if environ.get("LISTEN_PID") != str(os.getpid()):
         return ()
     count = int(environ.get("LISTEN_FDS", "0"))
@@ -218,23 +230,24 @@ def inherited_sockets(environ: Mapping[str, str]) -> tuple[socket.socket, ...]:
 
 
 def _read_request(file: BufferedReader, max_body_bytes: int) -> tuple[str, bytes] | HttpReply:
-    """A request's path and body, or the reply that rejects it."""
+    """Return a request's path and body, or the reply that rejects it."""
     head = b""
     while not head.endswith(b"\r\n\r\n"):
         if len(head) == http_answer.MAX_HEAD_BYTES:
-            return _plain(431, "too-large", "its head is too large")
+            return _plain(431, "too-large", "the request headers are too large")
         line = file.readline(http_answer.MAX_HEAD_BYTES - len(head))
         if not line:
             raise ConnectionAbortedError
         head += line
-    first, length = _FIRST_LINE.match(head), http_answer.LENGTH.search(head)
+    first = _FIRST_LINE.match(head)
+    length = http_answer.LENGTH.search(head)
     if first is None or len(_FRAMING.findall(head)) != (1 if length else 0):
-        return _plain(400, "not-http", "not a request of HTTP/1.1 that says its length")
+        return _plain(400, "not-http", "the request must be HTTP/1.1 with a valid Content-Length")
     if first[1] != b"POST":
         return _plain(405, "not-allowed", "only POST is allowed")
     size = int(length[1]) if length else 0  # without a length there is no body
     if size > max_body_bytes:
-        return _plain(413, "too-large", f"more than {max_body_bytes} bytes")
+        return _plain(413, "too-large", f"the request is larger than {max_body_bytes} bytes")
     body = file.read(size)
     if len(body) < size:
         raise ConnectionAbortedError

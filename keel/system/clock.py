@@ -1,4 +1,4 @@
-"""The only place where keel looks at a clock or waits."""
+"""The system's clock. Flows read the time and sleep only through this adapter."""
 
 import time
 from datetime import UTC, datetime
@@ -9,7 +9,7 @@ class SystemClock:
         return datetime.now(UTC)
 
     def monotonic(self) -> float:
-        """Seconds for deadlines and ages. Unlike time.monotonic, it counts a suspend."""
+        """Read CLOCK_BOOTTIME, because time.monotonic does not advance during a suspend."""
         return time.clock_gettime(time.CLOCK_BOOTTIME)
 
     def sleep(self, seconds: float) -> None:

@@ -1,7 +1,7 @@
-"""Progress messages on stderr.
+"""Prints messages and progress on standard error.
 
-On a terminal the waiting line is redrawn in place; elsewhere it is printed when it changes, and
-repeated every 15 s.
+On a terminal, the progress line is redrawn in place. Without a terminal, the line is printed when
+it changes, and repeated every 15 s.
 """
 
 from contextlib import suppress
@@ -17,7 +17,7 @@ _PLAIN = "\x1b[0m"
 
 
 class StderrConsole:
-    """`live=False` turns redrawing off, for when other output comes between."""
+    """Pass `live=False` to turn redrawing off if other output is mixed with the progress."""
 
     def __init__(
         self, clock: Clock, stream: TextIO, *, colour: bool = False, live: bool = True
@@ -36,7 +36,7 @@ class StderrConsole:
     def waiting(self, text: str) -> None:
         now = self._clock.monotonic()
         if self._live:
-            import shutil  # loads bz2 and lzma, which no pass needs
+            import shutil  # imported late, because it loads bz2 and lzma
 
             width = shutil.get_terminal_size().columns
             line = text if len(text) < width else f"{text[: width - 4]}..."
@@ -48,7 +48,7 @@ class StderrConsole:
         self._shown, self._shown_at = text, now
 
     def end(self) -> None:
-        """Erase the waiting line."""
+        """Erase the progress line."""
         if self._live and self._shown is not None:
             self.write(_ERASE)
         self._shown = None

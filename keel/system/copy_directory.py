@@ -1,12 +1,13 @@
 """A program that copies a snapshot into a directory, and prunes the older copies there.
 
-It runs in a transient unit, because keel's own sandbox cannot write to a share.
+The program runs in a transient unit, because keel's own sandbox cannot write to a network share.
 
+Invariants:
 (D1) Nothing is written below a mount point that is configured but not mounted. The directory is
      never created.
-(D2) A copy has mode 0600, and gets its name only when it is complete and durable.
-(D3) A partial file is deleted after a failure, or after a crash by the next run.
-(D4) Older copies are deleted only after the new one is durable.
+(D2) A copy has mode 0600, and gets its final name only when it is complete and durable.
+(D3) A partial file is deleted after a failure. After a crash, the next run deletes the file.
+(D4) Older copies are deleted only after the new copy is durable.
 """
 
 import errno
@@ -30,7 +31,7 @@ from keel.system.processes import Programs
 MAX_REQUEST_BYTES = 1 << 16
 PIECE = 1 << 20
 ABANDONED_SECONDS = 24 * 3600.0  # a copy may take an hour, and the share's clock may differ
-OWN_UNITS = "/etc/"  # not the mount units that come with systemd, such as tmp.mount
+OWN_UNITS = "/etc/"  # this excludes the mount units that come with systemd, such as tmp.mount
 
 
 def run() -> int:
@@ -42,7 +43,8 @@ def run() -> int:
 
 
 def store(request: DirectoryRequest, proc: Processes) -> DirectoryResult:
-    directory, source = Path(request.directory), Path(request.source)
+    directory = Path(request.directory)
+    source = Path(request.source)
     if mount_point := _missing_mount(directory, proc):
         return DirectoryResult(problem=f"{mount_point} is not mounted")
     try:
@@ -54,7 +56,7 @@ def store(request: DirectoryRequest, proc: Processes) -> DirectoryResult:
         return DirectoryResult(problem=_reason(error))
     notes = []
     if is_local:
-        notes.append(f"{directory} is on the same file system as this node's own snapshots")
+        notes.append(f"{directory} is on the same file system as this node's snapshots")
     for name in request.series.surplus(names, request.name, request.keep):
         try:
             (directory / name).unlink(missing_ok=True)
@@ -66,13 +68,15 @@ def store(request: DirectoryRequest, proc: Processes) -> DirectoryResult:
 
 
 def _missing_mount(directory: Path, proc: Processes) -> Path | None:
-    """The mount point above the directory that fstab or a mount unit has, and the kernel lacks."""
+    """Return a mount point at or above the directory that is configured, in fstab or in a mount
+    unit, but is not mounted."""
     with suppress(OSError):
         os.listdir(directory)  # triggers an automount
-    ends = (Path(os.path.normpath(directory)), Path(os.path.realpath(directory)))
-    above = sorted({path for end in ends for path in (end, *end.parents)} - {Path("/")})
-    in_fstab, mounted = _mount_points(proc, "--fstab"), _mount_points(proc, "--kernel")
-    # A mount point in fstab may be a link. Mounted ones are not touched: a share may be hanging.
+    spellings = (Path(os.path.normpath(directory)), Path(os.path.realpath(directory)))
+    above = sorted({path for each in spellings for path in (each, *each.parents)} - {Path("/")})
+    in_fstab = _mount_points(proc, "--fstab")
+    mounted = _mount_points(proc, "--kernel")
+    # A mount point in fstab may be a link. Mounted paths are not resolved, as a share may hang.
     in_fstab = [Path(os.path.realpath(path)) for path in in_fstab if path not in mounted]
     for path in above:
         if Path(os.path.realpath(path)) in mounted:
@@ -84,7 +88,7 @@ def _missing_mount(directory: Path, proc: Processes) -> Path | None:
 
 def _mount_points(proc: Processes, table: str) -> Sequence[Path]:
     argv = ("findmnt", table, "--list", "--json", "--output=TARGET,FSTYPE")
-    output = proc.run(argv, check=False).stdout  # an empty table is status 1, without output
+    output = proc.run(argv, check=False).stdout  # an empty table gives status 1 and no output
     entries = json.loads(os.fsdecode(output))["filesystems"] if output.strip() else ()
     return [Path(entry["target"] or "") for entry in entries if entry["fstype"] != "autofs"]
 
@@ -122,7 +126,7 @@ def _write(source: Path, target: Path) -> None:
     try:
         disk.Disk().sync_dir(target.parent.resolve())
     except OSError as error:
-        if error.errno not in (errno.EINVAL, errno.ENOTSUP):  # some shares sync no directory
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP):  # some shares cannot sync directories
             raise
 
 

@@ -1,15 +1,16 @@
-"""Finds etcd's dead peer connections in the kernel's TCP table, and ends them.
+"""Finds etcd's dead peer connections in the kernel's TCP table, and closes them.
 
-rafthttp's read timeout has no effect. After a cut, a writer backs off for up to two minutes, and a
-reader waits up to 15 s for a keepalive probe. If the connection is ended during the cut, etcd keeps
-dialling and is back with the first packet that gets through.
+The read timeout of etcd's rafthttp has no effect. After a link failure, a writer backs off for up
+to two minutes, and a reader waits up to 15 s for a keepalive probe. If the connection is closed
+during the failure, etcd keeps dialing, and recovers with the first packet that gets through.
 
-(T1) A connection is dead when a keepalive probe goes unanswered for 5 s. etcd's streams carry
-     heartbeats, so a live one is never probed.
-(T2) It is also dead after four retransmissions: 7 s at a round trip of 250 ms. A loss of 2 % does
-     not cause that by chance.
-(T3) Only etcd's peer port within the mesh is touched. `tcp_retries2` and `tcp_rto_max_ms` would
-     affect every program of the host.
+Invariants:
+(T1) A connection counts as dead if a keepalive probe gets no response for 5 s. etcd's streams carry
+     heartbeats, so the kernel never probes a working stream.
+(T2) A connection also counts as dead after four retransmissions, which take 7 s at a round trip of
+     250 ms. A packet loss of 2% is very unlikely to cause that.
+(T3) Only connections on etcd's peer port within the mesh are closed. The sysctls `tcp_retries2` and
+     `tcp_rto_max_ms` would affect every program on the host.
 """
 
 import sys
@@ -23,14 +24,15 @@ from keel.ports import Processes
 from keel.system.files import disk_errors
 
 ESTABLISHED = "01"
-RETRANSMITS, KEEPALIVE = "01", "02"
+RETRANSMITS = "01"
+KEEPALIVE = "02"
 PROBE_TICKS = 1000
-"""The keepalive timer, in 1/100 s, when 5 of the 15 s between two probes have passed."""
+"""The time left on the keepalive timer, in 1/100 s, 5 s after a probe. Probes are 15 s apart."""
 RETRANSMISSIONS = 4
 
 
 class Connection(Struct, frozen=True, kw_only=True):
-    """Both ends, as `ss` takes them."""
+    """The two endpoints of a connection, in the syntax of `ss`."""
 
     local: str
     remote: str
@@ -39,7 +41,7 @@ class Connection(Struct, frozen=True, kw_only=True):
 def end_dead(
     proc: Processes, prefix: IPv6Network, port: int, *, root: Path = Path("/")
 ) -> tuple[Connection, ...]:
-    """End the dead connections, and return those that the kernel did end."""
+    """Close the dead connections, and return those that the kernel actually closed."""
     table = root / "proc/net/tcp6"
     with disk_errors(table):
         text = table.read_text()
@@ -47,27 +49,29 @@ def end_dead(
 
 
 def _kill(proc: Processes, connection: Connection) -> bool:
-    """False if the connection is gone or the kernel cannot do it: `ss` prints what it ended."""
+    """Close a connection. Returns False if the connection is gone or the kernel cannot close it.
+    `ss` prints only the connections that it closed."""
     argv = ["ss", "-K", "-H", "-n", "-t", "src", connection.local, "dst", connection.remote]
     return bool(proc.run(argv, check=False).stdout.strip())
 
 
 def find_dead(table: str, prefix: IPv6Network, port: int) -> Iterator[Connection]:
-    """The dead connections in the text of /proc/net/tcp6."""
+    """Yield the dead connections in the text of /proc/net/tcp6."""
     for line in table.splitlines()[1:]:
         _, local, remote, state, _, timer, retries, _, unanswered, *_ = line.split()
         kind, left = timer.split(":")
         probed = kind == KEEPALIVE and unanswered != "0" and int(left, 16) <= PROBE_TICKS
-        writes = kind == RETRANSMITS and int(retries, 16) >= RETRANSMISSIONS
-        if state != ESTABLISHED or not (probed or writes):
+        stalled = kind == RETRANSMITS and int(retries, 16) >= RETRANSMISSIONS
+        if state != ESTABLISHED or not (probed or stalled):
             continue
-        (near, near_port), (far, far_port) = _parse_address(local), _parse_address(remote)
+        near, near_port = _parse_address(local)
+        far, far_port = _parse_address(remote)
         if port in (near_port, far_port) and far in prefix:
             yield Connection(local=f"[{near}]:{near_port}", remote=f"[{far}]:{far_port}")
 
 
 def _parse_address(text: str) -> tuple[IPv6Address, int]:
-    """Four 32-bit words in host byte order, and a port, all in hex."""
+    """Parse four 32-bit words in host byte order and a port. All are hexadecimal."""
     words, port = text.split(":")
     raw = b"".join(
         int(words[at : at + 8], 16).to_bytes(4, sys.byteorder) for at in range(0, len(words), 8)

@@ -1,7 +1,7 @@
-"""The disk operations below keel.system.files; a power cut can fall between any two.
+"""The single disk operations that keel.system.files uses. A power cut can occur between any two.
 
-Bytes are durable after `sync_file`, names after `sync_dir`. Tests record the operations and replay
-any prefix of them on a disk that drops what was not synced.
+A file's content is durable after `sync_file`, and its name after `sync_dir`. Tests record the
+operations, and replay every prefix of them on a disk that loses all unsynced data.
 """
 
 import errno
@@ -14,10 +14,10 @@ from pathlib import Path
 
 
 class Disk:
-    """OSError as the kernel gives it; FileNotFoundError also for an owner that does not exist."""
+    """Raises the kernel's OSError. An owner that does not exist raises FileNotFoundError."""
 
     def create(self, path: Path, data: bytes, *, mode: int, owner: str | None) -> None:
-        """A new file with these bytes, mode and owner; FileExistsError when the name is taken."""
+        """Create a file. Raises FileExistsError if the name exists."""
         with open_descriptor(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
             _set_access(descriptor, mode, owner)
             while data:
@@ -28,7 +28,7 @@ class Disk:
             os.fsync(descriptor)
 
     def link(self, source: Path, target: Path) -> None:
-        """A second name for a file; FileExistsError when the name is taken."""
+        """Create a hard link. Raises FileExistsError if the target exists."""
         os.link(source, target, follow_symlinks=False)
 
     def rename(self, source: Path, target: Path) -> None:
@@ -44,12 +44,12 @@ class Disk:
         os.rmdir(path)
 
     def set_access(self, path: Path, *, mode: int, owner: str | None) -> None:
-        """Mode and owner of a directory; an owner of None is left as it is."""
+        """Set a directory's mode and owner. If `owner` is None, the owner does not change."""
         with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
             _set_access(descriptor, mode, owner)
 
     def access(self, path: Path) -> tuple[int, str]:
-        """Mode bits and owner's name. A symbolic link is followed only to a directory."""
+        """Return the mode and the owner's name. A symbolic link is followed only to a directory."""
         info = path.stat() if path.is_dir() else path.lstat()
         try:
             owner = pwd.getpwuid(info.st_uid).pw_name
@@ -64,7 +64,7 @@ class Disk:
 
 @contextmanager
 def open_descriptor(path: Path, flags: int) -> Iterator[int]:
-    """Follows no symbolic link in the last component; a new file gets mode 0600."""
+    """Open the path, unless it is a symbolic link. A new file gets mode 0600."""
     descriptor = os.open(path, flags | os.O_NOFOLLOW, 0o600)
     try:
         yield descriptor
@@ -77,6 +77,6 @@ def _set_access(descriptor: int, mode: int, owner: str | None) -> None:
         try:
             user = pwd.getpwnam(owner)
         except KeyError as error:
-            raise FileNotFoundError(errno.ENOENT, f"no user {owner}") from error
+            raise FileNotFoundError(errno.ENOENT, f"the user {owner} does not exist") from error
         os.fchown(descriptor, user.pw_uid, user.pw_gid)
     os.fchmod(descriptor, mode)

@@ -1,9 +1,13 @@
-"""This machine's etcd: its unit, its installed files and its data. keel.mesh.etcdconf decides.
+"""Manages this machine's etcd: its unit, its installed files and its data directory.
 
-(U1) A start never blocks: etcd is ready only with a quorum. One without data may be a bootstrap:
-     `before_birth` is called before it.
-(U2) etcd's data is moved aside and never deleted; the marker follows its data, never before it.
-(U3) Only a stray member that keel-overlay-etcd marked is removed.
+keel.mesh.etcdconf renders the content of the files.
+
+Invariants:
+(U1) `start` never waits for etcd, because etcd becomes ready only with a quorum. A start without
+     data may be a bootstrap, so `before_birth` is called before such a start.
+(U2) The data of keel's etcd is moved aside, never deleted. The data is moved before its marker, so
+     a crash never leaves the data in place without the marker.
+(U3) The member that Debian's package started is removed only if keel-overlay-etcd has marked it.
 """
 
 import io
@@ -47,14 +51,15 @@ class EtcdUnit:
         self._before_bootstrap = before_birth
 
     def installed(self) -> bool:
-        """Whether keel-overlay-etcd is installed; where keel came by pip, whether etcd is."""
+        """Whether keel-overlay-etcd is installed. If pip installed keel, etcd alone is enough."""
         if self._files.exists(self._paths.capability_marker):
             return True
         packaged = self._files.exists(self._paths.packaged)
         return not packaged and self._files.exists(self._paths.etcd_program)
 
     def lay(self, files: Mapping[str, Secret]) -> tuple[str, ...]:
-        """Install exactly these files in /etc/etcd/keel, each atomically; the changed names."""
+        """Install exactly these files in /etc/etcd/keel, and return the names that changed. Each
+        file is replaced atomically."""
         directory = self._paths.etcd_config
         self._files.make_dir(directory, mode=0o700, owner=OWNER)
         changed = [name for name in self._files.names(directory) if name not in files]
@@ -67,12 +72,12 @@ class EtcdUnit:
         return tuple(sorted(changed))
 
     def laid(self, name: str) -> Secret | None:
-        """The content of an installed file."""
+        """Return the content of an installed file, or None if the file does not exist."""
         data = self._files.read(self._paths.etcd_config / name, max_bytes=MAX_LAID_BYTES)
         return None if data is None else Secret(data)
 
     def write_drop_in(self, text: bytes) -> bool:
-        """Write 50-keel.conf and reload systemd; False if it was up to date."""
+        """Write 50-keel.conf and reload systemd. Returns False if the file was up to date."""
         path = self._paths.etcd_drop_in
         if self._files.read(path) == text:
             return False
@@ -82,7 +87,7 @@ class EtcdUnit:
         return True
 
     def start(self) -> None:
-        """Unmask, enable and start (U1)."""
+        """Unmask, enable and start the unit (U1)."""
         state = self._units.state(ETCD_UNIT)
         if state.enabled in ("masked", "masked-runtime"):
             runtime = ["--runtime"] if state.enabled == "masked-runtime" else []
@@ -90,22 +95,23 @@ class EtcdUnit:
             self._proc.run(argv, timeout_seconds=MASK_SECONDS)
         if state.enabled != "enabled":
             self._units.enable(ETCD_UNIT)
-        # `stale`: a kill after the drop-in's write and before its reload is made good here
+        # The unit is stale if keel was killed between writing the drop-in and reloading systemd.
         if state.enabled != "enabled" or state.stale:
             self._units.reload_configuration()
             changed = find_unit_override(self._units.state(ETCD_UNIT).runs)
-            if changed is not None:  # visible only after the reload
+            if changed is not None:  # systemd shows an override only after the reload
                 raise Refused(
                     "etcd-unit-changed",
                     f"etcd.service would start etcd with {changed}",
-                    "`systemctl cat etcd` shows where; remove that, then `systemctl daemon-reload`",
+                    "find that setting with `systemctl cat etcd` and remove it, then run"
+                    " `systemctl daemon-reload`",
                 )
         if self._before_bootstrap is not None and self.data_state() is not DataState.PRESENT:
             self._before_bootstrap()
         self._units.start(ETCD_UNIT, block=False)
 
     def stop(self) -> None:
-        """Stop and mask, so that neither a boot nor an upgrade starts it again."""
+        """Stop and mask the unit, so that neither a boot nor an upgrade starts etcd again."""
         self._units.stop(ETCD_UNIT)
         self._units.disable(ETCD_UNIT)
         self._proc.run(
@@ -113,29 +119,32 @@ class EtcdUnit:
         )
 
     def end_connections(self, others: Iterable[IPv6Address] = ()) -> None:
-        """End the connections to this node's etcd, and those from this node to the etcd of the
-        `others`, so that each client has to connect again. An etcd that is not keel's may use the
-        same ports on other addresses, and keeps its connections."""
+        """Close the connections to this node's etcd, and from this node to the etcd of `others`.
+
+        Each client then has to connect again. An etcd that keel does not manage may use the same
+        ports on other addresses, and keeps its connections.
+        """
         env = self.laid(ENV_FILE)
         lines = env.reveal().decode("utf-8", "replace").splitlines() if env else []
         own = " ".join(line for line in lines if line.startswith(LISTEN_SETTINGS))
         listeners = re.findall(r"\[[0-9a-f:]+\]:\d+", own)
         listeners += [f"[{at}]:{port}" for at in others for port in (CLIENT_PORT, PEER_PORT)]
         wanted = " or ".join(f"src {listener} or dst {listener}" for listener in listeners)
-        if wanted:  # without a filter, `ss` would end every connection of the host
-            # `ss` fails on half-closed connections, but still ends the others
+        if wanted:  # without a filter, `ss` would close every connection of the host
+            # `ss` fails on half-closed connections, but still closes the other connections.
             self._proc.run(["ss", "-K", "-H", "-n", "-t", f"( {wanted} )"], check=False)
 
     def data_state(self) -> DataState:
         if not self._files.exists(self._paths.etcd_data):
             return DataState.ABSENT
-        # etcd's own test for an existing member
+        # etcd uses the same test to recognize an existing member.
         if self._log_files():
             return DataState.PRESENT
         return DataState.NO_LOG if self._files.names(self._paths.etcd_data) else DataState.EMPTY
 
     def data_identity(self) -> DataIdentity | None:
-        """None if there is no log, or its beginning is damaged: etcd does not start over that."""
+        """Read the IDs from the log. Returns None if there is no log, or if the beginning of the
+        log is damaged. etcd does not start with such a damaged log."""
         names = self._log_files()
         if not names:
             return None
@@ -156,7 +165,8 @@ class EtcdUnit:
         return [name for name in self._files.names(self._paths.etcd_log) if name.endswith(".wal")]
 
     def set_data_aside(self, label: str) -> Path | None:
-        """Rename data and marker to NAME.label (U2); the new path, or None if there were none."""
+        """Rename the data and its marker to NAME.label (U2). Returns the first new path, or None if
+        neither exists."""
         moved = None
         for path in (self._paths.etcd_data, self._paths.etcd_marker):
             if self._files.exists(path):
@@ -166,7 +176,7 @@ class EtcdUnit:
         return moved
 
     def address_usable(self, address: IPv6Address) -> bool:
-        """Whether a socket can be bound to it now (present, and no longer tentative)."""
+        """Try to bind a socket, which fails if the address is missing or still tentative."""
         with socket.socket(socket.AF_INET6, socket.SOCK_STREAM) as probe:
             try:
                 probe.bind((address.compressed, 0))
@@ -185,8 +195,9 @@ class EtcdUnit:
         if self.stray() is StrayMember.FOREIGN:
             raise Refused(
                 "etcd-stray-foreign",
-                f"{self._paths.stray_data} has a member that keel did not make",
-                "move it away by hand if it is not needed, then run `keel spec apply`",
+                f"{self._paths.stray_data} contains etcd data that keel did not create",
+                "if you do not need that data, move the directory aside, then run"
+                " `keel spec apply`",
             )
         self._units.stop(ETCD_UNIT)
         self._files.remove(self._paths.stray_data)

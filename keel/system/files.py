@@ -1,11 +1,14 @@
-"""Durable files, on the primitives of keel.system.disk.
+"""Reads and writes files durably, with the operations of keel.system.disk.
 
-(F1) A file is replaced whole: temporary file beside it with its final mode and owner, fsync,
-     rename, fsync the directory. Whoever reads sees the old bytes or the new ones.
-(F2) When a call has returned, what it did survives a power cut.
-(F3) Temporary names carry the writer's pid, are never listed, and are swept once it is gone.
-(F4) A symbolic link in the last component is never followed, reads are bounded, and only regular
-     files are read.
+Invariants:
+(F1) A file is replaced as a whole, so a reader sees either the old or the new content. The order
+     is: write a temporary file beside it with the final mode and owner, sync that file, rename it,
+     and sync the directory. `replace_end` is the only exception.
+(F2) Once a call has returned, its change survives a power cut.
+(F3) The name of a temporary file contains the writer's process ID. `names` never lists such a file,
+     and `make_dir` removes the file once that process has exited.
+(F4) Only regular files are read, and never through a symbolic link in the last path component.
+     `read` has a size limit.
 """
 
 import errno
@@ -28,15 +31,15 @@ _serial = itertools.count(1)
 
 
 class DurableFiles:
-    """Raises DiskTrouble or StateCorrupt, never OSError."""
+    """A failure raises DiskTrouble or StateCorrupt, never OSError."""
 
     def __init__(self, disk: Disk | None = None) -> None:
         self._disk = disk if disk is not None else Disk()
         self.changes = 0
-        """Counts writes, removals and renames: a pass reads its state again once it has grown."""
+        """Counts writes, removals and renames. A pass reloads its state when the count grows."""
 
     def read(self, path: Path, *, max_bytes: int = 1 << 20) -> bytes | None:
-        """The bytes, or None when there is no such file (F4)."""
+        """Return the content, or None if the file does not exist (F4)."""
         try:
             return _read(path, max_bytes)
         except FileNotFoundError:
@@ -66,7 +69,7 @@ class DurableFiles:
     def write(
         self, path: Path, data: bytes, *, mode: int = 0o600, owner: str | None = None
     ) -> None:
-        """Replace atomically and durably; the directory must exist."""
+        """Replace the file atomically and durably (F1). The directory must exist."""
         with disk_errors(path):
             temporary = self._write_temporary(path, data, mode=mode, owner=owner)
             try:
@@ -77,7 +80,7 @@ class DurableFiles:
             self._disk.sync_dir(path.parent)
 
     def create(self, path: Path, data: bytes, *, mode: int = 0o600) -> bool:
-        """As write, but only when there is no such file yet; False (nothing done) when there is."""
+        """Create the file with a hard link, which fails if another process created it first."""
         with disk_errors(path):
             if os.path.lexists(path):
                 return False
@@ -92,7 +95,8 @@ class DurableFiles:
             return True
 
     def make_dir(self, path: Path, *, mode: int = 0o700, owner: str | None = None) -> None:
-        """With parents of the same mode; a directory that is there gets this mode and owner."""
+        """Create the directory and its missing parents with this mode. An existing directory gets
+        this mode and owner. Abandoned temporary files are removed (F3)."""
         with disk_errors(path):
             for missing in itertools.filterfalse(os.path.lexists, (*path.parents[::-1], path)):
                 self._disk.mkdir(missing, mode=mode)
@@ -103,7 +107,7 @@ class DurableFiles:
             self._sweep(path)
 
     def names(self, path: Path) -> tuple[str, ...]:
-        """Sorted names in a directory, without keel's own temporary files; () when absent."""
+        """Return the sorted names in a directory, without keel's temporary files (F3)."""
         with disk_errors(path):
             try:
                 names = os.listdir(path)
@@ -115,7 +119,8 @@ class DurableFiles:
         return os.path.lexists(path)
 
     def access(self, path: Path) -> tuple[int, str] | None:
-        """Mode and owner, None when absent. A link is followed only to a directory: a data disk."""
+        """Return the mode and the owner. A symbolic link is followed only to a directory, because
+        that directory may be on a data disk."""
         with disk_errors(path):
             try:
                 return self._disk.access(path)
@@ -123,8 +128,8 @@ class DurableFiles:
                 return None
 
     def remove(self, path: Path) -> None:
-        """One file, or one directory tree; absent is fine. A tree goes in one step: it is renamed
-        to a temporary name first."""
+        """Remove a file or a directory tree, if it exists. A tree is first renamed to a temporary
+        name, so that it disappears in one step."""
         with disk_errors(path):
             if not os.path.lexists(path):
                 return
@@ -132,20 +137,20 @@ class DurableFiles:
             if path.is_symlink() or not path.is_dir():
                 self._disk.unlink(path)
             else:
-                doomed = _temporary_name(path)
-                self._disk.rename(path, doomed)
+                temporary = _temporary_name(path)
+                self._disk.rename(path, temporary)
                 self._disk.sync_dir(path.parent)
-                self._remove_tree(doomed)
+                self._remove_tree(temporary)
             self._disk.sync_dir(path.parent)
 
     def rename(self, source: Path, target: Path) -> None:
-        """Move a file or directory to a new name (target must not exist); both parents fsynced."""
+        """Move a file or a directory, and sync both parents. The target must not exist."""
         with disk_errors(target):
             if os.path.lexists(target):
                 raise FileExistsError(errno.EEXIST, "exists")
             self.changes += 1
             self._disk.rename(source, target)
-            # The new name first: a cut between the two leaves the thing under both, not under none.
+            # Sync the new name first. A power cut in between then leaves both names, never neither.
             self._disk.sync_dir(target.parent)
             if source.parent != target.parent:
                 self._disk.sync_dir(source.parent)
@@ -227,5 +232,5 @@ def _read(path: Path, max_bytes: int) -> bytes:
     finally:
         os.close(descriptor)
     if len(data) > max_bytes:
-        raise StateCorrupt(path, f"is larger than the {max_bytes} bytes allowed here")
+        raise StateCorrupt(path, f"is larger than the limit of {max_bytes} bytes")
     return data

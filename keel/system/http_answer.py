@@ -1,6 +1,6 @@
-"""Reads one HTTP answer, a member's or etcd's, within a total size and a total time.
+"""Reads one HTTP response from a member or from etcd, with limits on its total size and time.
 
-http.client bounds only single reads, and is slow to import.
+http.client is not used, because it limits only single reads and is slow to import.
 """
 
 import re
@@ -14,14 +14,14 @@ LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*([0-9]{1,9})[ \t]*\r\n", re.IGNO
 
 
 class TooLarge(Exception):
-    """The answer has more bytes than are allowed."""
+    """The response exceeds the size limit."""
 
 
 def read_answer(
     sock: socket.socket, clock: Clock, deadline: Deadline, *, max_bytes: int
 ) -> tuple[int, bytes]:
-    """Status and body; without Content-Length the body ends with the connection. OSError if the
-    answer is late, cut short or not HTTP."""
+    """Return the status and the body. Without Content-Length, the body ends with the connection.
+    Raises OSError if the response is late, truncated or not HTTP."""
 
     def receive() -> bytes:
         sock.settimeout(deadline.timeout(clock))
@@ -31,11 +31,12 @@ def read_answer(
     while (start := data.find(b"\r\n\r\n") + 4) < 4:
         more = receive()
         if not more or len(data) > MAX_HEAD_BYTES:
-            raise ConnectionAbortedError("no head of an HTTP answer")
+            raise ConnectionAbortedError("no complete HTTP header was received")
         data += more
-    status, length = STATUS.match(data), LENGTH.search(data, 0, start)
+    status = STATUS.match(data)
+    length = LENGTH.search(data, 0, start)
     if status is None:
-        raise ConnectionAbortedError("not HTTP")
+        raise ConnectionAbortedError("the response is not HTTP")
     size = int(length[1]) if length else None
     if size is not None and size > max_bytes:
         raise TooLarge
@@ -44,7 +45,7 @@ def read_answer(
             raise TooLarge
         more = receive()
         if not more and size is not None:
-            raise ConnectionAbortedError("it ended before its answer did")
+            raise ConnectionAbortedError("the response is truncated")
         if not more:
             break
         data += more

@@ -1,6 +1,6 @@
-"""Installs keel's units and launchers below /usr/local, where keel came by pip.
+"""Installs keel's units and launchers below /usr/local, if keel was installed with pip.
 
-They are the Debian packages' own files, changed to start the running interpreter.
+The files are those of the Debian packages, changed to start the running Python interpreter.
 """
 
 import shlex
@@ -17,7 +17,7 @@ LOCAL = Path("usr/local")
 UNITS = Path("lib/systemd/system")
 LIBEXEC = Path("libexec/keel")
 PREPARE_ETCD = LIBEXEC / "prepare-etcd"
-PREPARE_SECONDS = 60.0  # the script asks etcd twice, for up to ten seconds each
+PREPARE_SECONDS = 60.0  # the script queries etcd twice, for up to ten seconds each
 FOR_ETCD = UNITS / "etcd.service.d/10-keel.conf"
 NO_UNITS = (
     FOR_ETCD,
@@ -25,7 +25,7 @@ NO_UNITS = (
     Path("lib/systemd/network/10-keel.network"),
     Path("lib/tmpfiles.d/keel.conf"),
 )
-"""Where the source files that are not units go."""
+"""The destinations of the source files that are not units."""
 MANUAL = b"\nDocumentation=man:keel-mesh"  # marks a unit as keel's
 PROGRAMS = {
     "keel": "entry()",
@@ -39,7 +39,7 @@ LOCAL_PATHS = {
     "/usr/share/keel/overlays/etcd": "/usr/bin/etcd",
 }
 """Paths in the packaged units, and their replacements."""
-HOMES = tuple(map(Path, ("/home", "/root", "/run/user")))  # what ProtectHome=yes hides
+HOMES = tuple(map(Path, ("/home", "/root", "/run/user")))  # ProtectHome=yes hides these paths
 
 
 class LocalInstallation:
@@ -55,7 +55,8 @@ class LocalInstallation:
         self._console = console
 
     def complete(self, *, etcd: bool) -> None:
-        """Install the files unless the package did; with `etcd`, also those that etcd needs."""
+        """Install the files, and with `etcd` also the files for etcd. If the Debian package is
+        installed, remove the local files instead."""
         if self._files.exists(self._packaged):
             self._reconcile({})
             return
@@ -66,8 +67,8 @@ class LocalInstallation:
                 self._console.say(line.removeprefix("keel: "))
 
     def clear(self) -> None:
-        """Remove whatever `complete` installed."""
-        if not self._files.exists(self._packaged):  # else a purge sees to them
+        """Remove the files that `complete` installed."""
+        if not self._files.exists(self._packaged):  # otherwise purging the package removes them
             for drop_in in self._drop_ins:
                 self._files.remove(drop_in)
         self._reconcile({})
@@ -98,7 +99,7 @@ class LocalInstallation:
         yield from (place for place in NO_UNITS if self._files.exists(self._local / place))
 
     def _is_own_unit(self, unit: str) -> bool:
-        """An operator's own unit may be called keel-something, too."""
+        """Whether keel installed the unit. An operator's unit may also start with `keel-`."""
         if not unit.startswith("keel-"):
             return False
         try:
@@ -108,7 +109,7 @@ class LocalInstallation:
 
 
 def _wanted() -> Iterator[tuple[Path, bytes]]:
-    """Each file's path below /usr/local, and its content."""
+    """Yield each file's path below /usr/local, and its content."""
     others = {place.name: place for place in NO_UNITS}
     needed = (Path(sys.prefix), Path(sys.base_prefix), Path(keel.__file__).parent.parent)
     for source in (Path(keel.__file__).parent / "units").iterdir():
@@ -119,7 +120,8 @@ def _wanted() -> Iterator[tuple[Path, bytes]]:
 
 
 def local_unit(text: str, needed: Iterable[Path]) -> str:
-    """A packaged unit with local paths. `needed` paths that ProtectHome would hide are bound in."""
+    """Replace the packaged paths in a unit with local paths. If ProtectHome would hide a `needed`
+    path, bind that path into the sandbox."""
     for packaged, local in LOCAL_PATHS.items():
         text = text.replace(packaged, local)
     bound = sorted({f'"{path}"' for path in needed if any(map(path.is_relative_to, HOMES))})
@@ -131,7 +133,7 @@ def local_unit(text: str, needed: Iterable[Path]) -> str:
 
 
 def program(python: str, call: str) -> str:
-    """A launcher script for a unit."""
+    """Return the launcher script for a unit."""
     code = f"from keel.__main__ import entry, guarded; {call}"
     return (
         "#!/bin/sh\n# Laid by keel, as `keel mesh create` and `join` do without its package.\n"

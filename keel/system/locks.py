@@ -1,7 +1,7 @@
-"""Locks between processes: flock on a file that contains its holder's pid.
+"""Locks between processes, with flock on a file that contains the holder's process ID.
 
-The kernel drops the lock with the process, so a killed keel never leaves one behind. The file
-itself stays: removing it would let two processes lock two files of one name.
+The kernel releases the lock when the process exits, so a killed keel never leaves a lock behind.
+The file is never removed. Otherwise two processes could lock two different files of the same name.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ class Flocks:
 
     @contextmanager
     def hold(self, path: Path, *, what: str, wait_seconds: float = 0.0) -> Iterator[None]:
-        """LockHeld if another process still has the lock after the wait."""
+        """Take the lock. Raises LockHeld if another process still holds it after the wait."""
         with disk_errors(path):
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
@@ -51,14 +51,14 @@ class Flocks:
                 if deadline.passed(self._clock):
                     raise held from error
                 if silent.passed(self._clock):
-                    self._console.waiting(f"waiting: {held.summary()}")
+                    self._console.waiting(f"Waiting: {held.summary()}")
                 self._clock.sleep(min(POLL_SECONDS, deadline.remaining(self._clock)))
             else:
                 return
 
 
 def _write_pid(descriptor: int, text: bytes) -> None:
-    """Best effort: locks must work on a full disk."""
+    """Write the process ID. Errors are ignored, because locks must work on a full disk."""
     with contextlib.suppress(OSError):
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, text, 0)

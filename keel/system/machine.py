@@ -1,8 +1,8 @@
-"""This machine: its facts, packages and TCP settings, and measurements of its links and disk.
+"""Reads this machine's addresses, packages and TCP settings, and measures its links and disk.
 
-(G1) Links are measured by TCP connections to a port that listens anyway. That needs no privilege,
-     and a retransmitted SYN shows a lost packet.
-(G2) The disk is measured on an unnamed file, which leaves no trace.
+Links are measured with TCP connections to a port that is already open. That needs no privilege, and
+a retransmitted SYN reveals a lost packet. The disk is measured with an unnamed file, so nothing is
+left behind.
 """
 
 import contextlib
@@ -26,13 +26,13 @@ from keel.system.disk import open_descriptor
 from keel.types import Endpoint
 
 TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
-SYNC_BYTES = 2048  # etcd's usual append
+SYNC_BYTES = 2048  # the size of a typical write to etcd's log
 SYNCS = 10  # enough for a median
-ENOUGH_SECONDS = 2.0  # measuring a slow disk stops after this time: a member waits for the answer
+ENOUGH_SECONDS = 2.0  # limits the measurement of a slow disk, as a member waits for the result
 
 
 class TcpSetting(Struct, frozen=True):
-    """A sysctl below net.ipv4, the value keel wants at most, and the kernel's own."""
+    """A sysctl below net.ipv4, the highest value that keel accepts, and the kernel's default."""
 
     name: str
     bound: int
@@ -40,10 +40,10 @@ class TcpSetting(Struct, frozen=True):
 
 
 TCP_SETTINGS = (TcpSetting("tcp_rto_max_ms", 2000, 120_000), TcpSetting("tcp_retries2", 5, 15))
-"""The first that the kernel has (6.15 brought tcp_rto_max_ms); with either, a connection that was
-cut for 120 s is back, or given up, 2 to 8 s after the path is."""
+"""keel uses the first setting that the kernel has. Linux 6.15 added tcp_rto_max_ms. With either
+setting, a connection recovers or fails 2 to 8 s after the end of a 120 s outage of the link."""
 
-NTP_SECONDS = 5.0  # timedatectl answers at once unless D-Bus is down
+NTP_SECONDS = 5.0  # timedatectl responds at once unless D-Bus is down
 
 APT_SECONDS = 30.0  # apt reads all of its indexes if its cache is out of date
 APT_INPUTS = (
@@ -52,15 +52,17 @@ APT_INPUTS = (
     "etc/apt/preferences",
     "etc/apt/preferences.d",
 )
-"""What decides which version of a package is installed, and which one apt would install."""
+"""The files that determine a package's installed version and the version that apt would install."""
 
 _TUNNELS = frozenset(
     {"wireguard", "vxlan", "geneve", "gre", "gretap", "ip6gre", "ip6gretap", "ipip", "sit"}
     | {"ip6tnl", "vti", "vti6", "xfrm", "dummy"}
 )
 _GUESTS = frozenset({"veth", "tun"})
-"""Links to containers and virtual machines. A bridge to the outside has other ports too."""
+"""The kinds of link that lead to containers and virtual machines. A bridge to the outside also has
+a port of another kind."""
 _TRANSIENT = ("temporary", "deprecated", "tentative", "dadfailed")
+_REPORT_BUG = "report this as a bug in keel, and include that output"
 
 
 class LinuxMachine:
@@ -74,9 +76,9 @@ class LinuxMachine:
         return socket.gethostname().partition(".")[0].lower()
 
     def underlay_endpoints(self, port: int) -> tuple[Endpoint, ...]:
-        """This node's own global underlay addresses with that port, overlays left out."""
+        """Read the addresses with `ip`, and leave out those of tunnels."""
         listed = self._proc.run(["ip", "-j", "-d", "address", "show", "up"]).stdout
-        # the kernel's WireGuard is known by its kind, wireguard-go's is a TUN device as any other
+        # A kernel WireGuard link has its own kind, but wireguard-go uses an ordinary TUN device.
         argv = ["wg", "show", "interfaces"]
         overlays = self._proc.run(argv).stdout.decode().split() if b'"tun"' in listed else ()
         addresses = underlay_addresses(listed.decode("utf-8", "replace"), overlays=overlays)
@@ -86,13 +88,12 @@ class LinuxMachine:
         return os.geteuid() == 0
 
     def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
-        """The far ends of sshd's established connections."""
+        """Read the remote addresses of sshd's established connections with `ss`."""
         listed = self._proc.run(["ss", "-H", "-t", "-n", "-p", "state", "established"]).stdout
-        return far_ends(listed.decode("utf-8", "replace"), program="sshd")
+        return remote_addresses(listed.decode("utf-8", "replace"), program="sshd")
 
     def clock_synchronized(self) -> bool:
-        """Whether NTP keeps the clock; False if unknown. Asks systemd, because keel's units may not
-        call adjtimex."""
+        """Query systemd, because keel's units are not allowed to call adjtimex."""
         argv = ["timedatectl", "show", "--property=NTPSynchronized", "--value"]
         try:
             shown = self._proc.run(argv, timeout_seconds=NTP_SECONDS, check=False)
@@ -101,26 +102,26 @@ class LinuxMachine:
         return shown.returncode == 0 and shown.stdout.strip() == b"yes"
 
     def earliest_time(self) -> datetime:
-        """When keel was built: a clock that says less is wrong."""
+        """Return the time when keel was built. A clock that shows an earlier time is wrong."""
         return datetime.fromisoformat(BUILT)
 
     def bound_tcp(self) -> str:
-        """Bound TCP's silence after a cut; the setting that holds now. A lower value is left alone,
-        and where /proc/sys is read-only nothing changes."""
+        """Lower the sysctl to keel's limit, and return the limit in force. A value that is already
+        lower stays. Nothing changes if /proc/sys is read-only."""
         setting = self._tcp_setting()
         if setting is not None and self._value(setting) > setting.bound:
             self._write(setting, setting.bound)
         return self.tcp_bound_now()
 
     def tcp_bound_now(self) -> str:
-        """The bound in force: `tcp_rto_max_ms=2000`, `tcp_retries2=5` or `off`."""
+        """Return the limit in force, such as `tcp_rto_max_ms=2000`, `tcp_retries2=5` or `off`."""
         setting = self._tcp_setting()
         if setting is None or self._value(setting) > setting.bound:
             return "off"
         return f"{setting.name}={self._value(setting)}"
 
     def unbound_tcp(self) -> None:
-        """Back to the kernel's default, where it has the value that keel set."""
+        """Restore the kernel's default, if the sysctl still has the value that keel set."""
         setting = self._tcp_setting()
         if setting is not None and self._value(setting) == setting.bound:
             self._write(setting, setting.default)
@@ -128,7 +129,7 @@ class LinuxMachine:
     def connect_times(
         self, addresses: Sequence[IPv6Address], port: int, *, tries: int, timeout_seconds: float
     ) -> Mapping[IPv6Address, tuple[float | None, ...]]:
-        """What each connection took in seconds, or None; fewer tries when the time is over."""
+        """Connect to all addresses in parallel, in up to `tries` rounds or until the timeout."""
         samples: dict[IPv6Address, list[float | None]] = {address: [] for address in addresses}
         deadline = Deadline.after(self._clock, timeout_seconds)
         for _ in range(tries):
@@ -140,13 +141,13 @@ class LinuxMachine:
         return {address: tuple(times) for address, times in samples.items()}
 
     def sync_seconds(self, directory: Path) -> float | None:
-        """The median of a small durable write there; None where it cannot be measured."""
+        """Time several small durable writes to an unnamed file, and return the median."""
         try:
             with open_descriptor(directory.resolve(), os.O_TMPFILE | os.O_WRONLY) as file:
                 took = [self._sync(file)]
                 while len(took) < SYNCS and sum(took) < ENOUGH_SECONDS:
                     took.append(self._sync(file))
-        except OSError:  # the disk is full, or its file system has no files without a name
+        except OSError:  # the disk is full, or its file system does not support unnamed files
             return None
         return sorted(took)[len(took) // 2]
 
@@ -163,14 +164,14 @@ class LinuxMachine:
         return first.removeprefix("etcd Version: ").strip() or None
 
     def installed_version(self, package: str) -> str:
-        """The whole version, with Debian's revision; "" if the package is not installed."""
+        """Query dpkg. A package that has only its configuration files counts as not installed."""
         argv = ["dpkg-query", "--show", "--showformat=${db:Status-Status} ${Version}", package]
         output = self._proc.run(argv, check=False).stdout.decode("utf-8", "replace")
         status, _, version = output.partition(" ")
         return "" if status in ("not-installed", "config-files") else version
 
     def candidate_version(self, package: str) -> str:
-        """The version that apt would install, by the indexes on disk; "" if there is none."""
+        """Query apt, which uses the indexes on disk and downloads nothing."""
         done = self._proc.run(["apt-cache", "policy", package], timeout_seconds=APT_SECONDS)
         match = re.search(r"^ +Candidate: (\d\S*)", done.stdout.decode("utf-8", "replace"), re.M)
         return match[1] if match else ""
@@ -181,7 +182,7 @@ class LinuxMachine:
         return version != than and self._proc.run(argv, check=False).returncode == 0
 
     def apt_stamp(self) -> str:
-        """A text that changes whenever an installed or a candidate version may have changed."""
+        """Combine the change times of APT_INPUTS, which is much cheaper than running apt."""
         paths = [self._root / name for name in APT_INPUTS]
         paths += sorted(paths[-1].glob("*"))  # an edit in place does not change the directory
         return " ".join(str(_changed_at(path)) for path in paths)
@@ -193,7 +194,7 @@ class LinuxMachine:
         return self._clock.monotonic() - begun
 
     def _connect(self, port: int, address: IPv6Address) -> float | None:
-        """None if the connection is refused or times out."""
+        """Return the seconds that connecting took, or None if the connection failed."""
         begun = self._clock.monotonic()
         try:
             with socket.create_connection((str(address), port), timeout=TRY_SECONDS):
@@ -208,7 +209,8 @@ class LinuxMachine:
         return int((self._sysctl / setting.name).read_text())
 
     def _write(self, setting: TcpSetting, value: int) -> None:
-        """Fails silently on a container's read-only /proc/sys; the caller reads the value back."""
+        """Set the sysctl. Errors are ignored, because /proc/sys is read-only in a container. The
+        caller reads the value back."""
         with contextlib.suppress(OSError):
             (self._sysctl / setting.name).write_text(f"{value}\n")
 
@@ -223,8 +225,11 @@ def _changed_at(path: Path) -> int:
 def underlay_addresses(
     text: str, *, overlays: Collection[str]
 ) -> tuple[IPv4Address | IPv6Address, ...]:
-    """The stable global addresses in `ip -j -d address show up`, public ones first, without tunnels
-    and `overlays`. TUN devices and guests' bridges count only if nothing else has an address."""
+    """Find the stable global addresses in the output of `ip -j -d address show up`.
+
+    Public addresses come first. Tunnels and `overlays` are left out. TUN devices and bridges for
+    guests count only if no other link has an address.
+    """
     preferred: list[IPv4Address | IPv6Address] = []
     fallback: list[IPv4Address | IPv6Address] = []
     try:
@@ -239,13 +244,15 @@ def underlay_addresses(
                 if info.get("scope") == "global" and not any(map(info.get, _TRANSIENT)):
                     (fallback if inner else preferred).append(ip_address(info["local"]))
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise BadValue("ip", "not what `ip -j address show` prints") from error
+        raise BadValue(
+            "ip", "cannot parse the output of `ip -j address show`", remedy=_REPORT_BUG
+        ) from error
     chosen = preferred or fallback
     return tuple(sorted(dict.fromkeys(chosen), key=lambda address: not address.is_global))
 
 
-def far_ends(text: str, *, program: str) -> tuple[IPv4Address | IPv6Address, ...]:
-    """The remote addresses in the output of `ss`, of programs whose name starts with `program`."""
+def remote_addresses(text: str, *, program: str) -> tuple[IPv4Address | IPv6Address, ...]:
+    """Find the remote addresses in the output of `ss`, for programs that start with `program`."""
     addresses = []
     for line in text.splitlines():
         if f'(("{program}' not in line:
@@ -254,7 +261,9 @@ def far_ends(text: str, *, program: str) -> tuple[IPv4Address | IPv6Address, ...
             host = line.split()[3].rpartition(":")[0].strip("[]").partition("%")[0]
             address = ip_address(host)
         except (IndexError, ValueError) as error:
-            raise BadValue("ss", "not what `ss -t -n -p` prints") from error
+            raise BadValue(
+                "ss", "cannot parse the output of `ss -t -n -p`", remedy=_REPORT_BUG
+            ) from error
         mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
         addresses.append(mapped or address)
     return tuple(dict.fromkeys(addresses))

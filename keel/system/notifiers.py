@@ -1,9 +1,12 @@
-"""Delivers alerts by webhook, mail or command. No error quotes a URL or arguments.
+"""Delivers alerts by webhook, mail or command.
 
-(M1) Programs run in transient units, outside keel's sandbox, in which no mail server would work.
-(M2) Processes that sendmail leaves behind keep running: some servers deliver after it exits.
-(M3) No channel waits for another. DNS, dead addresses or a dribbling answer can outlast a library's
-     timeouts; such a thread is abandoned, and ends with the process.
+Invariants:
+(M1) Programs run in transient units, because no mail server would work inside keel's sandbox.
+(M2) Processes that sendmail leaves behind keep running, because some mail servers deliver the
+     message after sendmail exits.
+(M3) No channel waits for another channel. DNS, dead addresses or a very slow response can outlast a
+     library's timeouts. The thread of such a channel is abandoned, and ends with the process.
+(M4) No error quotes a URL or a command's arguments, because they may be secret.
 """
 
 import queue
@@ -16,16 +19,15 @@ from keel.mesh.node.launcher import command_line, is_missing_program
 from keel.ports import Processes
 
 SENDMAIL = "/usr/sbin/sendmail"
-"""Provided by every mail server in Debian, also by those that listen on no port."""
+"""Every mail server in Debian provides this program, even a server that listens on no port."""
 
+CONNECT_SECONDS = 8.0  # for each address of the server; the fourth SYN is sent after 7 s
+_REASON_SECONDS = 1.0  # added to a channel's own timeout, so that it can report the cause
 
-CONNECT_SECONDS = 8.0  # per address of the host: the fourth SYN is sent after seven seconds
-_REASON_SECONDS = 1.0  # added to a channel's own timeout, so that it can report its own reason
-
-MAIL_SERVER = "mail needs a mail server, such as dma: `apt install dma`"
+MAIL_SERVER = "Install a mail server, for example with `apt install dma`"
 
 Launcher = Callable[[Sequence[str], float, bool], Sequence[str]]
-"""Wraps an argv, given its timeout and whether its children may outlive it."""
+"""Wraps a command line. It also takes the timeout, and whether children may outlive the command."""
 _Ended = tuple[str, AlertFailed | None]
 
 
@@ -35,7 +37,7 @@ def in_transient_unit(argv: Sequence[str], seconds: float, detaches: bool) -> Se
 
 
 class Notifiers:
-    """Each way of sending raises AlertFailed unless the message was accepted."""
+    """Each method that sends an alert raises AlertFailed unless the message was accepted."""
 
     def __init__(
         self, proc: Processes, *, sendmail: str = SENDMAIL, launcher: Launcher = in_transient_unit
@@ -47,7 +49,7 @@ class Notifiers:
     def at_once(
         self, sends: Mapping[str, Callable[[], None]], *, timeout_seconds: float
     ) -> Iterator[_Ended]:
-        """Run all in parallel; yield each name as it ends or times out, with its error if any."""
+        """Run each delivery in a thread (M3), and yield its result when it ends or times out."""
         ended: queue.SimpleQueue[_Ended] = queue.SimpleQueue()
         for name, send in sends.items():
             threading.Thread(target=_send, args=(name, send, ended), daemon=True).start()
@@ -64,36 +66,40 @@ class Notifiers:
             yield name, AlertFailed(_no_answer(timeout_seconds))
 
     def webhook(self, url: str, document: bytes, *, timeout_seconds: float) -> None:
-        import requests  # costs more than most commands take
+        import requests  # imported late, because the import takes longer than most commands
 
         headers = {"Content-Type": "application/json"}
-        try:  # no Session: it would use proxies, and read the body of a redirect
+        try:  # a Session would use proxies, and would read the body of a redirect
             answer = requests.adapters.HTTPAdapter().send(
                 requests.Request("POST", url, headers, data=document).prepare(),
                 timeout=(min(CONNECT_SECONDS, timeout_seconds), timeout_seconds),
                 stream=True,
             )
         except requests.exceptions.SSLError as error:
-            why = "no TLS with it: this host does not trust its certificate, or it speaks none"
+            why = (
+                "the TLS handshake failed. Check that the server supports TLS, and that this"
+                " machine trusts the server's certificate"
+            )
             raise AlertFailed(why) from error
         except requests.ReadTimeout as error:
             raise AlertFailed(_no_answer(timeout_seconds)) from error
         except requests.ConnectionError as error:
-            why = "it cannot be reached: see its name and port, and this host's firewall"
+            why = "the server is unreachable. Check the URL's host and port, and the firewall"
             raise AlertFailed(why) from error
-        except (requests.RequestException, ValueError) as error:  # urllib3's, for an odd host
-            why = f"its URL cannot be asked ({type(error).__name__}): see how it is written"
+        except (requests.RequestException, ValueError) as error:  # urllib3 rejects invalid hosts
+            why = f"the request could not be sent ({type(error).__name__}). Check the URL"
             raise AlertFailed(why) from error
         if not 200 <= answer.status_code < 300:
-            hint = "the fault is on its side"
             if answer.status_code < 400:
-                hint = "it sends elsewhere, which is not followed: give the URL that it names"
+                hint = "keel does not follow redirects, so use the final URL"
             elif answer.status_code < 500:
-                hint = "see whether its URL is right"
-            raise AlertFailed(f"it answered {answer.status_code}: {hint}")
+                hint = "check the URL"
+            else:
+                hint = "check the server's log"
+            raise AlertFailed(f"the server responded with status {answer.status_code} ({hint})")
 
     def mail(self, to: str, subject: str, text: str, *, timeout_seconds: float) -> None:
-        from email.message import EmailMessage  # as in `webhook`
+        from email.message import EmailMessage  # imported late, as in `webhook`
 
         message = EmailMessage()
         message["To"] = to
@@ -113,13 +119,15 @@ class Notifiers:
             self._proc.run(launched, stdin=stdin, timeout_seconds=timeout_seconds)
         except ProcFailed as error:
             if is_missing_program(error):
-                how = MAIL_SERVER if argv[0] == self._sendmail else "see the path and its rights"
-                raise AlertFailed(f"{argv[0]} is missing or cannot be run: {how}") from error
+                is_mail = argv[0] == self._sendmail
+                fix = MAIL_SERVER if is_mail else "Check the path and the permissions"
+                raise AlertFailed(f"{argv[0]} is missing or not executable. {fix}") from error
             raise AlertFailed(
-                f"{argv[0]} ended with status {error.returncode}: try it by hand"
+                f"{argv[0]} failed with status {error.returncode}."
+                " Run the program in a shell to see its output"
             ) from error
         except DeadlinePassed as error:
-            raise AlertFailed(f"{argv[0]} did not end in {timeout_seconds:.0f} s") from error
+            raise AlertFailed(f"{argv[0]} timed out after {timeout_seconds:.0f} s") from error
 
 
 def _send(name: str, send: Callable[[], None], ended: queue.SimpleQueue[_Ended]) -> None:
@@ -132,4 +140,6 @@ def _send(name: str, send: Callable[[], None], ended: queue.SimpleQueue[_Ended])
 
 
 def _no_answer(timeout_seconds: float) -> str:
-    return f"no answer within {timeout_seconds:.0f} s: see whether it runs"
+    return (
+        f"the delivery timed out after {timeout_seconds:.0f} s. Check that the receiver is running"
+    )

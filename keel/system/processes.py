@@ -1,8 +1,12 @@
 """Runs other programs.
 
-Argument lists only; a clean environment; stdin is /dev/null unless given; output and time are
-bounded; when a program ends, or its time is over, all that it started in its process group is
-killed with it. Secrets go by stdin: an argv is logged, and anyone can read it with `ps`.
+Invariants:
+(X1) A program runs without a shell, in a fixed environment. Its standard input is /dev/null unless
+     the caller passes input.
+(X2) A program's run time and captured output are limited.
+(X3) When a program exits or times out, its whole process group is killed.
+(X4) Standard input is never logged, so callers pass secrets there. Arguments are logged, and every
+     user can read them with `ps`.
 """
 
 import os
@@ -25,13 +29,13 @@ ENVIRONMENT = {
     "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
     "LANG": "C.UTF-8",
     "LC_ALL": "C.UTF-8",
-    # Debian's etcd has an init script, too; its tool would reload systemd four times.
+    # Debian's etcd also has an init script, whose helper would reload systemd four times.
     "SYSTEMCTL_SKIP_SYSV": "1",
 }
 
 
 class Programs:
-    """`trace` gets each command line, quoted for a shell."""
+    """Runs programs. `trace` receives each command line, quoted for a shell."""
 
     def __init__(self, trace: Callable[[str], object] = lambda _: None) -> None:
         self._trace = trace
@@ -44,9 +48,9 @@ class Programs:
         timeout_seconds: float = 30.0,
         check: bool = True,
     ) -> Completed:
-        """ProcFailed for a status other than 0, if `check`; DeadlinePassed in any case."""
+        """Run the program. As in a shell, a missing program has status 127."""
         if isinstance(argv, str) or not argv:
-            raise Internal("a program is started from a list of arguments")
+            raise Internal("a command line must be a non-empty list of arguments")
         self._trace(f"+ {shlex.join(argv)}{' < (hidden)' if stdin else ''}")
         done = _run(argv, stdin, timeout_seconds)
         if check and done.returncode != 0:
@@ -75,21 +79,26 @@ def _run(argv: Sequence[str], stdin: bytes, timeout_seconds: float) -> Completed
         try:
             output = _communicate(process, exited, stdin, time.monotonic() + timeout_seconds)
         finally:
-            os.killpg(process.pid, signal.SIGKILL)  # not reaped yet, so the ID is still its own
+            os.killpg(process.pid, signal.SIGKILL)  # the ID cannot be reused before the wait
             os.close(exited)
             process.wait()
     if output is None:
-        raise DeadlinePassed(shlex.join(argv), "its end")
+        raise DeadlinePassed(f"`{shlex.join(argv)}`", "the program to exit")
     return Completed(returncode=process.returncode, stdout=output[0], stderr=output[1])
 
 
 def _communicate(
     process: subprocess.Popen[bytes], exited: int, stdin: bytes, deadline: float
 ) -> list[bytes] | None:
-    """Stdout and stderr, or None at the deadline. Unlike Popen.communicate, this bounds the output,
-    and returns when the program exits even if its children keep the pipes open."""
+    """Return stdout and stderr, or None at the deadline.
+
+    Unlike Popen.communicate, this function limits the output. It also returns as soon as the
+    program exits, even if the program's children keep the pipes open.
+    """
     outputs = {pipe.fileno(): bytearray() for pipe in (process.stdout, process.stderr) if pipe}
-    poll, unsent, running = select.poll(), memoryview(stdin), True
+    poll = select.poll()
+    unsent = memoryview(stdin)
+    running = True
     for descriptor in (exited, *outputs):
         poll.register(descriptor, select.POLLIN)
     if process.stdin is not None:
@@ -98,7 +107,7 @@ def _communicate(
         ready = dict(poll.poll(left * 1000))
         if not running and not ready.keys() & outputs.keys():
             return [bytes(output) for output in outputs.values()]
-        running = exited not in ready  # after the exit, poll on until the pipes are empty
+        running = exited not in ready  # after the exit, polling continues until the pipes are empty
         for descriptor in ready:
             if descriptor in outputs:
                 data = os.read(descriptor, 1 << 16)
@@ -114,7 +123,7 @@ def _communicate(
 
 
 def _feed(pipe: int, data: memoryview) -> memoryview:
-    """Write what a writable pipe takes without blocking, and return the rest."""
+    """Write as much as a writable pipe accepts without blocking, and return the rest."""
     try:
         return data[os.write(pipe, data[: select.PIPE_BUF]) :]
     except BrokenPipeError:

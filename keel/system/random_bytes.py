@@ -1,4 +1,4 @@
-"""The only place where keel takes unpredictable bytes."""
+"""The system's source of randomness. Flows get random bytes only through this adapter."""
 
 import os
 
@@ -10,8 +10,8 @@ class SystemRandom:
         return os.urandom(size)
 
     def rsa_key(self, bits: int) -> Secret:
-        """A new RSA key as PKCS #8 PEM; takes seconds."""
-        from cryptography.hazmat.primitives.asymmetric import rsa  # sync does without it
+        """Generate an RSA key. The imports are late, because a sync needs neither of them."""
+        from cryptography.hazmat.primitives.asymmetric import rsa
 
         from keel.mesh.etcdpki.certs import key_pem
 

@@ -1,7 +1,8 @@
 """Encrypts files of any size to a public key, with libsodium.
 
-The format: MAGIC, a sealed box with the file's own key, a secretstream header, and the stream's
-pieces, the last one tagged as final. Truncation, reordering and changes are detected.
+A file consists of SEALED_MAGIC, a sealed box with the file's random key, a secretstream header, and
+the pieces of the stream. The last piece is tagged as final. So decryption detects a file that was
+truncated, reordered or changed.
 """
 
 from collections.abc import Iterator
@@ -35,13 +36,13 @@ def encrypt(source: BinaryIO, target: BinaryIO, recipient: WgKey) -> None:
 
 
 def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> bool:
-    """False if the file is for another key, BadSignature if it is damaged. In both cases the caller
-    must discard the target."""
+    """Decrypt a file. Returns False if the key does not fit, and raises BadSignature if the file is
+    damaged. In both cases the caller must discard the target."""
     magic = source.read(len(SEALED_MAGIC))
     sealed = source.read(SEALED_BYTES)
     header = source.read(HEADER_BYTES)
     if magic != SEALED_MAGIC or len(header) != HEADER_BYTES:
-        raise BadSignature("the start of the file")
+        raise BadSignature("the header of the encrypted file", "is damaged")
     try:
         key = unseal(private, sealed)
     except BadSignature:
@@ -52,15 +53,15 @@ def decrypt(source: BinaryIO, target: BinaryIO, private: Secret) -> bool:
         for piece, last in _pieces(source, PIECE + OVERHEAD_BYTES):
             data, tag = bindings.crypto_secretstream_xchacha20poly1305_pull(state, piece, None)
             if (tag == FINAL) is not last:
-                raise BadSignature("the end of the file")
+                raise BadSignature("the encrypted file", "is truncated or has trailing data")
             target.write(data)
     except (nacl.exceptions.CryptoError, ValueError, RuntimeError) as error:
-        raise BadSignature("the encrypted file, with this key,") from error
+        raise BadSignature("the encrypted file", "is damaged") from error
     return True
 
 
 def _pieces(source: BinaryIO, size: int) -> Iterator[tuple[bytes, bool]]:
-    """Each piece, and whether it is the last; an empty file has one."""
+    """Yield each piece, and whether it is the last. An empty file has one empty piece."""
     piece = source.read(size)
     while following := source.read(size):
         yield piece, False

@@ -1,6 +1,7 @@
-"""A private etcd over a copy of a member's data (keel.ports.snapshots.OpenMember).
+"""Runs a private etcd on a copy of a member's data (keel.ports.snapshots.OpenMember).
 
-It runs in a transient unit confined to loopback, with the member's certificate and trusted roots.
+That etcd runs in a transient unit that can reach only localhost. It uses the member's certificate
+and trusted roots.
 """
 
 from collections.abc import Callable, Iterator
@@ -25,11 +26,11 @@ class SnapshotEtcd(Struct, frozen=True):
     proc: Processes
     clock: Clock
     client_at: Callable[[int], tuple[EtcdApi, Path]]
-    """A client for a loopback port, and the member's credential for the server."""
+    """Returns a client for a port on localhost, and the member's credential for the server."""
 
     @contextmanager
     def open_member(self, data: Path) -> Iterator[EtcdApi]:
-        self._stop()  # an interrupted command may have left it running
+        self._stop()  # an interrupted command may have left the unit running
         try:
             yield self._start(data, "--force-new-cluster")
         finally:
@@ -43,7 +44,7 @@ class SnapshotEtcd(Struct, frozen=True):
         self.proc.run(
             (
                 *("systemd-run", "--quiet", "--collect", f"--unit={UNIT}"),
-                "--description=keel: etcd over a snapshot",
+                "--description=keel: temporary etcd for a reset",
                 "--property=CapabilityBoundingSet=",
                 "--property=ProtectSystem=strict",
                 f"--property=ReadWritePaths={data}",
@@ -62,8 +63,8 @@ class SnapshotEtcd(Struct, frozen=True):
                 return client
             except EtcdError as error:
                 if cause_of(error) is Cause.BARRED:
-                    return client  # it is up, though user authentication keeps keel out
-        raise DeadlinePassed("an etcd over the snapshot", "its first answer")
+                    return client  # etcd is up, although its user authentication rejects keel
+        raise DeadlinePassed("starting a temporary etcd on a copy of the data", UNIT)
 
     def _stop(self) -> None:
         # systemctl fails with status 5 if the transient unit is gone

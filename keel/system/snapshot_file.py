@@ -1,12 +1,14 @@
-"""Reads the keys and leases out of a snapshot of etcd, plain or gzipped.
+"""Reads the keys and leases from a snapshot of etcd, which may be gzipped.
 
-No etcd runs for this. An etcd would let the snapshot's leases expire, and with its users enabled
-it would refuse keel.
-(S1) The checksum is verified before the database is parsed, and every record is parsed before the
-     first key is handed out. A bad file is Refused with its cause.
-(S2) An unpacked snapshot is in a file without a name, so it disappears with the process. It leaves
-     RESERVE_BYTES of the disk free.
-(S3) Only the keys' names are in memory. Values are read when they are needed.
+keel parses the file itself. A running etcd would let the snapshot's leases expire, and would reject
+keel if the snapshot has user authentication enabled.
+
+Invariants:
+(S1) The checksum is verified before any record is parsed, and every record is parsed before the
+     first key is returned. A bad file raises Refused with the cause.
+(S2) A gzipped snapshot is unpacked into an unnamed file, which disappears with the process.
+     Unpacking leaves RESERVE_BYTES of the disk free.
+(S3) Only the names of the keys are kept in memory. Values are read when they are needed.
 """
 
 import fcntl
@@ -40,11 +42,12 @@ REVISION_BYTES = 17
 """The size of an entry's key in etcd's bucket `key`. A deletion's key has one more byte."""
 KEY, VALUE, LEASE = 1, 5, 6  # the fields of mvccpb.KeyValue
 LEASE_ID, LEASE_TTL = 1, 2  # the fields of leasepb.Lease
-OTHERS = "`keel mesh etcd backup list` shows this member's snapshots"
+LIST_HINT = "`keel mesh etcd backup list` shows this member's snapshots"
+BAD_FILE_HINT = f"copy the file again, or use another snapshot. {LIST_HINT}"
 
 
 class SnapshotKeys:
-    """A keel.ports.etcd.SnapshotContent. `name` is the file's name for messages."""
+    """Implements keel.ports.snapshots.SnapshotContent. Messages call the file `name`."""
 
     def __init__(self, database: boltdb.Database, name: Path, *, verified: bool) -> None:
         self.verified = verified
@@ -57,13 +60,13 @@ class SnapshotKeys:
         return len(self._places)
 
     def __iter__(self) -> Iterator[KeyValue]:
-        """Every key, in order."""
+        """Yield every key, in order."""
         with _errors(self._name):
             for key in sorted(self._places):
                 yield _key_value(self._database.read(*self._places[key]))
 
     def lease_seconds(self, lease: int) -> int:
-        """The TTL that the lease was granted with; 0 if the snapshot lacks the lease."""
+        """The TTL that the lease was granted with, or 0 if the snapshot lacks the lease."""
         return self._leases.get(lease, 0)
 
     def load(self) -> Iterator[int]:
@@ -77,7 +80,8 @@ class SnapshotKeys:
             yield number
         for entry in self._database.bucket(b"lease"):
             fields = dict(protobuf.fields(self._database.read(entry.offset, entry.size)))
-            lease, seconds = fields.get(LEASE_ID), fields.get(LEASE_TTL, 0)
+            lease = fields.get(LEASE_ID)
+            seconds = fields.get(LEASE_TTL, 0)
             if not isinstance(lease, int) or not isinstance(seconds, int):
                 raise ValueError("a lease's record is invalid")
             self._leases[_signed(lease)] = seconds
@@ -92,27 +96,28 @@ class SnapshotReader(Struct, frozen=True):
 
     @contextmanager
     def open_snapshot(self, file: Path, name: Path) -> Iterator[SnapshotKeys]:
-        """Messages call the file `name`: `file` may be a decrypted copy."""
+        """Open a snapshot. Messages call the file `name`, as `file` may be a decrypted copy."""
         with ExitStack() as stack:
             with _errors(name):
                 source: IO[bytes] = stack.enter_context(_open(file, name))
                 if os.pread(source.fileno(), len(GZIP_MAGIC), 0) == GZIP_MAGIC:
                     source = stack.enter_context(self._unpacked(source, name))
                 header = _header(source, name)
-                verified = self._verify(source, header, name)
+                verified = self._verify(source, header)
                 keys = SnapshotKeys(
                     boltdb.Database(source.fileno(), header), name, verified=verified
                 )
                 pace = Pace(self.clock)
                 for number in keys.load():
                     if pace.due():
-                        self.console.waiting(f"reading {name}: {number} records")
+                        self.console.waiting(f"Reading the snapshot: {number} records done")
             yield keys
 
     @contextmanager
     def _unpacked(self, source: IO[bytes], name: Path) -> Iterator[IO[bytes]]:
-        """The content of a gzipped file (S2)."""
-        directory, pace = self.paths.snapshots, Pace(self.clock)
+        """Unpack a gzipped file into an unnamed file (S2)."""
+        directory = self.paths.snapshots
+        pace = Pace(self.clock)
         self.files.make_dir(directory)
         room = min(MAX_UNPACKED_BYTES, self.machine.free_bytes(directory) - RESERVE_BYTES)
         with ExitStack() as stack:
@@ -125,35 +130,43 @@ class SnapshotReader(Struct, frozen=True):
                 if target.tell() + len(piece) > room:
                     raise Refused(
                         "snapshot-no-room",
-                        f"{name} unpacks to more than the {max(0, room) >> 20} MB available",
-                        f"free some space (`df -h {directory}`), or unpack the file elsewhere",
+                        f"unpacking {name} needs more than the available {max(0, room) >> 20} MB",
+                        f"free some space (see `df -h {directory}`), or unpack the file on another"
+                        " disk",
                     )
                 with disk_errors(directory):
                     target.write(piece)
                     target.flush()
                 if pace.due():
-                    self.console.waiting(f"unpacking {name}: {target.tell() >> 20} MB")
+                    self.console.waiting(f"Unpacking the snapshot: {target.tell() >> 20} MB done")
             yield target
 
-    def _verify(self, source: IO[bytes], header: boltdb.Header, name: Path) -> bool:
-        """Whether the file has a checksum. A snapshot is a database followed by its SHA-256."""
+    def _verify(self, source: IO[bytes], header: boltdb.Header) -> bool:
+        """Verify the SHA-256 that follows the database. Returns False if there is no checksum."""
         size = _size(source)
         if size % header.page_bytes == 0:
             return False
-        digest, end, pace = hashlib.sha256(), size - DIGEST_BYTES, Pace(self.clock)
+        digest = hashlib.sha256()
+        end = size - DIGEST_BYTES
+        pace = Pace(self.clock)
         for offset in range(0, end, PIECE):
             digest.update(os.pread(source.fileno(), min(PIECE, end - offset), offset))
             if pace.due():
-                self.console.waiting(f"verifying {name}: {offset >> 20} of {size >> 20} MB")
+                self.console.waiting(
+                    f"Verifying the snapshot: {offset >> 20} of {size >> 20} MB done"
+                )
         if os.pread(source.fileno(), DIGEST_BYTES, end) != digest.digest():
-            raise ValueError("its checksum does not match its content")
+            raise ValueError("the checksum does not match the content")
         return True
 
 
 def _open(file: Path, name: Path) -> IO[bytes]:
     mode = file.stat().st_mode
     if stat.S_ISDIR(mode):
-        remedy = f"name a snapshot; in a data directory of etcd, name member/snap/db. {OTHERS}"
+        remedy = (
+            "pass a snapshot file. In a data directory of etcd, that file is member/snap/db."
+            f" {LIST_HINT}"
+        )
         raise _unreadable(f"{name} is a directory", remedy)
     if not stat.S_ISREG(mode):
         raise _unreadable(f"{name} is not a regular file", "save the snapshot to a file first")
@@ -163,28 +176,28 @@ def _open(file: Path, name: Path) -> IO[bytes]:
     except BlockingIOError as error:
         source.close()
         raise _unreadable(
-            f"{name} is the database of a running etcd",
-            "stop that etcd first, or take a snapshot of it with `etcdctl snapshot save FILE`",
+            f"{name} is locked by another process, such as a running etcd",
+            "stop that process first, or take a snapshot with `etcdctl snapshot save FILE`",
         ) from error
     except OSError:
-        pass  # a network file system without locks
+        pass  # some network file systems do not support locks
     return source
 
 
 def _header(source: IO[bytes], name: Path) -> boltdb.Header:
-    header, size = boltdb.read_header(source.fileno()), _size(source)
+    header = boltdb.read_header(source.fileno())
+    size = _size(source)
     if not size:
-        raise _unreadable(f"{name} is empty", f"copy the file again, or use another. {OTHERS}")
-    if header is None and not boltdb.is_database(
-        os.pread(source.fileno(), boltdb.PAGE_SIZES[0], 0)
-    ):
+        raise _unreadable(f"{name} is empty", BAD_FILE_HINT)
+    first_page = os.pread(source.fileno(), boltdb.PAGE_SIZES[0], 0)
+    if header is None and not boltdb.is_database(first_page):
         raise _no_snapshot(name)
     if header is None and size < boltdb.PAGE_SIZES[0]:
-        raise _truncated(name, f"it has only {size} bytes")
+        raise _truncated(name, f"the file has only {size} bytes")
     if header is None:
         raise ValueError("the database has no valid header")
     if size < header.size_bytes or 0 < size % header.page_bytes < DIGEST_BYTES:
-        raise _truncated(name, f"it has {size} of {header.size_bytes + DIGEST_BYTES} bytes")
+        raise _truncated(name, f"the file has {size} of {header.size_bytes + DIGEST_BYTES} bytes")
     return header
 
 
@@ -194,14 +207,16 @@ def _size(source: IO[bytes]) -> int:
 
 def _key_value(raw: bytes) -> KeyValue:
     fields = dict(protobuf.fields(raw))
-    key, value, lease = fields.get(KEY), fields.get(VALUE, b""), fields.get(LEASE, 0)
+    key = fields.get(KEY)
+    value = fields.get(VALUE, b"")
+    lease = fields.get(LEASE, 0)
     if not (key and isinstance(key, bytes) and isinstance(value, bytes) and isinstance(lease, int)):
         raise ValueError("a key's record is invalid")
     return KeyValue(key=key, value=value, lease=_signed(lease))
 
 
 def _signed(number: int) -> int:
-    """A lease's ID is an int64, and a client may choose a negative one."""
+    """A lease's ID is an int64, and a client may choose a negative ID."""
     return (number + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
@@ -212,22 +227,21 @@ def _errors(name: Path) -> Iterator[None]:
     except EOFError as error:
         raise _truncated(name, "the gzip stream ends early") from error
     except (ValueError, gzip.BadGzipFile, zlib.error) as error:
-        remedy = f"copy the file again, or use another. {OTHERS}"
-        raise _unreadable(f"{name} is damaged: {error}", remedy) from error
+        raise _unreadable(f"{name} is damaged: {error}", BAD_FILE_HINT) from error
     except OSError as error:
-        raise _unreadable(f"cannot read {name}: {error.strerror}", OTHERS) from error
+        remedy = f"check the path. {LIST_HINT}"
+        raise _unreadable(f"cannot read {name}: {error.strerror}", remedy) from error
 
 
 def _truncated(name: Path, detail: str) -> Refused:
-    remedy = f"copy the file again, or use another. {OTHERS}"
-    return _unreadable(f"{name} is truncated: {detail}", remedy)
+    return _unreadable(f"{name} is truncated: {detail}", BAD_FILE_HINT)
 
 
 def _require_database(unpacked: bytes, name: Path) -> None:
     if unpacked.startswith(tuple(copy_formats.FIRST_LINES)):
         raise _unreadable(
             f"{name} is an encrypted copy that was compressed afterwards",
-            "unpack it with `gunzip`, then restore the result with --key FILE",
+            "unpack the file with `gunzip`, then restore the result with --key FILE",
         )
     if not boltdb.is_database(unpacked):
         raise _no_snapshot(name)
@@ -236,7 +250,8 @@ def _require_database(unpacked: bytes, name: Path) -> None:
 def _no_snapshot(name: Path) -> Refused:
     return _unreadable(
         f"{name} is not a snapshot of etcd",
-        f"unpack archives and compressed files other than gzip first. {OTHERS}",
+        f"if the file is an archive, or is compressed in a format other than gzip,"
+        f" unpack it first. {LIST_HINT}",
     )
 
 

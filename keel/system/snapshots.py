@@ -1,4 +1,4 @@
-"""etcd's snapshot files. Reads in pieces, whatever the size."""
+"""Verifies, encrypts and decrypts snapshot files. It reads in pieces, so any file size works."""
 
 import hashlib
 import os
@@ -15,11 +15,11 @@ from keel.types import Secret, WgKey
 T = TypeVar("T")
 PIECE = 1 << 20
 DIGEST_BYTES = hashlib.sha256().digest_size
-BLOCK_BYTES = 512  # bbolt's files are made of whole blocks; what is beyond the last is the digest
+BLOCK_BYTES = 512  # a bbolt file consists of whole blocks, and the digest follows the last block
 
 
 class SnapshotDisk:
-    """Raises DiskTrouble, never OSError."""
+    """A disk failure raises DiskTrouble, never OSError."""
 
     def sync_and_verify(self, path: Path) -> bool:
         """Sync the file, and check that it ends with its own SHA-256, as etcd's snapshots do."""
@@ -36,7 +36,7 @@ class SnapshotDisk:
             return os.read(descriptor, DIGEST_BYTES) == digest.digest()
 
     def finish(self, path: Path) -> None:
-        """Append its SHA-256 to a closed database, which makes it a snapshot."""
+        """Append the SHA-256 to a closed database, which makes the file a snapshot."""
         with files.disk_errors(path), path.open("r+b") as file:
             digest = hashlib.file_digest(file, hashlib.sha256)
             file.write(digest.digest())
@@ -47,11 +47,11 @@ class SnapshotDisk:
         self._convert(source, target, lambda plain, out: sealing.encrypt(plain, out, recipient))
 
     def decrypt(self, source: Path, target: Path, private: Secret) -> bool:
-        """False if the file is for another key; BadSignature if it is damaged."""
+        """Returns False if the file is for another key. Raises BadSignature if it is damaged."""
         return self._convert(source, target, partial(sealing.decrypt, private=private))
 
     def head(self, path: Path, size: int) -> bytes:
-        """The first bytes of a file that the operator named. It may be a symbolic link."""
+        """Read the first bytes. A symbolic link is followed, as the operator named the file."""
         with files.disk_errors(path), path.open("rb") as file:
             return file.read(size)
 
@@ -60,7 +60,7 @@ class SnapshotDisk:
             disk.Disk().sync_file(path)
 
     def _convert(self, source: Path, target: Path, convert: Callable[[BinaryIO, BinaryIO], T]) -> T:
-        """Create `target` from `source` and sync it; remove it after any failure."""
+        """Create `target` from `source` and sync it. After any failure, remove `target`."""
         with files.disk_errors(target):
             descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
@@ -76,7 +76,7 @@ class SnapshotDisk:
         return result
 
     def directory_program(self) -> tuple[str, ...]:
-        """The command that runs keel.system.copy_directory with this keel's own interpreter."""
+        """The command that runs keel.system.copy_directory with the running interpreter."""
         code = 'from keel.__main__ import guarded; guarded("keel.system.copy_directory")'
         return (sys.executable, "-P", "-c", code)
 

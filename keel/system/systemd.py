@@ -1,4 +1,4 @@
-"""systemd's units, through systemctl."""
+"""Controls systemd's units with systemctl."""
 
 import os
 import time
@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from keel.ports import Processes, UnitRuns, UnitState
 
 BLOCK_SECONDS = 90.0
-"""systemd's own default for a start or a stop; keel's blocking units take far less."""
+"""systemd's default timeout for a start or a stop. The units that keel waits for need far less."""
 ASK_SECONDS = 20.0
 
 _PROPERTIES = (
@@ -33,7 +33,7 @@ class Systemd:
         return tuple(map(_parse_state, output.split("\n\n")))
 
     def woken_by(self) -> str:
-        """The timer that started this process; "" when a person or anything else did."""
+        """Return the timer that started this process, or "" if no timer did."""
         return os.environ.get("TRIGGER_UNIT", "")
 
     def start(self, *units: str, block: bool = True) -> None:
@@ -48,7 +48,7 @@ class Systemd:
         self._systemctl("restart", *wait, "--", unit, seconds=BLOCK_SECONDS)
 
     def enable(self, *units: str) -> None:
-        # A reload takes a second on a small machine, and systemd answers nobody meanwhile.
+        # A reload takes a second on a small machine, and systemd does not respond during it.
         self._systemctl("enable", "--quiet", "--no-reload", "--", *units)
 
     def disable(self, unit: str) -> None:
@@ -58,10 +58,10 @@ class Systemd:
         self._systemctl("daemon-reload", seconds=BLOCK_SECONDS)
 
     def schedule(self, unit: str, *, seconds: float) -> None:
-        """Start a service once after `seconds`, unless the machine reboots first. ProcFailed if it
-        is scheduled already."""
+        """Create a transient timer, which does not survive a reboot. systemd-run fails if the timer
+        already exists."""
         when = f"--on-active={seconds:.0f}s"
-        # That restarts with every daemon-reload, so count from systemd's own start if it is known.
+        # Every daemon-reload resets --on-active. So count from systemd's start, if that is known.
         started = self._systemctl("show", "--value", "--property=UserspaceTimestampMonotonic")
         if started.strip().isdecimal():
             when = f"--on-startup={self._monotonic() - int(started) / 1e6 + seconds:.3f}s"

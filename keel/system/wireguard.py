@@ -1,6 +1,6 @@
-"""WireGuard interfaces, the kernel's and wireguard-go's, through `wg` and `ip`.
+"""Configures WireGuard interfaces with `wg` and `ip`, in the kernel or in wireguard-go.
 
-Peers are changed one by one. Keys are passed on stdin, never as arguments.
+Peers are changed one at a time. Secret keys are passed on standard input, never as arguments.
 """
 
 import base64
@@ -16,12 +16,13 @@ from keel.system.files import disk_errors
 from keel.types import Secret, WgKey
 
 STDIN = "/dev/stdin"
-NO_KEY = "/dev/null"  # to `wg`, an empty file means: remove the preshared key
+NO_KEY = "/dev/null"  # an empty key file makes `wg` remove the preshared key
 USERSPACE_SECONDS = 10.0
-"""wireguard-go makes its interface within 0.1 s; a loaded machine may take longer."""
+"""wireguard-go usually creates its interface at once, but a busy machine may take longer."""
 POLL_SECONDS = 0.1
 IN_USE = "Address already in use"
-"""wireguard-go reports a taken port when the port is set, the kernel when the link goes up."""
+"""wireguard-go reports this error when the port is set. The kernel reports it when the link comes
+up."""
 
 _NO_KERNEL_WIREGUARD = ("Unknown device type", "Operation not supported")
 _BACKENDS = {"wireguard": WgBackend.KERNEL, "tun": WgBackend.USERSPACE}
@@ -54,8 +55,11 @@ class WireGuardTools:
         )
 
     def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
-        """Create the interface if need be, set key, port and MTU, and bring it up. With the same
-        key it keeps its peers and sessions. Returns the device as it was before the changes."""
+        """Create the interface if necessary, set its key, port and MTU, and bring it up.
+
+        If the key is unchanged, the interface keeps its peers and sessions. Returns the device as
+        it was before the changes.
+        """
         mtu = max(mtu, MIN_MTU)
         current = self._link(interface)
         if current is None:
@@ -77,7 +81,7 @@ class WireGuardTools:
         return device
 
     def set_address(self, interface: str, address: IPv6Address, prefix: IPv6Network) -> None:
-        """Exactly this one ULA on the interface, as a /128, with the prefix routed to it."""
+        """Set the address as a /128 and route the prefix, then remove any other overlay address."""
         link = self._link(interface)
         wanted = IPv6Interface((address, 128))
         current = link.addresses if link is not None else ()
@@ -92,7 +96,7 @@ class WireGuardTools:
                 self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
-        """Add or change one peer; an endpoint of None leaves a learned one alone."""
+        """Add or change one peer. If the endpoint is None, WireGuard keeps the learned endpoint."""
         current = find_peer(self.show(interface), peer.key)
         argv = ["wg", "set", interface, "peer", peer.key]
         if peer.preshared is not None:
@@ -118,20 +122,21 @@ class WireGuardTools:
             self._proc.run(["ip", "link", "delete", "dev", interface])
 
     def _enable_ipv6(self, interface: str) -> None:
-        """The host's default may disable IPv6 on new interfaces."""
+        """Enable IPv6, because the host may disable it on new interfaces by default."""
         switch = self._ipv6 / "conf" / interface / "disable_ipv6"
         with disk_errors(switch):
             if switch.read_text().strip() != "0":
                 switch.write_text("0\n")
 
     def _link(self, interface: str) -> LinkFacts | None:
-        """None if there is no such interface; Refused if it is not WireGuard's, or without IPv6."""
+        """Return the interface, or None if it does not exist. Raises Refused if the kernel has no
+        IPv6, or if the interface does not belong to WireGuard."""
         if not self._ipv6.exists():
             raise Refused(
                 "no-ipv6",
-                "this host's kernel runs without IPv6, which the overlay needs",
-                "take `ipv6.disable=1` off the kernel's command line; the networks between"
-                " the members need no IPv6",
+                "IPv6 is disabled in this machine's kernel, but the mesh needs IPv6",
+                "remove `ipv6.disable=1` from the kernel command line, and reboot. The networks"
+                " between the members do not need IPv6",
             )
         try:
             done = self._proc.run(["ip", "-j", "-d", "address", "show", "dev", interface])
@@ -143,13 +148,13 @@ class WireGuardTools:
         if link.kind not in _BACKENDS:
             raise Refused(
                 "interface-taken",
-                f"the interface {interface} is there and is not WireGuard's",
-                "choose another name in the spec: network.wireguard.interface",
+                f"the interface {interface} already exists, and is not a WireGuard interface",
+                "set network.wireguard.interface in the spec to another name",
             )
         return link
 
     def _create(self, interface: str) -> None:
-        """In the kernel if it has WireGuard, otherwise by wireguard-go's unit."""
+        """Create the interface in the kernel. Without kernel support, start wireguard-go's unit."""
         try:
             self._proc.run(["ip", "link", "add", "dev", interface, "type", "wireguard"])
         except ProcFailed as error:
@@ -158,7 +163,7 @@ class WireGuardTools:
             self._units.start(_unit(interface))
 
     def _wait_for(self, interface: str, link: LinkFacts | None) -> tuple[LinkFacts, WgDevice]:
-        """wireguard-go makes its interface, and then its socket, a moment after it started."""
+        """Wait for wireguard-go, which creates its interface and its socket after it starts."""
         deadline = Deadline.after(self._clock, USERSPACE_SECONDS)
         while True:
             link = link or self._link(interface)
@@ -169,7 +174,7 @@ class WireGuardTools:
                 if deadline.passed(self._clock):
                     raise
             if deadline.passed(self._clock):
-                raise DeadlinePassed(f"raising {interface}", _unit(interface))
+                raise DeadlinePassed(f"bringing up {interface}", _unit(interface))
             self._clock.sleep(POLL_SECONDS)
 
 

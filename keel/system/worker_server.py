@@ -1,10 +1,15 @@
-"""Both ends of the socket from the channel to the worker (keel.mesh.channel.worker_api).
+"""The server and the client of the socket between the channel and the worker.
 
-(P1) A request that has no answer is not waited for. If it is lost, the timer's pass does the work.
-(P2) The channel has no other way to systemd.
-(C1) A connection sends one valid request at once, or is closed.
-(C2) A request that has an answer gets a thread; beyond MAX_ANSWERING it is dropped.
-(C3) The worker exits after IDLE_SECONDS unless it is needed; systemd starts it again on demand.
+keel.mesh.channel.worker_api defines the requests.
+
+Invariants:
+(P1) The channel does not wait for a request that has no response. If such a request is lost, the
+     timer's next pass does the work.
+(P2) This socket is the channel's only way to reach systemd.
+(C1) A connection must send one valid request at once. Otherwise the worker closes the connection.
+(C2) Each request that has a response runs in a separate thread. The worker drops such a request if
+     MAX_ANSWERING threads are running.
+(C3) The worker exits after IDLE_SECONDS unless it is needed. systemd starts it again on demand.
 """
 
 import contextlib
@@ -23,17 +28,17 @@ from keel.unit_names import PASSES_SOCKET
 IDLE_SECONDS = 300.0
 POLL_SECONDS = 1.0
 REQUEST_SECONDS = 1.0
-"""From connection to request: on a busy machine the client may be preempted in between."""
+"""The time allowed between connection and request. A busy machine may preempt the client there."""
 MAX_ANSWERING = 4
 SEND_SECONDS = 1.0
-ANSWER_SECONDS = 300.0  # reading all of etcd's data, the slowest request, can take minutes
+ANSWER_SECONDS = 300.0  # the slowest request reads all of etcd's data, which can take minutes
 
 
 log = logging.getLogger(__name__)
 
 
 class WorkerServer:
-    """`run` blocks until another thread calls `stop`, or the worker is idle (C3)."""
+    """`run` blocks until another thread calls `stop`, or until the worker is idle (C3)."""
 
     def __init__(
         self,
@@ -45,7 +50,9 @@ class WorkerServer:
         poll_seconds: float = POLL_SECONDS,
     ) -> None:
         if not sockets:
-            raise UsageError("no socket was passed; the passes are started by keel-passes.socket")
+            raise UsageError(
+                "no socket was passed. The worker must be started by keel-passes.socket"
+            )
         self._listening = sockets[0]
         self._answer = answer
         self._clock = clock
@@ -59,7 +66,7 @@ class WorkerServer:
         since = self._clock.monotonic()
         while not self._stopped.is_set():
             now = self._clock.monotonic()
-            with contextlib.suppress(OSError):  # a timeout, or the client is gone
+            with contextlib.suppress(OSError):  # a timeout, or the client has disconnected
                 sock, _ = self._listening.accept()
                 since = now
                 self._handle(sock)
@@ -82,15 +89,15 @@ class WorkerServer:
             return
         sock.close()
         if request is None:
-            log.warning("what is no word was dropped")
+            log.warning("dropped an invalid or incomplete request")
         elif request not in worker_api.ANSWERED:
             try:
                 self._answer(request)
             except KeelError as error:
-                log.warning("%s: %s", request, error.summary())
+                log.warning("the request %s failed: %s", request, error.summary())
 
     def _reply(self, request: worker_api.WorkerRequest, sock: socket.socket) -> None:
-        with sock, contextlib.suppress(OSError):  # the client may have given up
+        with sock, contextlib.suppress(OSError):  # the client may have disconnected
             try:
                 raw = worker_api.done(self._answer(request))
             except KeelError as error:
@@ -107,16 +114,20 @@ class WorkerClient:
         self._answer_seconds = answer_seconds
 
     def __call__(self, request: str) -> bytes:
-        """The raw answer. A request that has none never fails (P1)."""
+        """Return the raw response. A request that has no response never fails (P1)."""
         try:
             return self._send(request)
         except OSError as error:
-            why = error.strerror or "nobody answers"
+            why = error.strerror or "the worker does not respond"
             if request not in worker_api.ANSWERED:
-                log.warning("%s: %s; the timer's pass comes", request, why)
+                log.warning(
+                    "cannot send the request %s to the worker: %s. A timer will start that work",
+                    request,
+                    why,
+                )
                 return b""
             if isinstance(error, TimeoutError):
-                raise DeadlinePassed(f"{request} at keel-passes.service", "its answer") from error
+                raise DeadlinePassed(f"the request {request}", "keel-passes.service") from error
             raise ProcFailed(["systemctl", "status", PASSES_SOCKET], 1, why) from error
 
     def _send(self, request: str) -> bytes:
@@ -131,7 +142,7 @@ class WorkerClient:
 
 
 class WorkerUnits:
-    """The channel's stand-in for systemd: it starts some units through the worker (P2)."""
+    """Replaces systemd in the channel's Host. It starts a few units through the worker (P2)."""
 
     def __init__(self, send: Callable[[str], object], requests: Mapping[str, str]) -> None:
         self._send = send
@@ -139,9 +150,9 @@ class WorkerUnits:
 
     def start(self, *units: str, block: bool = True) -> None:
         if block or not set(units) <= self._requests.keys():
-            raise Internal(f"the channel asks systemd for the start of {', '.join(units)}")
+            raise Internal(f"the channel is not allowed to start {', '.join(units)}")
         for unit in units:
             self._send(self._requests[unit])
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise Internal(f"the channel asks systemd for `{name}`")
+        raise Internal(f"the channel is not allowed to call `{name}` on systemd's units")

@@ -1,4 +1,4 @@
-"""`keel mesh etcd backup`."""
+"""The commands of `keel mesh etcd backup`: now, list, copy, key and open."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -13,24 +13,30 @@ from keel.mesh.reconcile import tend
 from keel.ports import Host
 from keel.record_types import replace
 
-_WITHOUT_LEADER = (
-    "etcd has no leader: this is what this member holds, and the newest writes may be missing"
-)
-_COPIED_BEFORE = (
-    "the newest snapshot was already copied; `keel mesh etcd backup now` takes and copies a new one"
-)
-_NOWHERE = "nothing is copied: the spec names no place for it in backup.copies"
+_WITHOUT_LEADER = "etcd has no leader, so the snapshot may lack the cluster's newest writes"
+_COPIED_BEFORE = "Nothing to do: the newest snapshot was already copied to every destination."
+_NEW_COPY_HINT = "hint: run `keel mesh etcd backup now` to take and copy a new snapshot"
+_NO_DESTINATION = "Nothing to do: backup.copies in the spec has no destination."
 
 
 @changes(
     "keel mesh etcd backup now",
-    flag("--if-due", "only when this member's turn of the day has come"),
+    flag("--if-due", "take the snapshot only if this member's daily snapshot is due"),
 )
 def now(host: Host, *, if_due: bool) -> Report:
-    """Prints its path. It has all that the cluster had acknowledged when the command began; its
-    checksum and etcdutl's own reading of it were looked at. The tend starts the same once a day
-    (keel-mesh-backup.service)."""
-    node, spec = store.require(host), spec_file.load(host)
+    """Take a snapshot of etcd's data, verify it, and print its path.
+
+    The snapshot has every write that etcd had acknowledged when the command started. If etcd has no
+    leader, the snapshot may lack the newest writes, and the command warns about that.
+
+    The command then deletes old snapshots that exceed backup.keep or backup.limit_mb in the spec,
+    and copies the new snapshot to the destinations in backup.copies. The exit status is 4 if a copy
+    fails.
+
+    Every member of the etcd cluster runs this command automatically once a day.
+    """
+    node = store.require(host)
+    spec = spec_file.load(host)
     if if_due and not daily.is_turn(host, node):
         return _copy_newest(host)
     taken = daily.take_scheduled(host, spec) if if_due else daily.take(host, spec)
@@ -53,7 +59,11 @@ def now(host: Host, *, if_due: bool) -> Report:
 
 @reads("keel mesh etcd backup list --json")
 def list_snapshots(host: Host) -> Report:
-    """With the revision that each ends at, and how many keys it has."""
+    """List the snapshots of etcd's data on this node, newest first.
+
+    Each row shows the snapshot's path, time and size, etcd's revision at that time, and the number
+    of keys. Copies at other destinations are not listed.
+    """
     rows = []
     for snapshot in snapshots.stored(host):
         note = snapshots.load_note(host, snapshot.taken)
@@ -72,19 +82,28 @@ def list_snapshots(host: Host) -> Report:
 
 @changes("keel mesh etcd backup copy")
 def copy(host: Host) -> Report:
-    """The destinations are backup.copies in the spec. With backup.recipient each copy is encrypted.
-    A directory is pruned to backup.keep copies of this node, mesh and cluster. A copy that fails is
-    retried every hour."""
+    """Copy the newest snapshot to every destination that does not have it yet.
+
+    The destinations are listed in backup.copies in the spec. If backup.recipient is set, each copy
+    is encrypted.
+
+    In a directory, keel keeps backup.keep copies from this node and deletes the older ones. Copies
+    of another mesh or of an earlier cluster are never deleted.
+
+    The exit status is 4 if a copy fails. keel retries a failed copy every hour.
+    """
     copied = _copy_newest(host)
     _update_warnings(host)
     if copied.text or copied.notes:
         return copied
-    spec = spec_file.load(host)
-    return replace(copied, notes=(_COPIED_BEFORE if spec.backup.copies else _NOWHERE,))
+    if not spec_file.load(host).backup.copies:
+        return replace(copied, text=_NO_DESTINATION)
+    return replace(copied, text=_COPIED_BEFORE, notes=(_NEW_COPY_HINT,))
 
 
 def _update_warnings(host: Host) -> None:
-    """Status shows what the tend's step last found. A tend that is running does the same."""
+    """Run the tend's snapshot step, because `status` shows the last result of that step. If a tend
+    is already running, the step is left to that tend."""
     if not host.dry_run:
         with suppress(LockHeld), host.locks.hold(host.paths.tend_lock, what="the tend"):
             tend.Pass(host).run("snapshot")
@@ -95,14 +114,16 @@ def _copy_newest(host: Host) -> Report:
     outcome = copies.Outcome()
     if spec.backup.copies:
         outcome = copies.copy(host, spec.backup, store.require(host))
-    notes = [f"not copied to {failure}" for failure in outcome.missing]
+    notes = [f"cannot copy the snapshot to {failure}" for failure in outcome.missing]
     if notes:
         notes.append(f"hint: {copies.REMEDY}")
     if spec.unread:
-        notes.append(f"the spec is not valid, so its last valid backup.copies apply: {spec.unread}")
+        notes.append(
+            f"using the last valid backup.copies, because the spec is invalid: {spec.unread}"
+        )
     return report(
         "keel.copied/1",
-        "\n".join(f"copied to {place}" for place in outcome.took),
+        "\n".join(f"Copied the snapshot to {place}." for place in outcome.took),
         took=outcome.took,
         missing=outcome.missing,
         notes=(*outcome.notes, *notes),
@@ -112,27 +133,39 @@ def _copy_newest(host: Host) -> Report:
 
 @changes(
     "keel mesh etcd backup key /root/backup.key",
-    argument("file", "FILE", "a new file for the private key", type=absolute),
+    argument("file", "FILE", "write the private key to this new file", type=absolute),
     needs_root=False,
 )
 def key(host: Host, *, file: Path) -> Report:
-    """Writes a private key to a new file, and prints the public key for backup.recipient in every
-    member's spec. Store the file outside the mesh. Only keel opens copies for this key; with an age
-    or SSH public key as the recipient, copies also open without keel."""
+    """Create a key pair for encrypting the copies of snapshots.
+
+    The command writes the private key to FILE and prints the public key. Set backup.recipient to
+    the public key in the spec of every member. Store FILE outside the mesh, because the copies
+    cannot be decrypted without it.
+
+    Only keel can decrypt copies that use this key. To be able to decrypt copies without keel, use
+    an age or SSH public key as backup.recipient instead.
+    """
     public = encryption.make_key(host, file)
     return report("keel.backup-key/1", public, recipient=public)
 
 
 @changes(
     "keel mesh etcd backup open copy.sealed --key backup.key --to old.db",
-    argument("file", "FILE", "an encrypted copy", type=absolute),
-    argument("--key", "FILE", "the recipient's private key", type=absolute, required=True),
-    argument("--to", "FILE", "a new file for the snapshot", type=absolute, required=True),
+    argument("file", "FILE", "the encrypted copy", type=absolute),
+    argument("--key", "FILE", "read the private key from FILE", type=absolute, required=True),
+    argument("--to", "FILE", "write the snapshot to this new file", type=absolute, required=True),
     needs_root=False,
 )
 def decrypt(host: Host, *, file: Path, key: Path, to: Path) -> Report:
-    """Decrypts a .sealed or .age copy into a new file. A copy that is damaged or is for another key
-    is refused. Works on any machine with keel, and needs no root for your own files."""
+    """Decrypt a copy of a snapshot (.sealed or .age) into a new file.
+
+    The command refuses a copy that is damaged or was encrypted for another key. It works on any
+    machine that has keel, and does not need root if you can access the files.
+
+    You do not need this command for a restore, because `keel mesh etcd restore` accepts an
+    encrypted copy with --key.
+    """
     encryption.begin_new_file(host, to)
     encryption.decrypt(host, file, key, to)
     return report("keel.opened/1", str(to), path=str(to))

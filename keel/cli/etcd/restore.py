@@ -1,4 +1,4 @@
-"""`keel mesh etcd restore|compare`."""
+"""The commands `keel mesh etcd restore` and `keel mesh etcd compare`."""
 
 import os
 import sys
@@ -12,20 +12,22 @@ from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
 from keel.mesh.etcd.backup.restore import LEASED, Request, Survey, count_of
 from keel.mesh.node import store
-from keel.outcome import Plan
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
-from keel.record_types import replace
 
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40
 CONTEXT_BYTES = 10
 
 
-@reads("keel mesh etcd compare b", argument("name", "NAME", "the other member"))
+@reads("keel mesh etcd compare b", argument("name", "NAME", "the member to compare with"))
 def compare(host: Host, *, name: str) -> Report:
-    """Shows each key that differs between this member and another one. Both values are shown from
-    where they differ. Use it to decide which of two voters is corrupt."""
+    """List the etcd keys that differ between this member and another member.
+
+    Use this command to decide which of two members has corrupt data. It lists up to 100 keys and
+    counts the rest. For each key it shows a part of both values, starting shortly before their
+    first difference.
+    """
     node = store.require(host)
     differences = compare_flow.with_member(host, node, name)
     rows = [
@@ -34,18 +36,22 @@ def compare(host: Host, *, name: str) -> Report:
     ]
     more = sum(1 for _ in differences)
     lines = [(compare_flow.one_line(key), *values) for key, *values in rows]
+    if rows:
+        text = render.table(("KEY", node.name, name), lines)
+    else:
+        text = f"The keys and values on {node.name} and {name} are identical."
     return report(
         "keel.compare/1",
-        render.table(("KEY", node.name, name), lines) if rows else "every key is the same",
+        text,
         members=(node.name, name),
         keys=[{"key": key, "values": values} for key, *values in rows],
         more=more,
-        notes=(f"{more} more keys differ",) if more else (),
+        notes=(f"found differences in {count_of(more, 'more key')}",) if more else (),
     )
 
 
 def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
-    """Both values from shortly before their first difference; "" for a missing key."""
+    """Return a part of each value around their first difference, or "" for a missing key."""
     common = len(os.path.commonprefix([kv.value if kv else b"" for kv in both]))
     start = max(0, common - CONTEXT_BYTES)
     return tuple(
@@ -56,9 +62,9 @@ def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
 
 @changes(
     "keel mesh etcd restore /var/lib/keel/snapshots/20260301T080012Z.db --dry-run",
-    argument("file", "FILE", "a snapshot: plain, gzipped or encrypted", type=absolute),
-    argument("--key", "FILE", "the private key for an encrypted copy", type=absolute),
-    flag("--without-checksum", "accept the member/snap/db of a stopped etcd"),
+    argument("file", "FILE", "the snapshot, which may be gzipped or encrypted", type=absolute),
+    argument("--key", "FILE", "decrypt the snapshot with the private key in FILE", type=absolute),
+    flag("--without-checksum", "accept a file that has no checksum, such as etcd's member/snap/db"),
     flag("--leased-keys", "also restore and delete keys that have a lease, such as locks"),
     flag("--yes", "do not ask before deleting keys"),
 )
@@ -72,20 +78,28 @@ def restore(
     leased_keys: bool = False,
     yes: bool = False,
 ) -> Report:
-    """Writes the differences between the snapshot and the running cluster. No member stops, and
-    watchers see ordinary changes. Keys that are not in the snapshot are deleted; on a terminal the
-    command asks first. Keys that have a lease are skipped. The command first saves the present data
-    in a snapshot, which undoes the restore. Stop the programs that write before you start. After an
-    interruption, run the command again on the same member."""
+    """Restore etcd's keys and values from a snapshot.
+
+    Stop the programs that write to etcd, then run this command on one member. etcd keeps running
+    on all members.
+
+    Keys that are not in the snapshot are deleted. On a terminal, the command asks before it deletes
+    keys. Keys that have a lease are skipped, unless you add --leased-keys.
+
+    The command first saves the current data in a new snapshot and prints its path. Restore that
+    snapshot to undo the restore.
+
+    If the restore is interrupted, run the same command again on the same member.
+    """
     request = Request(
         file=file, key=key, without_checksum=without_checksum, leased_keys=leased_keys
     )
     if dry_run:
-        plan = restore_flow.plan(host, request)
-        return replace(render.plan_report(plan), text=_plan_text(plan))
+        return render.plan_report(restore_flow.plan(host, request))
 
     def confirm(survey: Survey) -> bool:
-        if yes or not survey.counts["deleted"] or not (sys.stdin and sys.stdin.isatty()):
+        on_terminal = sys.stdin and sys.stdin.isatty()
+        if yes or not survey.counts["deleted"] or not on_terminal:
             return False
         _ask(host, survey)
         return True
@@ -93,13 +107,8 @@ def restore(
     return _restored(restore_flow.restore(host, request, confirm), request)
 
 
-def _plan_text(plan: Plan) -> str:
-    steps = (replace(step, subject=compare_flow.one_line(step.subject)) for step in plan.steps)
-    return render.plan_text(replace(plan, steps=tuple(steps)))
-
-
 def _ask(host: Host, survey: Survey) -> None:
-    host.console.say(_plan_text(survey.plan()))
+    host.console.say(f"The restore will:\n{render.plan_list(survey.plan())}")
     deleted = count_of(survey.counts["deleted"])
     sys.stderr.write(f"keel: the restore deletes {deleted}. Continue? [y/N] ")
     sys.stderr.flush()
@@ -110,8 +119,8 @@ def _ask(host: Host, survey: Survey) -> None:
     if answer not in ("y", "yes"):
         raise Refused(
             "restore-not-confirmed",
-            "the restore was not confirmed; nothing changed",
-            "run this again and answer y, or add --yes",
+            "the restore was not confirmed, so no key was changed",
+            "to restore the snapshot, run the command again and answer y, or add --yes",
         )
 
 
@@ -120,22 +129,24 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
     totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
     if result.survey.writes:
         text = (
-            f"restored {count_of(totals['back'], 'deleted key')} and"
-            f" {count_of(totals['changed'], 'changed key')};"
-            f" deleted {count_of(totals['deleted'], 'newer key')}"
+            f"Restored the snapshot: recreated {count_of(totals['back'])},"
+            f" reverted {count_of(totals['changed'])} and deleted {count_of(totals['deleted'])}."
         )
     elif counts[LEASED]:
-        text = "no key was restored: only keys with a lease differ"
+        text = "Nothing to do: only keys with a lease differ from the snapshot."
     else:
-        text = "no key was restored: the cluster already has the snapshot's data"
+        text = "Nothing to do: the cluster already has the snapshot's data."
     notes = []
     if counts[LEASED]:
-        notes.append(f"skipped {count_of(counts[LEASED], 'leased key')}; see --leased-keys")
+        skipped = count_of(counts[LEASED])
+        notes.append(f"skipped {skipped} with a lease. Add --leased-keys to restore such keys")
     if result.interrupted:
-        notes.append(f"the data that this run found is in {result.interrupted}")
+        notes.append(f"saved the data from after the interruption in {result.interrupted}")
     if result.survey.writes or result.interrupted:
         option = " --leased-keys" if request.leased_keys else ""
-        notes.append(f"to undo the restore, run `keel mesh etcd restore {result.undo}{option}`")
+        notes.append(
+            f"hint: to undo the restore, run `keel mesh etcd restore {result.undo}{option}`"
+        )
     return report(
         "keel.restore/1",
         text,

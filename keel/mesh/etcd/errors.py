@@ -1,7 +1,7 @@
-"""The meaning of etcd's errors and alarms.
+"""Classifies etcd's errors and alarms.
 
-Several causes share a gRPC code, so they are told apart by their messages, which are public
-constants of etcd (api/v3rpc/rpctypes/error.go).
+Several causes share a gRPC code, so keel distinguishes them by their messages. The messages are
+public constants of etcd (api/v3rpc/rpctypes/error.go).
 """
 
 import re
@@ -26,9 +26,9 @@ class GrpcCode(IntEnum):
 
 
 class Cause(StrEnum):
-    """Why a call failed, as far as a flow has to know."""
+    """The causes of a failed call that keel's flows need to distinguish."""
 
-    UNHEALTHY = "unhealthy"  # a voter is not connected; etcd 3.5.16 then refuses every MemberAdd
+    UNHEALTHY = "unhealthy"  # etcd 3.5.16 refuses every MemberAdd while a voter is offline
     TOO_MANY_LEARNERS = "too-many-learners"
     NOT_IN_SYNC = "not-in-sync"
     ALREADY_THERE = "already-there"
@@ -37,19 +37,20 @@ class Cause(StrEnum):
     TOO_LARGE = "too-large"
     TOO_MANY_OPERATIONS = "too-many-operations"
     BARRED = "barred"
-    """Somebody enabled etcd's user authentication, and keel's certificate names no user."""
-    OTHER = "other"  # a change may commit all the same: list before trying again
+    """etcd's user authentication is enabled, and keel's certificate names no user."""
+    OTHER = "other"  # the change may still be committed, so read the member list before a retry
 
 
 DISABLE_USERS = '`eval "$(keel mesh etcd env)"; etcdctl --user root auth disable`'
-"""The hint when etcd's users are enabled. Without that environment, etcdctl cannot connect."""
+"""The command that disables user authentication. etcdctl needs that environment to connect."""
 
 
-NAMELESS = 0  # the member ID of an alarm that names nobody, as etcd 3.5's does when data differs
+NAMELESS = 0
+"""The member ID in an alarm that names no member. etcd 3.5 uses it when members' data differs."""
 
 
 def alarm_in(error: str) -> tuple[int, Alarm] | None:
-    """The member ID and the alarm, if this error of a status is an alarm."""
+    """Return the member ID and the alarm, if this entry of a status's errors is an alarm."""
     match = re.fullmatch(r"(?:memberID:(\d+) )?alarm:(NOSPACE|CORRUPT)", error.strip())
     return (int(match[1] or NAMELESS), Alarm(match[2])) if match else None
 

@@ -1,8 +1,8 @@
-"""Names and numbers of etcd that keel computes by itself: URLs, the token, member and cluster IDs.
+"""Computes etcd's URLs, member names, cluster token, member IDs and cluster ID.
 
-etcd derives the IDs of a bootstrap from token and peer URLs alone (its member.go and cluster.go),
-so keel knows them before etcd ever ran. A member that is added later gets an ID with a time in it:
-that one is read from etcd's answer, and the cluster's ID is never computed again.
+etcd derives the IDs of a bootstrap only from the token and the peer URLs (see etcd's member.go and
+cluster.go). So keel knows these IDs before etcd starts. The ID of a member that is added later also
+depends on the time, so keel reads that ID from etcd's response. The cluster's ID never changes.
 """
 
 import hashlib
@@ -17,7 +17,7 @@ METRICS_PORT = 2381
 
 
 def peer_url(address: IPv6Address) -> str:
-    """The member ID is a hash of this exact spelling."""
+    """The member's peer URL. The spelling must not change, because the member ID is its hash."""
     return f"https://[{address.compressed}]:{PEER_PORT}"
 
 
@@ -31,7 +31,7 @@ def member_name(address: IPv6Address) -> str:
 
 
 def cluster_token(mesh: MeshId, formation: FormationId) -> str:
-    """Fixed for the cluster's life."""
+    """The token of a cluster, which never changes."""
     return f"keel-{mesh}-{formation}"
 
 
@@ -40,17 +40,17 @@ def member_id(address: IPv6Address, token: str) -> EtcdMemberId:
 
 
 def bootstrap_cluster_id(addresses: Iterable[IPv6Address], token: str) -> EtcdClusterId:
-    """The order of the addresses does not matter."""
+    """The ID of the cluster that these members bootstrap. Their order does not matter."""
     members = sorted(member_id(address, token) for address in addresses)
     return EtcdClusterId(_first_eight(b"".join(id_.to_bytes(8, "big") for id_ in members)))
 
 
 def id_text(number: int) -> str:
-    """Hex without leading zeros, as etcdctl prints it."""
+    """Format an ID as etcdctl does: hexadecimal, without leading zeros."""
     return f"{number:x}"
 
 
 def _first_eight(data: bytes) -> int:
-    # SHA-1 is etcd's choice: no security depends on it.
+    # etcd uses SHA-1 for its IDs. No security depends on this hash.
     digest = hashlib.sha1(data, usedforsecurity=False).digest()
     return int.from_bytes(digest[:8], "big")

@@ -1,4 +1,4 @@
-"""A client of etcd's JSON gateway, for keel and for other programs.
+"""A client for etcd's JSON gateway, for keel and for other programs.
 
 `gateway` makes the calls. `answers` and `handshake` parse what etcd sends.
 """

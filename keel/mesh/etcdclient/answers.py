@@ -1,5 +1,8 @@
-"""etcd's JSON answers, read into records: its gateway writes 64-bit numbers as text, leaves zeros
-out, and has two shapes for an error."""
+"""Parses etcd's JSON responses into records.
+
+etcd's gateway writes 64-bit numbers as strings, omits fields that are zero, and has two formats for
+errors.
+"""
 
 import json
 import re
@@ -20,7 +23,7 @@ Number = Annotated[int, Meta(ge=0)]
 
 
 class _Bounded(Struct, frozen=True, kw_only=True):
-    """etcd's numbers have 64 bits. msgspec's own bounds end at 63."""
+    """Limits numbers to etcd's 64 bits. msgspec's own limits support only 63 bits."""
 
     def __post_init__(self) -> None:
         for name, value in fields_of(self).items():
@@ -46,7 +49,7 @@ class Member(_Bounded, frozen=True, kw_only=True):
 
 
 class Answer(_Bounded, frozen=True, kw_only=True):
-    """The answer to any call but status; the fields of other calls keep their defaults."""
+    """The response to any call except status. Fields of other calls keep their defaults."""
 
     header: Header = Header()
     member: Member | None = None
@@ -86,18 +89,19 @@ def parse_answer(raw: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(raw, type=kind, strict=False)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise EtcdError(GrpcCode.INTERNAL, f"an answer that is not etcd's: {error}") from error
+        raise EtcdError(GrpcCode.INTERNAL, f"the response is malformed: {error}") from error
 
 
 def parse_quota(metrics: bytes) -> int | None:
-    """The quota among etcd's metrics, such as 2.68435456e+08. A negative one means none."""
+    """Find the quota in etcd's metrics, such as 2.68435456e+08. A negative value means no quota."""
     pattern = rb"^etcd_server_quota_backend_bytes (\d{1,20}(?:\.\d+)?(?:e\+\d\d)?)$"
     found = re.search(pattern, metrics, re.MULTILINE)
     return int(float(found[1])) if found else None
 
 
 def parse_error(status: int, raw: bytes) -> EtcdError:
-    """`code` and `message` are at the top or under `error`; RBAC's errors are plain text."""
+    """Parse an error response. `code` and `message` are at the top level or under `error`. Errors
+    of etcd's user authentication are plain text."""
     try:
         body = json.loads(raw)
     except (ValueError, RecursionError):

@@ -1,14 +1,19 @@
-"""etcd's v3 JSON gateway over TLS, with keel's client certificate (an adapter).
+"""Calls the v3 JSON gateway of one etcd member over TLS, with keel's client certificate.
 
-Speaks HTTP to one member and returns the records of keel.ports.etcd. Debian's
-gateway is not upstream's: 64-bit numbers are strings, zero fields are left out, an
-unknown request field is ignored silently, errors come in two shapes.
-(J1) One connection per call, within one deadline: from connecting to the last byte.
-(J2) Every call carries Grpc-Timeout, below keel's own deadline: without it `member/remove` hangs
-     for ever when there is no leader.
-(J3) Answers are bounded and parsed into records here; nothing else of the JSON travels on.
-(J4) Whatever goes wrong is one EtcdError with a gRPC code; no answer is UNAVAILABLE or DEADLINE.
-(J5) The peer port is asked with the member's certificate: it shuts out those without a SAN.
+Debian's gateway differs from upstream's. It writes 64-bit numbers as strings, omits fields that are
+zero, silently ignores unknown fields in a request, and has two formats for errors.
+
+Invariants:
+(J1) Each call opens a new connection. One deadline covers the call, from connecting to the last
+     byte of the response.
+(J2) Every request has a Grpc-Timeout that is shorter than keel's deadline. Without that header,
+     `member/remove` hangs forever while there is no leader.
+(J3) Responses have a size limit, and are parsed into the records of keel.ports.etcd. No raw JSON
+     leaves this package.
+(J4) Every failed request raises an EtcdError with a gRPC code. If etcd does not respond, the code
+     is UNAVAILABLE or DEADLINE.
+(J5) Requests to the peer port use the member's certificate, because that port rejects certificates
+     without a subject alternative name.
 """
 
 import socket
@@ -51,17 +56,19 @@ from keel.system.http_answer import TooLarge, read_answer
 T = TypeVar("T")
 Json = Mapping[str, Any]
 MAX_ANSWER_BYTES = 4 << 20
-ONE_KEY_BYTES, ONE_KEY_SECONDS = 32 << 20, 120.0
-"""The limits for reading a single key: an operator may have raised etcd's request limit."""
+# A single key has higher limits, because an operator may have raised etcd's request limit.
+ONE_KEY_BYTES = 32 << 20
+ONE_KEY_SECONDS = 120.0
 CONNECT_SECONDS = 10.0
 GRPC_SHARE = 0.75
-"""Grpc-Timeout's share of keel's deadline: 15 s of 20, etcd's own limit at keel's timers."""
+"""Grpc-Timeout's share of keel's deadline. The default deadline of 20 s gives 15 s, which is etcd's
+own request timeout with keel's election timeout."""
 NOT_DECIDED = "not_decided"
 
 
 @public_record
 class ClientFiles:
-    """PEM files: keel's client credential, the member's own, and the trusted roots."""
+    """The PEM files with keel's client credential, the member's credential, and the roots."""
 
     client: Path
     member: Path
@@ -70,14 +77,14 @@ class ClientFiles:
 
 @public_record
 class Ports:
-    """Where etcd listens; other ones in tests only."""
+    """The ports on which etcd listens. Only tests use other ports than the defaults."""
 
     client: int = CLIENT_PORT
     peer: int = PEER_PORT
 
 
 class GatewayClient:
-    """A client of the member at `address`; ::1 is this node's own. Failures are EtcdErrors."""
+    """A client for the etcd at `address`. ::1 is this node's etcd. A failure raises EtcdError."""
 
     def __init__(
         self, address: IPv6Address, files: ClientFiles, clock: Clock, *, ports: Ports | None = None
@@ -90,7 +97,8 @@ class GatewayClient:
     def status(
         self, *, credential: Path | None = None, timeout_seconds: float = 20.0
     ) -> EtcdStatus:
-        """`credential` is a PEM file with certificate and key, to use instead of keel's."""
+        """Query the status. `credential` is a PEM file with a certificate and a key, to use instead
+        of keel's own."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         presented = credential or self._files.client
         with self._connect(self._ports.client, presented, deadline) as sock:
@@ -98,18 +106,21 @@ class GatewayClient:
         return answer.to_status()
 
     def look(self, *, timeout_seconds: float = 20.0) -> EtcdStatus:
-        """The status and, if this voter has a leader, the members; on one connection if it can."""
+        """Query the status, and also the members if this etcd is a voter and has a leader. Both
+        requests share one connection, unless etcd closes it."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        status, members = None, None
+        status = None
+        members = None
         try:
             with self._connect(self._ports.client, self._files.client, deadline) as sock:
                 answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
                 status = answer.to_status()
                 if status.leader and not status.learner:
-                    path, request = "cluster/member/list", {"linearizable": True}
+                    path = "cluster/member/list"
+                    request = {"linearizable": True}
                     try:
                         members = self._call(sock, path, request, deadline, Answer).members
-                    except (ConnectionError, ssl.SSLError):  # closed after the first answer
+                    except (ConnectionError, ssl.SSLError):  # etcd closed the connection
                         members = self.members(timeout_seconds=deadline.remaining(self._clock))
         except EtcdError:
             if status is None:
@@ -117,11 +128,12 @@ class GatewayClient:
         return replace(status, members=members)
 
     def members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
-        """Linearizable, unlike etcd's default: a learner that was just added could be missing."""
+        """List the members with a linearizable read. etcd's default read could miss a learner that
+        was just added."""
         return self._post("cluster/member/list", {"linearizable": True}, timeout_seconds).members
 
     def listed(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
-        """This member's own copy of the list: needs no quorum, and may be stale."""
+        """Read this etcd's own copy of the member list. It needs no quorum, and may be stale."""
         return self._post("cluster/member/list", {"linearizable": False}, timeout_seconds).members
 
     def add_learner(self, peer_url: str, *, timeout_seconds: float = 20.0) -> EtcdMember:
@@ -144,17 +156,17 @@ class GatewayClient:
     def disarm(
         self, member_id: int, alarm: Alarm = Alarm.CORRUPT, *, timeout_seconds: float = 20.0
     ) -> None:
-        """Deactivate a member's alarm, if it is raised."""
+        """Clear a member's alarm, if it is raised."""
         request = {"action": "DEACTIVATE", "memberID": str(member_id), "alarm": alarm.value}
         self._post("maintenance/alarm", request, timeout_seconds)
 
     def raise_corruption_alarm(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
-        """Tell every member that this member's data is corrupt; idempotent."""
+        """Notify all members that the data of `member_id` is corrupt. The call is idempotent."""
         request = {"action": "ACTIVATE", "memberID": str(member_id), "alarm": Alarm.CORRUPT.value}
         self._post("maintenance/alarm", request, timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: float = 20.0) -> None:
-        """Drop the history before that revision and wait for it; idempotent."""
+        """Drop the history before that revision, and wait until it is gone. This is idempotent."""
         request = {"revision": str(revision), "physical": True}
         try:
             self._post("kv/compaction", request, timeout_seconds)
@@ -163,13 +175,15 @@ class GatewayClient:
                 raise
 
     def defragment(self, *, timeout_seconds: float = 20.0) -> None:
-        """Shrink this member's database. The member does not answer meanwhile."""
+        """Shrink this member's database. The member does not respond until that is done."""
         self._post("maintenance/defragment", {}, timeout_seconds)
 
     def data_hash(self, *, revision: int = 0, timeout_seconds: float = 20.0) -> DataHash:
-        """The hash of this member's keys and values at a revision; 0 is the newest. Learners refuse
-        this call. etcd's other hash also covers its list of members, which differs between healthy
-        members after an upgrade."""
+        """Hash this member's keys and values at a revision. Revision 0 is the newest.
+
+        Learners refuse this call. etcd's other hash is not used, because it also covers the member
+        list, which differs between healthy members after an upgrade.
+        """
         answer = self._post("maintenance/hashkv", {"revision": str(revision)}, timeout_seconds)
         return revision or answer.header.revision, answer.compact_revision, answer.hash
 
@@ -177,25 +191,25 @@ class GatewayClient:
         self._post("kv/put", {"key": key, "value": value}, timeout_seconds)
 
     def get(self, key: bytes, *, timeout_seconds: float = 20.0) -> bytes | None:
-        """Linearizable."""
+        """Return the key's value from a linearizable read, or None if the key does not exist."""
         kvs = self._post("kv/range", {"key": key}, timeout_seconds).kvs
         return kvs[0].value if kvs else None
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
-        """Revision 0 is the newest. Linearizable unless `local`."""
+        """Count all keys. Revision 0 is the newest. The read is linearizable unless `local`."""
         request = {"key": b"\0", "range_end": b"\0", "count_only": True, "serializable": local}
         answer = self._post("kv/range", {**request, "revision": str(revision)})
         return KeyCount(revision=revision or answer.header.revision, count=answer.count)
 
     def read_keys(self, start: bytes, *, limit: int, revision: int) -> tuple[KeyValue, ...]:
-        """Up to `limit` keys from `start` on, in order, from this member's own data."""
+        """Read up to `limit` keys in order from this member's own data, beginning at `start`."""
         request = {"key": start, "range_end": b"\0", "serializable": True}
         limits = {"limit": str(limit), "revision": str(revision)}
         return self._post("kv/range", request | limits).kvs
 
     def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
-        """Up to `limit` keys from `start` to before `end`, from this member's own data. With a
-        limit of 0 the keys are only counted."""
+        """Read up to `limit` keys from this member's own data, from `start` to before `end`. With a
+        limit of 0, the keys are only counted."""
         request = {"key": start, "range_end": end, "serializable": True, "count_only": not limit}
         limits = {"limit": str(limit), "revision": str(revision)}
         seconds, max_bytes = (
@@ -205,18 +219,18 @@ class GatewayClient:
         return KeyPage(keys=answer.kvs, count=answer.count)
 
     def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
-        """In one transaction."""
+        """Write and delete keys in one transaction."""
         answer = self._post("kv/txn", {"success": _operations(puts, deletes)})
         if len(answer.responses) != len(puts) + len(deletes):
-            raise Internal("etcd did not do all of a transaction")
+            raise Internal("etcd did not confirm every operation of a transaction")
 
     def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
-        """Fails where write_keys would exceed a limit, but changes no key: a transaction without
-        conditions never takes its `failure` branch."""
+        """Fail if `write_keys` would exceed a limit. No key changes, because a transaction without
+        conditions never runs its `failure` branch."""
         self._post("kv/txn", {"failure": _operations(puts, deletes)})
 
     def quota(self) -> int | None:
-        """The quota that the running etcd applies to its database, in bytes; None without one."""
+        """Read the running etcd's database quota in bytes. Returns None if there is no quota."""
         deadline = Deadline.after(self._clock, 20.0)
         with self._connect(self._ports.client, self._files.client, deadline) as sock:
             return parse_quota(self._request(sock, deadline, "GET /metrics"))
@@ -225,20 +239,20 @@ class GatewayClient:
         self._post("lease/grant", {"ID": str(lease), "TTL": str(seconds)})
 
     def lease_seconds(self, lease: int) -> int:
-        """The TTL that the lease was granted with; 0 once it has ended."""
+        """The TTL that the lease was granted with, or 0 if the lease has expired."""
         return self._post("lease/timetolive", {"ID": str(lease)}).grantedTTL
 
     def had_leader(self, *, timeout_seconds: float = 20.0) -> bool:
-        """Whether this etcd ever saw a leader, asked on the peer port: the client port is silent
-        until the first one."""
+        """Whether this etcd has ever seen a leader. The request goes to the peer port, because the
+        client port does not respond before the first leader is elected."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._connect(self._ports.peer, self._files.member, deadline) as sock:
             answer = parse_answer(self._request(sock, deadline, "GET /version"), Answer)
-        # the first leader writes the cluster's version into the log; it stays there
+        # The first leader writes the cluster's version to the log, and the version stays set.
         return answer.etcdcluster not in ("", NOT_DECIDED)
 
     def served(self, *, timeout_seconds: float = 20.0) -> tuple[bytes, bytes]:
-        """The unverified leaves (DER) that the client port and the peer port present."""
+        """The unverified certificates (DER) that the client port and the peer port present."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         client, _ = self._handshake(self._ports.client, self._files.client, deadline)
         peer, _ = self._handshake(self._ports.peer, self._files.member, deadline)
@@ -254,8 +268,8 @@ class GatewayClient:
     def _handshake(
         self, port: int, credential: Path, deadline: Deadline
     ) -> tuple[bytes, frozenset[bytes]]:
-        """The server's leaf, and the CAs that it accepts. Unverified: the leaf may be one that
-        nobody trusts any more."""
+        """Return the server's certificate, and the CAs that the server accepts. The certificate is
+        not verified, because its root may not be trusted any more."""
         messages: dict[int, bytes] = {}
 
         def trace(*event: Any) -> None:
@@ -265,7 +279,7 @@ class GatewayClient:
         context = self._context(credential)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-        context._msg_callback = trace  # type: ignore[attr-defined]  # `ssl` has no public way
+        context._msg_callback = trace  # type: ignore[attr-defined]  # `ssl` has no public API
         address = (self._address.compressed, port)
         with (
             _network_errors("the TLS handshake"),
@@ -314,10 +328,10 @@ class GatewayClient:
         *,
         max_bytes: int = MAX_ANSWER_BYTES,
     ) -> bytes:
-        body = "" if request is None else msgspec.json.encode(request).decode()  # bytes: base64
+        body = "" if request is None else msgspec.json.encode(request).decode()  # bytes as base64
         left = deadline.timeout(self._clock)
         head = (
-            f"{what} HTTP/1.0",  # with 1.1, long answers would be chunked
+            f"{what} HTTP/1.0",  # with HTTP/1.1, long responses would be chunked
             "Connection: keep-alive",
             "Content-Type: application/json",
             f"Content-Length: {len(body)}",
@@ -331,17 +345,17 @@ class GatewayClient:
         return raw
 
     def _context(self, credential: Path) -> ssl.SSLContext:
-        """A new one for each call: certificates are renewed while keel runs."""
+        """Create a new TLS context for each call, because certificates change while keel runs."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.set_alpn_protocols(["http/1.1"])  # 2380 breaks streams of HTTP/2
+        context.set_alpn_protocols(["http/1.1"])  # the peer port breaks HTTP/2 streams
         try:
             if self._files.trust.is_fifo() or credential.is_fifo():
-                raise OSError("a named pipe is in its place")  # OpenSSL would wait for a writer
+                raise OSError("a file is a named pipe")  # OpenSSL would wait for a writer
             context.load_verify_locations(self._files.trust)
             context.load_cert_chain(credential)
-        except OSError as error:  # ssl.SSLError is one
-            text = f"keel's own certificate can't be used: {type(error).__name__}: {error}"
+        except OSError as error:  # this includes ssl.SSLError
+            text = f"cannot load keel's certificate or trusted roots: {error.strerror or error}"
             raise EtcdError(GrpcCode.UNAUTHENTICATED, text) from error
         return context
 
@@ -372,7 +386,8 @@ def _network_errors(what: str) -> Iterator[None]:
 def those_with_leader(
     at: EtcdAt, members: Sequence[IPv6Address], *, timeout_seconds: float
 ) -> tuple[IPv6Address, ...]:
-    """The members whose etcd ever saw a leader, asked in parallel; no answer counts as no."""
+    """Query the members in parallel, and return those whose etcd has ever seen a leader. A member
+    that does not respond is left out."""
 
     def ask(member: IPv6Address) -> bool:
         try:

@@ -1,6 +1,7 @@
 """Reads from a TLS 1.3 handshake which CAs the server accepts.
 
-That is the only proof of the roots that an etcd has loaded: its files say what it will load next.
+Only the handshake shows which roots a running etcd has loaded. etcd's files show only which roots
+it will load at the next start.
 """
 
 CERTIFICATE_REQUEST = 13
@@ -9,7 +10,7 @@ HEADER_BYTES = 4
 
 
 def authorities(message: bytes) -> frozenset[bytes]:
-    """The CA names (DER) in a CertificateRequest (RFC 8446, 4.3.2 and 4.2.4)."""
+    """Return the CA names (DER) in a CertificateRequest (RFC 8446, 4.3.2 and 4.2.4)."""
     _context, rest = _vector(message[HEADER_BYTES:], 1)
     extensions, _ = _vector(rest, 2)
     names = set()

@@ -1,1 +1,1 @@
-"""Snapshots of etcd's data, their copies, and restoring them."""
+"""Takes, copies and restores snapshots of etcd's data."""

@@ -1,4 +1,4 @@
-"""Compares two sets of keys: a snapshot with the cluster, or two of the cluster's members."""
+"""Compares the keys of a snapshot with the cluster's keys, or the keys of two members."""
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -17,7 +17,7 @@ MAX_NAME_CHARS = 200
 
 
 class Change(Struct, frozen=True):
-    """A key that differs; None on the side that lacks it."""
+    """A key that differs between two sides. A side that lacks the key is None."""
 
     key: bytes
     then: KeyValue | None
@@ -25,8 +25,10 @@ class Change(Struct, frozen=True):
 
     @property
     def restored(self) -> str:
-        """What a restore does: the key is `back`, `changed` or `deleted`."""
-        return "back" if self.now is None else "deleted" if self.then is None else "changed"
+        """What a restore does to the key: `back` (creates it again), `changed` or `deleted`."""
+        if self.now is None:
+            return "back"
+        return "deleted" if self.then is None else "changed"
 
     @property
     def leased(self) -> bool:
@@ -35,7 +37,7 @@ class Change(Struct, frozen=True):
 
 
 class Progress:
-    """Shows on the console which share of both sides' `total` keys has been read."""
+    """Shows the percentage of keys that have been read. `total` counts the keys of both sides."""
 
     def __init__(self, host: Host, what: str, total: int) -> None:
         self._console = host.console
@@ -49,7 +51,7 @@ class Progress:
             self._read += 1
             if self._pace.due():
                 percent = 100 * self._read // max(self._read, self._total)
-                self._console.waiting(f"{self._what}: {percent} %")
+                self._console.waiting(f"{self._what}: {percent}% done")
             yield key
 
 
@@ -62,7 +64,7 @@ def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
     with _errors_naming(name):
         other = other_etcd.count_keys()
     revision = min(own.revision, other.revision)
-    progress = Progress(host, f"comparing with {name}", own.count + other.count)
+    progress = Progress(host, f"Comparing the keys with {name}", own.count + other.count)
     return differences(
         progress.counted(_keys_of(node.name, own_etcd, revision)),
         progress.counted(_keys_of(name, other_etcd, revision)),
@@ -85,7 +87,7 @@ def _errors_naming(name: str) -> Iterator[None]:
 
 
 def differences(then: Iterable[KeyValue], now: Iterable[KeyValue]) -> Iterator[Change]:
-    """Merge both sides in key order, so that neither has to fit into memory."""
+    """Yield the keys that differ. Both sides must be sorted, and neither has to fit into memory."""
     old_keys, new_keys = iter(then), iter(now)
     old, new = next(old_keys, None), next(new_keys, None)
     while old or new:
@@ -104,6 +106,6 @@ def printable(raw: bytes) -> str:
 
 
 def one_line(name: str) -> str:
-    """A key's name for one line of a terminal: shortened, and with control characters escaped."""
+    """Shorten a key's name and escape its control characters, so that it prints as one line."""
     text = name[:MAX_NAME_CHARS] + ("..." if len(name) > MAX_NAME_CHARS else "")
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)

@@ -1,9 +1,14 @@
-"""Copies the newest snapshot off this machine, to the spec's backup.copies.
+"""Copies the newest snapshot to the destinations in the spec's backup.copies.
 
-(C1) With backup.recipient only encrypted files leave. keel never keeps the private key.
-(C2) Every failure is recorded for its destination, so it becomes a warning and is retried.
-(C3) Behind a command only the daily snapshot reuses a name. Any other may follow a mistake.
-(C4) Copies have a lock of their own, so that no new snapshot waits for one.
+Invariants:
+(C1) If backup.recipient is set, only encrypted files leave this machine. keel never stores the
+     private key.
+(C2) Every failure is recorded for its destination. So the failure causes a warning and a retry.
+(C3) At a command destination, only the daily snapshot reuses a name. Any other snapshot may have
+     been taken after a mistake, and must not replace a good copy.
+(C4) Copies have a separate lock, so a slow copy never delays a new snapshot.
+(C5) A snapshot's checksum is verified before the copy, so a damaged snapshot never replaces or
+     prunes a good copy.
 """
 
 import hashlib
@@ -31,26 +36,27 @@ MAX_RESULT_BYTES = 1 << 20
 JOURNAL_TAG = "keel-copy"
 VARIABLE = "KEEL_SNAPSHOT"
 REMINDER = timedelta(days=7)
-"""How long keel mentions the unencrypted copies behind a command, which it cannot see."""
+"""How long keel reminds the operator of unencrypted copies at a command destination. keel cannot
+check whether those copies still exist."""
 REMEDY = (
-    "fix the cause, then run `keel mesh etcd backup copy`;"
-    f" `journalctl -t {JOURNAL_TAG}` shows the output of a command in backup.copies"
+    "fix the cause, then run `keel mesh etcd backup copy`. If the destination is a command,"
+    f" `journalctl -t {JOURNAL_TAG}` shows the command's output"
 )
 
 
 class Copied(StateRecord, frozen=True, kw_only=True):
-    """The last try at one destination; `problem` is empty if it succeeded."""
+    """The last attempt to copy to one destination. `problem` is empty if the attempt succeeded."""
 
     place: str
     taken: datetime
     tried: datetime
     problem: str = ""
     recipient: str | None = None
-    """Empty for an unencrypted copy; None if an earlier release made it, under another name."""
+    """Empty for an unencrypted copy. None if keel 0.2 wrote the copy, which has another name."""
     unencrypted: tuple[str, ...] = ()
-    """Patterns for the unencrypted copies in a directory, although there is a recipient."""
+    """Shell patterns for the unencrypted copies in a directory. Empty without a recipient."""
     last_unencrypted: datetime | None = None
-    """When a command last got an unencrypted copy."""
+    """The last time that a command destination received an unencrypted copy."""
 
 
 class Copies(StateRecord, frozen=True, kw_only=True):
@@ -58,13 +64,14 @@ class Copies(StateRecord, frozen=True, kw_only=True):
 
 
 class Daily(StateRecord, frozen=True, kw_only=True):
-    """The last snapshot that was taken in this member's daily turn (C3)."""
+    """The time of this member's last daily snapshot (C3)."""
 
     taken: datetime
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
-    """`took`: the destinations that got the snapshot. `missing`: the others, with the reason."""
+    """`took` has the destinations that received the snapshot. `missing` has the destinations that
+    failed, each with the reason."""
 
     took: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
@@ -72,7 +79,7 @@ class Outcome(Struct, frozen=True, kw_only=True):
 
 
 def is_due(host: Host, wanted: Backup, copied: Copies, taken: datetime) -> bool:
-    """Whether a destination lacks this snapshot, and has not failed just lately."""
+    """Whether a destination lacks this snapshot, and has not failed within the last hour."""
     failed = [last for last in copied.places if last.problem]
     skip = {last.place for last in failed if not retention.may_retry(last.tried, host.clock.now())}
     skip |= {last.place for last in _up_to_date(wanted, copied, taken)}
@@ -80,22 +87,24 @@ def is_due(host: Host, wanted: Backup, copied: Copies, taken: datetime) -> bool:
 
 
 def copy(host: Host, wanted: Backup, node: Node) -> Outcome:
-    """Copy to every destination that lacks the newest snapshot. A directory with unencrypted copies
-    gets it again, which shows whether they are still there."""
-    with host.locks.hold(
-        host.paths.copy_lock, what="copying a snapshot of etcd", wait_seconds=COPY_SECONDS
-    ):
+    """Copy the newest snapshot to every destination that lacks it.
+
+    A directory that has unencrypted copies receives the snapshot again, because each copy also
+    checks whether those files still exist.
+    """
+    with host.locks.hold(host.paths.copy_lock, what="the copy lock", wait_seconds=COPY_SECONDS):
         stored = snapshots.stored(host)
         if not stored:
-            remedy = "`keel mesh etcd backup now` takes one"
-            raise Refused("snapshot-none", "this node has no snapshot of etcd yet", remedy)
+            remedy = "run `keel mesh etcd backup now` to take a snapshot and copy it"
+            raise Refused("snapshot-none", "this node has no snapshot of etcd to copy", remedy)
         taken = snapshots.newest(host) or stored[0].taken
         current = _up_to_date(wanted, load(host), taken)
         done = {last.place for last in current if not last.unencrypted}
         due = [target for target in wanted.copies if _label(target) not in done]
-        file = str(snapshots.path(host, taken))
-        host.begin(*((True, "copy", _label(target), file) for target in due))
-        _remove_encrypted(host)  # left by an interrupted run
+        file = snapshots.path(host, taken)
+        places = map(_label, due)
+        host.begin(*((True, "copy", place, f"copy {file} to {place}") for place in places))
+        _remove_encrypted(host)  # an interrupted run may have left such a file
         try:
             results = dict(_copy_each(host, wanted, node, due, taken)) if due else {}
         finally:
@@ -113,12 +122,13 @@ def mark_daily(host: Host, taken: datetime) -> None:
 
 
 def refuse_failing(wanted: Backup, copied: Copies) -> None:
-    """Refuse while the last try at a destination has failed, or found unencrypted copies."""
+    """Raise Refused if the last attempt at a destination failed, or found unencrypted copies."""
     tries = _last_tries(wanted, copied)
     for last in tries:
         if last.problem:
-            text = f"the snapshot of {codec.format_time(last.taken)} is not at {last.place}"
-            raise Refused("snapshot-not-copied", f"{text}: {last.problem}", REMEDY)
+            time = codec.format_time(last.taken)
+            text = f"cannot copy the snapshot from {time} to {last.place}: {last.problem}"
+            raise Refused("snapshot-not-copied", text, REMEDY)
     for last in tries:
         if last.unencrypted and wanted.recipient:
             raise _unencrypted(last)
@@ -134,13 +144,13 @@ def _last_tries(wanted: Backup, copied: Copies) -> list[Copied]:
 
 
 def _up_to_date(wanted: Backup, copied: Copies, taken: datetime) -> list[Copied]:
-    """The destinations that have this snapshot, for today's recipient."""
+    """The destinations that have this snapshot, encrypted as the spec currently requires."""
     expected = (taken, wanted.recipient or "", "")
     return [one for one in copied.places if (one.taken, one.recipient, one.problem) == expected]
 
 
 def _label(target: SnapshotCopy) -> str:
-    """A destination's name, without its arguments: they may be secret."""
+    """A destination's name. A hash replaces a command's arguments, because they may be secret."""
     if isinstance(target, DirectoryCopy):
         return target.path
     return f"{target.argv[0]} {_digest(' '.join(target.argv))}"
@@ -165,7 +175,7 @@ def _remove_encrypted(host: Host) -> None:
 def _copy_each(
     host: Host, wanted: Backup, node: Node, due: Sequence[SnapshotCopy], taken: datetime
 ) -> Iterator[tuple[str, DirectoryResult]]:
-    """Try every destination, and record each result (C2)."""
+    """Copy to each destination in `due`, and record each result (C2)."""
     series = _series(host, node, taken)
     suffix = f".{format_for(wanted.recipient)}" if wanted.recipient else copy_names.PLAIN
     by_time = series.name_by_time(taken, suffix)
@@ -191,31 +201,34 @@ def _copy_each(
 
 
 def _series(host: Host, node: Node, taken: datetime) -> Series:
-    note, digits = snapshots.load_note(host, taken), copy_names.ID_DIGITS
+    note = snapshots.load_note(host, taken)
+    digits = copy_names.ID_DIGITS
     cluster = id_text(note.cluster_id)[:digits] if note else "unknown"
     return Series(node=node.name, mesh=node.mesh[:digits], cluster=cluster)
 
 
 def _prepare(host: Host, wanted: Backup, taken: datetime) -> tuple[Path, str]:
-    """The file to send (C1), and the problem if it could not be made."""
+    """Return the file to send (C1), and the problem if that file is not usable."""
     plain = snapshots.path(host, taken)
-    if not host.snapshots.sync_and_verify(plain):  # it would replace or prune a good copy
-        return plain, f"{plain} is damaged; `keel mesh etcd backup now` takes a new snapshot"
+    if not host.snapshots.sync_and_verify(plain):  # C5
+        return plain, f"{plain} is damaged. Run `keel mesh etcd backup now` to take a new snapshot"
     if wanted.recipient is None:
         return plain, ""
     encrypted = snapshots.path(host, taken, snapshots.ENCRYPTED)  # the same name for either format
-    host.console.waiting(f"encrypting {plain.name}")
+    host.console.waiting("Encrypting the snapshot")
     try:
         encryption.encrypt(host, plain, wanted.recipient, encrypted)
     except KeelError as error:
-        host.files.remove(encrypted)  # it may fill the disk, and the result must be recorded
-        return encrypted, f"{error.summary()}; {error.remedy()}"
+        host.files.remove(encrypted)  # the file may fill the disk, and C2 needs free space
+        remedy = error.remedy()
+        return encrypted, f"{error.summary()}. {remedy[:1].upper()}{remedy[1:]}"
     return encrypted, ""
 
 
 def _to_directory(host: Host, request: DirectoryRequest) -> DirectoryResult:
-    host.console.waiting(f"copying {request.name} to {request.directory}")
-    argv, stdin = host.snapshots.directory_program(), codec.dumps(request)
+    host.console.waiting(f"Copying the snapshot to {request.directory}")
+    argv = host.snapshots.directory_program()
+    stdin = codec.dumps(request)
     try:
         output = _launch(host, request.directory, argv, ("--pipe",), stdin)
         return codec.loads(DirectoryResult, output, max_bytes=MAX_RESULT_BYTES)
@@ -226,8 +239,8 @@ def _to_directory(host: Host, request: DirectoryRequest) -> DirectoryResult:
 
 
 def _to_command(host: Host, target: CommandTarget, file: Path, name: str) -> str:
-    """Returns the problem, or "" on success."""
-    host.console.waiting(f"copying {name} to {_label(target)}")
+    """Run the command with the file as its input. Returns the problem, or "" on success."""
+    host.console.waiting(f"Copying the snapshot to {_label(target)}")
     program, *arguments = target.argv
     argv = (program, *(_with_name(argument, name) for argument in arguments))
     options = (
@@ -239,16 +252,19 @@ def _to_command(host: Host, target: CommandTarget, file: Path, name: str) -> str
         _launch(host, _label(target), argv, options)
     except ProcFailed as error:
         if launcher.is_missing_program(error):
-            return "a program of the command is missing or cannot be run"
-        return f"the command ended with status {error.returncode}"
+            return "the command needs a program that is missing or not executable"
+        return f"the command failed with status {error.returncode}"
     except DeadlinePassed:
         return _timed_out()
     return ""
 
 
 def _with_name(argument: str, name: str) -> str:
-    """Substitute the variable, so that a command needs no shell. `$$` stands for `$`: in earlier
-    releases systemd expanded these arguments, and specs that allowed for it must keep working."""
+    """Substitute the variable, so that a command needs no shell.
+
+    `$$` stands for `$`. In keel 0.2 systemd expanded these arguments, and specs that were written
+    for that version must keep working.
+    """
     if argument == f"${VARIABLE}":
         return name
     return "$".join(part.replace(f"${{{VARIABLE}}}", name) for part in argument.split("$$"))
@@ -257,8 +273,11 @@ def _with_name(argument: str, name: str) -> str:
 def _launch(
     host: Host, place: str, argv: Sequence[str], options: Sequence[str], stdin: bytes = b""
 ) -> bytes:
-    """The unit outlives a keel that is interrupted. It is stopped first, so that one destination
-    never has two writers."""
+    """Run the command in a transient unit, and return its output.
+
+    The unit keeps running if keel is interrupted. So any earlier unit for this destination is
+    stopped first, and a destination never has two writers.
+    """
     unit = f"keel-copy-{_digest(place)}.service"
     host.proc.run(("systemctl", "stop", unit), timeout_seconds=COPY_SECONDS, check=False)
     line = launcher.command_line(
@@ -271,15 +290,18 @@ def _launch(
 
 
 def _timed_out() -> str:
-    return f"the copy was not done in {COPY_SECONDS / 60:.0f} minutes"
+    return f"the copy timed out after {COPY_SECONDS / 60:.0f} minutes"
 
 
 def _record(
     host: Host, wanted: Backup, target: SnapshotCopy, taken: datetime, result: DirectoryResult
 ) -> None:
-    kept, now, place = load(host), host.clock.now(), _label(target)
+    kept = load(host)
+    now = host.clock.now()
+    place = _label(target)
     last_unencrypted = next((c.last_unencrypted for c in kept.places if c.place == place), None)
-    if not (wanted.recipient or result.problem or isinstance(target, DirectoryCopy)):
+    is_command = not isinstance(target, DirectoryCopy)
+    if is_command and not wanted.recipient and not result.problem:
         last_unencrypted = now
     this = Copied(
         place=place,
@@ -304,9 +326,9 @@ def _notes_on_unencrypted(host: Host, wanted: Backup) -> Iterator[str]:
             yield f"hint: {refusal.remedy()}"
         if last.last_unencrypted and host.clock.now() - last.last_unencrypted < REMINDER:
             yield (
-                f"the command {last.place} got unencrypted copies until"
-                f" {last.last_unencrypted:%Y-%m-%d}. Encrypted copies do not replace them: look for"
-                f" *{copy_names.PLAIN} at the destination"
+                f"the command {last.place} received unencrypted copies until"
+                f" {last.last_unencrypted:%Y-%m-%d}. Encrypted copies do not replace those files."
+                f" Check the destination for *{copy_names.PLAIN}"
             )
 
 
@@ -314,8 +336,8 @@ def _unencrypted(last: Copied) -> Refused:
     files = " ".join(f"{shlex.quote(str(Path(last.place)))}/{name}" for name in last.unencrypted)
     return Refused(
         "snapshot-copy-unencrypted",
-        f"{last.place} still has unencrypted copies from before backup.recipient was set",
-        "check that your key opens the newest copy. The unencrypted copies may be the only ones of"
-        " an earlier mesh or cluster. If you need none of them,"
-        f" run `rm -- {files}`, then `keel mesh etcd backup copy`",
+        f"{last.place} still has unencrypted copies, although backup.recipient is set",
+        "check that your private key decrypts the newest copy. The unencrypted files may be the"
+        " only copies of an earlier mesh or cluster. If you need none of those files,"
+        f" run `rm -- {files}`, then run `keel mesh etcd backup copy`",
     )

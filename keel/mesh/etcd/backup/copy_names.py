@@ -1,9 +1,14 @@
-"""The names of copies, and which files in a directory a node may delete. Pure.
+"""Names the copies of snapshots, and decides which files in a directory a node may delete.
 
-(N1) A name has the node, the mesh and the etcd cluster. So a new mesh, or a new cluster in the same
-     mesh, never replaces a copy of the data that it is about to restore.
-(N2) Only copies of the same node, mesh and cluster are pruned, and never the one just written.
-(N3) Earlier releases wrote NODE-WEEKDAY.db. Such a file may be any mesh's, so it is never deleted.
+This module is pure.
+
+Invariants:
+(N1) A name contains the node, the mesh and the etcd cluster. So a new mesh, or a new cluster in the
+     same mesh, never replaces a copy that the operator is about to restore.
+(N2) A node prunes only its own copies of the same mesh and cluster. It never prunes the copy that
+     it has just written.
+(N3) keel 0.2 named its copies NODE-WEEKDAY.db. Such a file may belong to any mesh, so keel never
+     deletes it.
 """
 
 import contextlib
@@ -16,7 +21,8 @@ from msgspec import Struct
 from keel.mesh.etcd.backup import retention
 from keel.spec.model import Backup
 
-PLAIN, PARTIAL = ".db", ".part"
+PLAIN = ".db"
+PARTIAL = ".part"
 ID_DIGITS = 8
 _SUFFIX = r"\.(?:db|sealed|age)"
 _TIME = r"\d{8}T\d{6}Z"
@@ -24,7 +30,7 @@ _WEEKDAY = "(?:mon|tues|wednes|thurs|fri|satur|sun)day"
 
 
 class Series(Struct, frozen=True, kw_only=True):
-    """One node's copies of one cluster. `mesh` and `cluster` are the first digits of their IDs."""
+    """One node's copies of one cluster. `mesh` and `cluster` are the first digits of the IDs."""
 
     node: str
     mesh: str
@@ -40,23 +46,23 @@ class Series(Struct, frozen=True, kw_only=True):
         return f"{self}-{taken:%A}{suffix}".lower()
 
     def surplus(self, names: Iterable[str], written: str, keep: int) -> list[str]:
-        """The copies beyond `keep`, chosen as for local snapshots (N2). One snapshot may have a
-        copy in two formats, which count as one."""
+        """The copies that exceed `keep`, chosen by the rule for local snapshots (N2). Copies of the
+        same snapshot in different formats count as one copy."""
         times = self._times((written, *sorted(names, reverse=True)))
         kept = [retention.Snapshot(taken=t, size_bytes=0) for t in dict.fromkeys(times.values())]
-        doomed = {snapshot.taken for snapshot in retention.surplus(kept, Backup(keep=keep))}
-        return [name for name, taken in times.items() if taken in doomed]
+        pruned = {snapshot.taken for snapshot in retention.surplus(kept, Backup(keep=keep))}
+        return [name for name, taken in times.items() if taken in pruned]
 
     def is_partial(self, name: str) -> bool:
         """Whether this node left the file behind when a copy was interrupted."""
         return bool(re.fullmatch(rf"{self._any_cluster()}{_SUFFIX}\.part", name))
 
     def is_earlier_partial(self, name: str) -> bool:
-        """The same for an earlier release. Another mesh's node may still be writing it."""
+        """Whether this is a partial copy of keel 0.2. A node of another mesh may be writing it."""
         return bool(re.fullmatch(rf"{self.node}-{_WEEKDAY}{_SUFFIX}\.part", name))
 
     def unencrypted(self, names: Iterable[str]) -> tuple[str, ...]:
-        """Shell patterns for this node's unencrypted copies, including those of N3."""
+        """Shell patterns for this node's unencrypted copies, including those of keel 0.2 (N3)."""
         patterns = set()
         for name in names:
             if re.fullmatch(rf"{self._any_cluster()}\.db", name):
@@ -72,7 +78,7 @@ class Series(Struct, frozen=True, kw_only=True):
         times = {}
         for name in names:
             if match := re.fullmatch(rf"{self}-({_TIME}){_SUFFIX}", name):
-                with contextlib.suppress(ValueError):  # no date, so not keel's file
+                with contextlib.suppress(ValueError):  # keel did not write an invalid date
                     times[name] = datetime.fromisoformat(match[1])
         return times
 

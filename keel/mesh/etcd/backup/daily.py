@@ -1,6 +1,7 @@
-"""Automatic snapshots: daily in this member's turn, and before a risky change.
+"""Takes the automatic snapshots: one each day, and one before each risky change.
 
-The tend only starts keel-mesh-backup.service: a large database takes minutes, and a pass must not.
+A snapshot of a large database takes minutes, which is too long for a tend. So the tend only starts
+keel-mesh-backup.service.
 """
 
 import contextlib
@@ -21,7 +22,7 @@ from keel.unit_names import BACKUP_UNIT
 
 
 class Failure(StateRecord, frozen=True, kw_only=True):
-    """Why the last snapshot failed; kept until one succeeds."""
+    """The reason why the last snapshot failed. The record is kept until a snapshot succeeds."""
 
     time: datetime
     text: str
@@ -29,29 +30,34 @@ class Failure(StateRecord, frozen=True, kw_only=True):
 
 
 def snapshot_daily(state: State) -> StepResult:
-    """Start the unit if a snapshot or a copy is due. Refused while the last try has failed."""
+    """Start the unit if a snapshot or a copy is due. Raises Refused if the last attempt failed."""
     host = state.host
     if state.cluster.stage is not Stage.FORMED:
-        return nothing("no etcd runs here yet")
-    wanted, copied = state.spec.backup, copies.load(host)
-    newest, failed = snapshots.newest(host), host.load(Failure, host.paths.snapshot_failure)
+        return nothing("no snapshot is due, because this node has not joined an etcd cluster")
+    wanted = state.spec.backup
+    copied = copies.load(host)
+    newest = snapshots.newest(host)
+    failed = host.load(Failure, host.paths.snapshot_failure)
     may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
     is_due = may_try and is_turn(host, state.node) and _is_serving_voter(host)
     start = is_due or (newest is not None and copies.is_due(host, wanted, copied, newest))
     if start:
         host.units.start(BACKUP_UNIT, block=False)
     if failed is not None:
-        since = f"since {codec.format_time(newest)}" if newest else "yet"
-        text = f"no snapshot of etcd {since}: {failed.text}"
+        text = f"the last snapshot of etcd failed: {failed.text}. {_describe_newest(newest)}"
         raise Refused("snapshot-failed", text, failed.remedy)
     copies.refuse_failing(wanted, copied)
+    if is_due:
+        return done(f"started {BACKUP_UNIT} to take the daily snapshot")
     if start:
-        return done(f"{BACKUP_UNIT} takes the day's, or copies it")
-    return nothing(f"the last is of {codec.format_time(newest)}" if newest else "none yet")
+        return done(f"started {BACKUP_UNIT} to copy the newest snapshot")
+    if newest is None:
+        return nothing("this member has no snapshot yet")
+    return nothing(f"the newest snapshot is from {codec.format_time(newest)}")
 
 
 def is_turn(host: Host, node: Node) -> bool:
-    """Whether this member's turn has come since its last snapshot."""
+    """Whether this member's daily turn has begun since the member's last snapshot."""
     capable = [m.address for m in node.view.members if m.capable]
     turn = retention.last_turn({*capable, node.address}, node.address, host.clock.now())
     newest = snapshots.newest(host)
@@ -59,13 +65,14 @@ def is_turn(host: Host, node: Node) -> bool:
 
 
 def take(host: Host, spec: Spec) -> datetime:
-    """Take a snapshot, and save a failure for the tend. An unreadable spec sets no limits."""
+    """Take a snapshot, and record a failure for the tend to report. If the spec cannot be read, its
+    limits are unknown, so no snapshot is pruned."""
     try:
         taken = snapshots.take(host, None if spec.unread else spec.backup)
     except KeelError as error:
         if not host.dry_run:
             failure = Failure(time=host.clock.now(), text=error.summary(), remedy=error.remedy())
-            with contextlib.suppress(DiskTrouble):  # it would hide the snapshot's own error
+            with contextlib.suppress(DiskTrouble):  # this error would hide the snapshot's error
                 host.files.make_dir(host.paths.snapshots)
                 host.save(host.paths.snapshot_failure, failure)
         raise
@@ -81,21 +88,32 @@ def take_scheduled(host: Host, spec: Spec) -> datetime:
 
 
 def before_change(host: Host) -> None:
-    """Try a snapshot before a member is removed or upgraded. Never fails: whatever prevents it may
-    be the reason for the change."""
+    """Try to take a snapshot before a risky change, such as a removal or an upgrade.
+
+    A failure is only reported, because the change may be the fix for the cause of that failure.
+    """
     if files.load_cluster(host).stage is not Stage.FORMED:
         return
     try:
         taken = snapshots.take(host, timeout_seconds=120.0)
     except KeelError as error:
-        newest = next(iter(snapshots.stored(host)), None)
-        last = f"the last is of {codec.format_time(newest.taken)}" if newest else "there is none"
-        host.console.say(f"no snapshot of etcd was taken first, {last}: {error.summary()}")
+        newest = next((snapshot.taken for snapshot in snapshots.stored(host)), None)
+        host.console.say(
+            f"Continuing without a new snapshot of etcd: {error.summary()}."
+            f" {_describe_newest(newest)}."
+        )
     else:
-        host.console.say(f"etcd's current data is in {snapshots.path(host, taken)}")
+        host.console.say(f"Saved etcd's data to {snapshots.path(host, taken)} before the change.")
+
+
+def _describe_newest(newest: datetime | None) -> str:
+    if newest is None:
+        return "This member has no snapshot"
+    return f"The newest snapshot is from {codec.format_time(newest)}"
 
 
 def _is_serving_voter(host: Host) -> bool:
-    """A learner serves no linearizable read, and an etcd that is down has its own warning."""
+    """A snapshot needs a linearizable read, which a learner does not serve. An etcd that is down is
+    reported by another warning."""
     status = local_status.status(host)
     return status is not None and bool(status.leader) and not status.learner

@@ -1,8 +1,11 @@
 """Encrypts and decrypts copies of snapshots, in keel's own format or with `age`.
 
-(E1) The recipient decides the format of a new copy. The first line tells the format of an old one.
-(E2) A private key reaches `age` on its standard input, never as an argument.
-(E3) A decrypted file has mode 0600, and gets its name only when it is complete.
+The recipient decides the format of a new copy. The first line of an existing copy shows its format.
+
+Invariants:
+(E1) No message quotes any part of a private key.
+(E2) keel passes a private key to `age` on standard input, never as an argument.
+(E3) A decrypted file has mode 0600, and gets its final name only when it is complete.
 """
 
 import base64
@@ -21,7 +24,7 @@ from keel.spec.recipient import Format, format_for
 from keel.types import Secret, WgKey
 
 MAX_KEY_BYTES = 64 << 10
-AGE_SECONDS = 3600.0  # for etcd's largest database on a slow disk
+AGE_SECONDS = 3600.0  # enough for etcd's largest database on a slow disk
 NOT_FOUND = 127
 _AGE_KEY = re.compile(r"^AGE-SECRET-KEY-", re.MULTILINE)
 _SSH_KEY = re.compile(r"^-----BEGIN .*PRIVATE KEY-----.*", re.MULTILINE | re.DOTALL)
@@ -38,30 +41,34 @@ def encrypt(host: Host, file: Path, recipient: str, to: Path) -> None:
         raise Refused(
             "age-failed",
             f"age could not encrypt the snapshot: {_reason(error)}",
-            "check backup.recipient in the spec, and the free space with `df -h /var/lib/keel`",
+            "check backup.recipient in the spec, and check the free space with `df -h /var/lib/keel`",
         ) from error
 
 
 def is_encrypted(host: Host, file: Path) -> bool:
-    """Whether the file is an encrypted copy in either format. DiskTrouble if it cannot be read."""
+    """Whether the file is an encrypted copy. Raises DiskTrouble if it cannot be read."""
     return _format_of(host, file) is not None
 
 
 def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
-    """Decrypt a copy into the new file `to` (E3). BadValue if `key` is no private key for this
-    format; BadSignature if the copy is damaged or is encrypted for another key."""
+    """Decrypt a copy into the new file `to` (E3).
+
+    Raises BadValue if `key` is not a private key for the copy's format. Raises BadSignature if the
+    copy is damaged, or was encrypted for another key.
+    """
     kind = _format_of(host, file)
     if kind is None:
         raise BadSignature(
             str(file),
             "is not an encrypted copy",
-            remedy="a copy that is not encrypted needs no key:"
-            f" `keel mesh etcd restore {_quote(file)} --dry-run` reads it",
+            remedy="an unencrypted snapshot needs no key. To check the file, run"
+            f" `keel mesh etcd restore {_quote(file)} --dry-run` on a member",
         )
     text = _read_key(key)
-    partial = to.with_name(f"{to.name}.keel-part")  # not hidden: a kill leaves secret data in it
-    host.console.waiting(f"decrypting {file}")
-    host.files.remove(partial)  # left by an interrupted run
+    # The name is not hidden, because a killed command leaves secret data in this file.
+    partial = to.with_name(f"{to.name}.keel-part")
+    host.console.waiting("Decrypting the snapshot")
+    host.files.remove(partial)  # an interrupted run may have left this file
     try:
         if kind is Format.SEALED:
             _decrypt_sealed(host, file, key, text, partial)
@@ -82,7 +89,7 @@ def make_key(host: Host, file: Path) -> WgKey:
 
 def begin_new_file(host: Host, file: Path) -> None:
     store.refuse_existing(host, file)
-    host.begin((True, "write", str(file), "a new file that only its owner can read"))
+    host.begin((True, "write", str(file), f"create {file}, readable only by its owner"))
 
 
 def _format_of(host: Host, file: Path) -> Format | None:
@@ -91,13 +98,13 @@ def _format_of(host: Host, file: Path) -> Format | None:
 
 
 def _read_key(key: Path) -> str:
-    """The key file without what editors add: a BOM, CRLF, indentation, comments."""
+    """Read the key file, and drop what editors may add: a BOM, CRLF, indentation and comments."""
     try:
         text = text_input.decode_text(text_input.read_file(key, max_bytes=MAX_KEY_BYTES))
     except text_input.UnreadableFile as error:
-        raise _bad_key(key, f"not a key file: {error.problem}") from error
+        raise _bad_key(key, error.problem) from error
     except ValueError as error:
-        raise _bad_key(key, "not a key file: it is not text") from error
+        raise _bad_key(key, "is not a text file, so it is not a key file") from error
     lines = (line.strip() for line in text.splitlines())
     return "".join(f"{line}\n" for line in lines if not line.startswith("#"))
 
@@ -106,7 +113,7 @@ def _decrypt_sealed(host: Host, file: Path, key: Path, text: str, to: Path) -> N
     try:
         private = wg_pair(Secret(base64.b64decode(text.strip(), validate=True))).private
     except (ValueError, BadValue) as error:
-        problem = f"not a key of `keel mesh etcd backup key`, which {file.name} needs"
+        problem = f"is the wrong type of key. {file} needs a key from `keel mesh etcd backup key`"
         raise _bad_key(key, problem) from error
     try:
         key_fits = host.snapshots.decrypt(file, to, private)
@@ -117,32 +124,33 @@ def _decrypt_sealed(host: Host, file: Path, key: Path, text: str, to: Path) -> N
 
 
 def _decrypt_age(host: Host, file: Path, key: Path, text: str, to: Path) -> None:
-    by_hand = Refused(
+    needs_terminal = Refused(
         "key-needs-terminal",
-        f"{key} needs a passphrase or a plugin, and only age itself can ask for that",
-        f"run `(umask 077; age --decrypt -i {_quote(key)} -o snapshot.db {_quote(file)})`",
+        f"{key} needs a passphrase or a plugin, and keel supports neither",
+        "decrypt the copy with age: run"
+        f" `(umask 077; age --decrypt -i {_quote(key)} -o snapshot.db {_quote(file)})`",
     )
     if text.encode().startswith(tuple(FIRST_LINES)) or "AGE-PLUGIN-" in text:
-        raise by_hand
+        raise needs_terminal
     if ssh_key := _SSH_KEY.search(text):
         text = ssh_key[0]
     elif not _AGE_KEY.search(text):
-        raise _bad_key(key, f"not a key of age or a private SSH key, which {file.name} needs")
+        raise _bad_key(key, f"is the wrong type of key. {file} needs a private age or SSH key")
     try:
         _run_age(host, ("--decrypt", "--identity=-"), file, to, stdin=text.encode())
     except ProcFailed as error:
         reason = _reason(error)
         if "passphrase" in reason or "public key" in reason:
-            raise by_hand from error
+            raise needs_terminal from error
         if "no identity matched" in reason:
             raise _other_key(file, key) from error
-        if reason.startswith('reading "-"'):  # not quoted: age may repeat a part of the key
-            raise _bad_key(key, "not a key that age accepts: damaged, or of another type") from None
+        if reason.startswith('reading "-"'):  # the reason may quote a part of the key (E1)
+            raise _bad_key(key, "is damaged, or is a type of key that age rejects") from None
         if f"write {to}" in reason:
             raise Refused(
                 "age-failed",
                 f"age could not write the snapshot: {reason.rpartition(': ')[2]}",
-                f"check the free space with `df -h {_quote(to.parent)}`, then run this again",
+                f"check the free space with `df -h {_quote(to.parent)}`, then retry",
             ) from error
         raise _damaged(file) from error
     host.snapshots.sync(to)
@@ -158,8 +166,8 @@ def _run_age(host: Host, options: Sequence[str], file: Path, to: Path, stdin: by
             raise
         raise Refused(
             "age-missing",
-            "the program age is not installed, and copies for age and SSH keys need it",
-            "run `apt install age`, then run this again",
+            "the program age is not installed. keel needs age to use an age key or an SSH key",
+            "run `apt install age`, then retry",
         ) from error
 
 
@@ -170,15 +178,15 @@ def _reason(error: ProcFailed) -> str:
 
 
 def _bad_key(key: Path, problem: str) -> BadValue:
-    remedy = "pass the private key that belongs to backup.recipient: --key FILE"
+    remedy = "use --key FILE with the private key that belongs to backup.recipient"
     return BadValue(str(key), problem, remedy=remedy)
 
 
 def _other_key(file: Path, key: Path) -> BadSignature:
     return BadSignature(
         str(file),
-        f"is not encrypted for the key in {key}",
-        remedy="pass the private key of the backup.recipient that was set when the copy was made",
+        f"cannot be decrypted with the key in {key}",
+        remedy="use the private key for the backup.recipient that was set at the time of the copy",
     )
 
 

@@ -1,8 +1,8 @@
 """Reads every key of a running etcd, in order and a page at a time.
 
-etcd counts all keys of the range that it is asked for, whatever the limit. If every page were a
-range with an open end, the cost would grow with the square of the number of keys. So a range with
-many keys is halved until it is narrow, and pages are read from the narrow ranges.
+etcd counts all keys of the requested range, regardless of the limit. If every page were a range
+with an open end, the cost would grow with the square of the number of keys. So the reader halves a
+range until the range is narrow, and reads its pages from the narrow ranges.
 """
 
 from bisect import bisect_left
@@ -17,16 +17,20 @@ FIRST = b"\0"
 OPEN = b"\0"
 """As the end of a range, this means all further keys."""
 FIRST_PAGE, MAX_PAGE = 64, 1024
-PAGE_BYTES = 512 << 10  # 16 s at 43 KB/s, the worst link that keel is made for
+PAGE_BYTES = 512 << 10  # 16 s at 43 KB/s, the slowest link that keel is designed for
 NARROW = 16 * MAX_PAGE
-"""Counting this many keys costs etcd little beside reading one page."""
+"""etcd counts this many keys in little time, compared with the time to read one page."""
 
 
 def read_all(etcd: EtcdApi, revision: int, *, or_newer: bool = False) -> Iterator[KeyValue]:
-    """Every key at `revision`. If etcd compacts that revision meanwhile, `or_newer` reads the
-    remaining keys at the newest one instead of failing."""
+    """Yield every key at `revision`.
+
+    etcd may compact that revision during the read. With `or_newer`, the remaining keys are then
+    read at the newest revision. Without it, the read fails.
+    """
     reader = _Reader(etcd, revision, or_newer)
-    start, ends = FIRST, [OPEN]
+    start = FIRST
+    ends = [OPEN]  # the ends of the nested ranges, with the innermost last
     while ends:
         page = reader.page(start, ends[-1])
         yield from page.keys
@@ -48,7 +52,7 @@ class _Reader:
         self._limit = FIRST_PAGE
 
     def page(self, start: bytes, end: bytes) -> KeyPage:
-        """The number of keys on a page follows the size of the values, down and up."""
+        """Read one page. The number of keys on a page adapts to the size of the values."""
         while True:
             try:
                 page = self._range(start, end, self._limit)
@@ -64,11 +68,14 @@ class _Reader:
             return page
 
     def halve(self, last: bytes, end: bytes, count: int) -> bytes | None:
-        """An earlier end for the `count` keys between `last` and `end`, with at most half of them
-        before it. None if more than half of them start with `last`.
+        """Split the `count` keys between `last` and `end`.
 
-        The more leading bits a key has to share with `last`, the fewer keys do. So a binary search
-        over the number of bits finds the place, however long and uneven the keys' prefixes are."""
+        Returns an earlier end that has at most half of the keys before it. Returns None if more
+        than half of the keys start with `last`.
+
+        The more leading bits a key has to share with `last`, the fewer keys match. So a binary
+        search over the number of bits finds the end, even if the prefixes are long and uneven.
+        """
 
         @cache
         def is_narrow(middle: bytes) -> bool:
@@ -91,7 +98,7 @@ class _Reader:
 
 
 def _after_prefix(key: bytes, bits: int) -> bytes:
-    """The first key after all those that share this many leading bits with `key`."""
+    """The first key after all keys that share this many leading bits with `key`."""
     spare = 8 * len(key) - bits
     number = ((int.from_bytes(key) >> spare) + 1) << spare
     if number.bit_length() > 8 * len(key):

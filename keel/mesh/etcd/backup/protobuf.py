@@ -1,11 +1,11 @@
-"""Decodes the protobuf messages that etcd stores on disk. Pure."""
+"""Decodes the protobuf messages that etcd stores on disk. This module is pure."""
 
 from collections.abc import Iterator
 
 
 def fields(raw: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """Each field's number and value. etcd writes only varints and bytes; anything else is a
-    ValueError."""
+    """Yield each field's number and value. etcd writes only varints and bytes, so any other type of
+    field raises ValueError."""
     at = 0
     while at < len(raw):
         tag, at = _read_varint(raw, at)

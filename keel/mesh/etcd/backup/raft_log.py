@@ -1,10 +1,13 @@
-"""Reads etcd's write-ahead log, and commits its tail. Pure. No tool of etcd's does either.
+"""Reads etcd's write-ahead log, and builds the record that commits the log's last entries.
 
-The log ends at the first record that cannot be read. After a power cut the last records may be torn
-and still parse, so their checksums are verified; etcd verifies the older ones itself.
+etcd's tools can do neither. This module is pure.
 
-A log has hundreds of megabytes, and keel's worker may use less. So only one record is in memory at
-a time.
+The log ends at the first record that cannot be read. After a power cut, the last records may be
+incomplete and still parse. So this module verifies their checksums. etcd verifies the older records
+when it starts.
+
+A log can have hundreds of megabytes, which may exceed the memory limit of keel's worker. So only
+one record is in memory at a time.
 """
 
 import io
@@ -18,8 +21,8 @@ from msgspec import Struct
 from keel.mesh.etcd.backup import protobuf
 
 CHECKED_BYTES = 4 << 20
-"""Far more than etcd writes between two syncs, and a second's work for Python."""
-MAX_RECORD_BYTES = 32 << 20  # etcd takes requests of 1.5 MB, and advises against more than 10 MB
+"""This is far more than etcd writes between two syncs. Python checks it in about a second."""
+MAX_RECORD_BYTES = 32 << 20  # etcd accepts requests of 1.5 MB, and advises at most 10 MB
 _HEAD = struct.Struct("<Q")
 _LENGTH = (1 << 56) - 1
 _CASTAGNOLI = 0x82F63B78
@@ -38,15 +41,20 @@ _ADD_VOTER, _REMOVE = 0, 1
 
 
 class Position(Struct, frozen=True, order=True):
-    """By Raft's rule, the log that ends highest has every committed entry that any survivor has."""
+    """A position in the log. In Raft, the log with the highest last position has every committed
+    entry that any survivor has."""
 
     term: int = 0
     index: int = 0
 
 
 class RaftLog(Struct, kw_only=True):
-    """`state`: the last term and vote. `changes`: conf changes not yet in `voters`, by index.
-    `end`: the offset after the last record. `seed`: its checksum, which the next one continues."""
+    """The summary of a log.
+
+    `state` is the last term and vote. `changes` has the configuration changes, by index, that are
+    not yet applied to `voters`. `end` is the offset after the last record. `seed` is the checksum
+    of that record, from which the next record's checksum continues.
+    """
 
     member: int = 0
     cluster: int = 0
@@ -61,7 +69,7 @@ class RaftLog(Struct, kw_only=True):
 
     @property
     def recoverable(self) -> Position:
-        """The newest entry that can be brought back: a learner's log cannot be committed here."""
+        """The newest entry that keel can recover. keel cannot commit the log of a learner."""
         if self.member in self.voters:
             return self.last
         term = max((first.term for first in self.terms if first.index <= self.commit), default=0)
@@ -77,8 +85,8 @@ class _Record(Struct, frozen=True):
 
 
 def read(earlier: Iterable[BinaryIO], last: BinaryIO) -> RaftLog:
-    """Read a log's files in the order of their names. Only the last one may be torn. ValueError
-    for a record that etcd cannot have written."""
+    """Read a log's files in the order of their names. Only the last file may be incomplete.
+    Raises ValueError for a record that etcd cannot have written."""
     log = RaftLog()
     for file in earlier:
         for record in _records(file):
@@ -95,7 +103,7 @@ def read(earlier: Iterable[BinaryIO], last: BinaryIO) -> RaftLog:
 
 
 def commit_record(log: RaftLog) -> bytes:
-    """The record that commits all entries, to be written at `log.end`; empty if none is needed."""
+    """The record to write at `log.end` to commit all entries. Empty if all are committed."""
     if log.commit >= log.last.index:
         return b""
     term, vote = log.state
@@ -112,7 +120,7 @@ def frame(kind: int, crc: int, data: bytes) -> bytes:
 
 
 def checksum(seed: int, data: bytes) -> int:
-    """CRC-32C, carried on from the record before."""
+    """Compute the CRC-32C, continuing from the checksum of the previous record."""
     crc = seed ^ 0xFFFFFFFF
     for byte in data:
         crc = _TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)
@@ -143,7 +151,7 @@ def _apply(log: RaftLog, record: _Record) -> None:
                     int(id) for number, id in protobuf.fields(blobs[3]) if number == 1
                 )
                 log.changes = {i: change for i, change in log.changes.items() if i > at.index}
-            if at.index > log.last.index:  # it came from the leader
+            if at.index > log.last.index:  # the leader sent this snapshot
                 _end_at(log, at)
         case _:
             pass
@@ -166,8 +174,10 @@ def _until_torn(file: BinaryIO, seed: int) -> Iterator[_Record]:
 
 
 def _frames(file: BinaryIO) -> Iterator[tuple[int, int, int]]:
-    """Each record's offset, length and padded end. Stops at a length of zero or beyond the file."""
-    size, end = file.seek(0, io.SEEK_END), 0
+    """Yield each record's offset, length and padded end. Stops at a record that is empty or that
+    extends beyond the file."""
+    size = file.seek(0, io.SEEK_END)
+    end = 0
     while end + _HEAD.size <= size:
         file.seek(end)
         (head,) = _HEAD.unpack(file.read(_HEAD.size))
@@ -181,10 +191,10 @@ def _frames(file: BinaryIO) -> Iterator[tuple[int, int, int]]:
 
 
 def _records(file: BinaryIO) -> Iterator[_Record]:
-    """Stops at an unreadable record."""
+    """Yield the records before the first one that cannot be read."""
     for begin, length, end in _frames(file):
         if length > MAX_RECORD_BYTES:
-            raise ValueError(f"a record of {length} bytes")
+            raise ValueError(f"a record of {length} bytes is too large")
         file.seek(begin)
         try:
             outer = dict(protobuf.fields(file.read(length)))

@@ -1,11 +1,23 @@
-"""`keel mesh etcd restore`: set the cluster's keys back to those of a snapshot.
+"""Restores the cluster's keys from a snapshot: `keel mesh etcd restore`.
 
-The differences are written into the running cluster. So no member stops, watchers get ordinary
-events, no revision repeats, and a new cluster works the same.
-(R1) A restore first compares everything and makes its checks. A dry run does exactly the same.
-(R2) Before the first write, the cluster's data is in a snapshot that is recorded and named.
-(R3) A key that has a lease, in the snapshot or in the cluster, is changed only on request.
-(R4) A second run completes an interrupted one.
+keel writes the differences into the running cluster. So no member stops, watchers receive ordinary
+events, no revision is used twice, and the snapshot may come from another cluster.
+
+Invariants:
+(R1) A restore compares all keys and runs all checks before its first write. A dry run runs the same
+     comparison and the same checks.
+(R2) Before the first write, the cluster's data is saved in a snapshot that undoes the restore. That
+     snapshot is protected from deletion and recorded on disk, and its name is printed.
+(R3) A key that has a lease, in the snapshot or in the cluster, is changed only with --leased-keys.
+(R4) Running the command again completes an interrupted restore. The source file is protected from
+     pruning until a restore completes.
+(R5) The restore does not delete a key that was created after the snapshot of R2, because no
+     snapshot has that key. The exception is a restore that runs until etcd compacts the compared
+     revision: the remaining keys are then compared at the newest revision.
+(R6) Only one restore runs on a member at a time.
+
+The order of the steps keeps these invariants: check, confirm, protect the source file, read the
+cluster's revision, take the snapshot, record it, write, and remove the record.
 """
 
 import os
@@ -26,7 +38,7 @@ from keel.mesh.etcd.backup import (
     retention,
     snapshots,
 )
-from keel.mesh.etcd.backup.compare import Change, Progress, differences, printable
+from keel.mesh.etcd.backup.compare import Change, Progress, differences, one_line, printable
 from keel.mesh.etcd.backup.key_reader import read_all
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -39,10 +51,10 @@ from keel.types import LOCALHOST
 MAX_SHOWN = 20
 LEASED = "leased"
 LOSSES = {
-    "deleted": ("delete", "created after the snapshot"),
-    "changed": ("set-back", "changed after the snapshot"),
+    "deleted": ("delete", "delete {keys} (created after the snapshot)"),
+    "changed": ("set-back", "revert {keys} (changed after the snapshot)"),
 }
-"""The kinds of change that lose newer data, with the action and the reason in the plan."""
+"""The kinds of change that lose newer data, each with the action and the text of its plan step."""
 
 
 class Request(Struct, frozen=True, kw_only=True):
@@ -54,8 +66,8 @@ class Request(Struct, frozen=True, kw_only=True):
 
 
 class Survey(Struct):
-    """The changes counted by kind (Change.restored, or LEASED for a key that is skipped), and the
-    first keys of each kind."""
+    """The number of changes of each kind, and the first keys of each kind. A kind is a value of
+    Change.restored, or LEASED for a key that is skipped."""
 
     counts: Counter[str] = field(default_factory=Counter)
     examples: dict[str, list[str]] = {}
@@ -70,18 +82,21 @@ class Survey(Struct):
         return self.counts.total() - self.counts[LEASED]
 
     def plan(self) -> Plan:
-        """Begins with the newer data that would be lost."""
+        """The plan lists the changes that lose newer data first."""
         rows: list[Row] = []
-        for kind, (action, why) in LOSSES.items():
+        for kind, (action, text) in LOSSES.items():
+            for name in self.examples.get(kind, ()):
+                rows.append((True, action, name, text.format(keys=f"the key {one_line(name)}")))
             more = self.counts[kind] - MAX_SHOWN
-            rows += [(True, action, name, why) for name in self.examples.get(kind, ())]
-            rows.append((more > 0, action, count_of(more, "more key"), why))
-        back, leased = self.counts["back"], self.counts[LEASED]
-        return Plan.of(
-            *rows,
-            (back > 0, "write-back", count_of(back), "deleted after the snapshot"),
-            (leased > 0, "skip", count_of(leased, "leased key"), "--leased-keys includes them"),
-        )
+            more_keys = count_of(more, "more key")
+            rows.append((more > 0, action, more_keys, text.format(keys=more_keys)))
+        if back := self.counts["back"]:
+            keys = count_of(back)
+            rows.append((True, "write-back", keys, f"recreate {keys} (deleted after the snapshot)"))
+        if leased := self.counts[LEASED]:
+            text = f"skip {count_of(leased)} with a lease (see --leased-keys)"
+            rows.append((True, "skip", count_of(leased, "leased key"), text))
+        return Plan.of(*rows)
 
 
 class Restored(Struct, frozen=True, kw_only=True):
@@ -89,7 +104,7 @@ class Restored(Struct, frozen=True, kw_only=True):
     undo: Path
     """The snapshot of the data from before the restore."""
     interrupted: Path | None
-    """After an interrupted restore: a snapshot of the data that this run found."""
+    """The snapshot of the partly restored data, if this run continued an interrupted restore."""
 
 
 def count_of(count: int, noun: str = "key") -> str:
@@ -97,17 +112,23 @@ def count_of(count: int, noun: str = "key") -> str:
 
 
 def plan(host: Host, request: Request) -> Plan:
-    """What `restore` would do. Refused if `restore` would be refused (R1)."""
+    """Return the steps that `restore` would take. Raises Refused if `restore` would (R1)."""
     node = store.require(host)
     with _opened(host, request) as snapshot:
         if undo := restore_record.unfinished(host, node.mesh, request.file):
-            host.console.say(f"a restore was interrupted; the data from before it is in {undo}")
+            host.console.say(
+                f"An earlier restore of this file was interrupted. The snapshot {undo} has the"
+                " data from before that restore."
+            )
         return _check(host, node, request, snapshot).plan()
 
 
 def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> Restored:
-    """`confirm` is called after the checks and before any change. It returns whether it asked the
-    operator, and raises to cancel."""
+    """Restore the snapshot.
+
+    `confirm` is called after the checks and before any change. It returns whether it asked the
+    operator, and raises an error to cancel the restore.
+    """
     node = store.require(host)
     with _opened(host, request) as snapshot:
         earlier = restore_record.unfinished(host, node.mesh, request.file)
@@ -115,15 +136,16 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         host.files.make_dir(host.paths.snapshots)
         protected = snapshots.protected(host)
         snapshots.protect(host, {*protected, request.file.name})
-        # Keys that are created after this revision stay, because `current` may lack them.
+        # Keys that are created after this revision stay, because `current` may lack them (R5).
         live = host.etcd_at(LOCALHOST).count_keys()
-        # A snapshot is taken also after an interruption: programs may have written since.
+        # An interrupted restore needs a new snapshot too, because programs may have written since.
         current = snapshots.path(host, snapshots.take(host))
-        undo, done = earlier or current, Survey()
+        undo = earlier or current
+        done = Survey()
         if expected.writes:
             restore_record.begin(host, node.mesh, request.file, undo)
-            host.console.say(f"the data from before the restore is in {undo}")
-            changes = _compare(host, snapshot, live, "restoring")
+            host.console.say(f"The snapshot {undo} has the data from before the restore.")
+            changes = _compare(host, snapshot, live, "Restoring the keys")
             for batch in restore_writes.batches(_wanted(request, changes, done)):
                 restore_writes.write(host, snapshot, batch)
         if earlier or expected.writes:
@@ -135,8 +157,11 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
 
 
 def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -> Survey:
-    """Programs may write while the question is open. So the checks are repeated after the answer,
-    and so is the question if more keys would be deleted than the operator confirmed."""
+    """Run the checks, and ask the operator.
+
+    Programs may write while the operator reads the question. So the checks are repeated after the
+    answer. The question is repeated if more keys would be deleted than the operator confirmed.
+    """
     survey = check()
     while confirm(survey):
         confirmed, survey = survey, check()
@@ -148,9 +173,11 @@ def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -
 def _check(host: Host, node: Node, request: Request, snapshot: SnapshotContent) -> Survey:
     restore_checks.refuse_alarms(snapshots.etcd_status(host))
     for old in snapshots.require_room(host, keep=request.file):
-        host.console.say(f"the disk is almost full: the restore deletes the old snapshot {old}")
-    survey, demand = Survey(), restore_checks.Demand()
-    changes = _compare(host, snapshot, host.etcd_at(LOCALHOST).count_keys(), "comparing")
+        host.console.say(f"The disk is almost full, so the restore deletes the old snapshot {old}.")
+    survey = Survey()
+    demand = restore_checks.Demand()
+    live = host.etcd_at(LOCALHOST).count_keys()
+    changes = _compare(host, snapshot, live, "Comparing the snapshot with the cluster")
     for batch in restore_writes.batches(_wanted(request, changes, survey)):
         demand.add(batch)
     if survey.writes:
@@ -165,7 +192,7 @@ def _compare(host: Host, snapshot: SnapshotContent, live: KeyCount, what: str) -
 
 
 def _wanted(request: Request, changes: Iterator[Change], survey: Survey) -> Iterator[Change]:
-    """The changes to write (R3). `survey` counts them, and those that are skipped."""
+    """Yield the changes to write (R3). `survey` counts all changes, including the skipped ones."""
     for change in changes:
         if change.leased and not request.leased_keys:
             survey.add(LEASED, change.key)
@@ -176,31 +203,33 @@ def _wanted(request: Request, changes: Iterator[Change], survey: Survey) -> Iter
 
 @contextmanager
 def _opened(host: Host, request: Request) -> Iterator[SnapshotContent]:
-    """The snapshot's content. Only one restore runs on a member at a time."""
+    """Take the restore lock (R6), and open the snapshot."""
     file = request.file
     with ExitStack() as stack:
-        lock = host.locks.hold(host.paths.restore_lock, what="restoring a snapshot of etcd")
+        lock = host.locks.hold(host.paths.restore_lock, what="the restore lock")
         stack.enter_context(lock)
-        host.console.waiting(f"reading {file}")
-        with _decrypted(host, request) as plain:  # an open file stays readable without its name
+        host.console.waiting("Reading the snapshot")
+        with _decrypted(host, request) as plain:  # an open file stays readable after its removal
             snapshot = stack.enter_context(host.open_snapshot(plain, file))
         if not snapshot.verified and not request.without_checksum:
             raise Refused(
                 "snapshot-unreadable",
-                f"{file} has no checksum, so it is not a complete snapshot",
-                "if it is the member/snap/db of a stopped etcd, add --without-checksum. Such a file"
-                " may lack the last writes",
+                f"{file} has no checksum, so keel cannot verify that the file is complete",
+                "if the file is the member/snap/db of a stopped etcd, add --without-checksum."
+                " Such a file may lack the last writes",
             )
         yield snapshot
 
 
 @contextmanager
 def _decrypted(host: Host, request: Request) -> Iterator[Path]:
-    """The file itself, or a temporary decrypted copy. If this process is killed, the next restore
-    or snapshot removes that copy."""
-    file, directory = request.file, host.paths.opened_snapshot
-    if host.files.exists(directory):  # the lock: a snapshot that is being taken removes it too
-        with snapshots.locked(host, "removing a decrypted snapshot", snapshots.SAVE_SECONDS):
+    """Yield the file itself, or a temporary decrypted copy if the file is encrypted. If this
+    process is killed, the next restore or snapshot removes that copy."""
+    file = request.file
+    directory = host.paths.opened_snapshot
+    if host.files.exists(directory):
+        # Taking a snapshot also removes this directory, so the removal needs the lock.
+        with snapshots.locked(host, snapshots.SAVE_SECONDS):
             host.files.remove(directory)
     if not _is_encrypted(host, file):
         yield file
@@ -209,18 +238,18 @@ def _decrypted(host: Host, request: Request) -> Iterator[Path]:
         raise Refused(
             "snapshot-unreadable",
             f"{file} is encrypted",
-            "add --key FILE, with the private key that belongs to backup.recipient",
+            "add --key FILE with the private key that belongs to backup.recipient",
         )
-    with snapshots.locked(host, "decrypting a snapshot of etcd", snapshots.SAVE_SECONDS):
+    with snapshots.locked(host, snapshots.SAVE_SECONDS):
         try:
             host.files.make_dir(directory)
             needed = host.snapshots.size(file.resolve()) + retention.ETCD_BYTES
             if (free := host.machine.free_bytes(directory)) < needed:
                 raise Refused(
                     "snapshot-no-room",
-                    f"decrypting {file} needs {needed >> 20} MB of free disk, with what etcd itself"
-                    f" may need, and there are {free >> 20} MB",
-                    f"free some space (`df -h {host.paths.snapshots}`), then run this again",
+                    f"decrypting {file} needs {needed >> 20} MB of disk space, including a reserve"
+                    f" for etcd. Only {free >> 20} MB are free",
+                    f"free some space (see `df -h {host.paths.snapshots}`), then retry",
                 )
             encryption.decrypt(host, file, request.key, directory / "snapshot.db")
             yield directory / "snapshot.db"
@@ -232,4 +261,4 @@ def _is_encrypted(host: Host, file: Path) -> bool:
     try:
         return os.path.isfile(file) and encryption.is_encrypted(host, file)  # a pipe would block
     except DiskTrouble:
-        return False  # Host.open_snapshot says why the file cannot be read
+        return False  # Host.open_snapshot reports why the file cannot be read

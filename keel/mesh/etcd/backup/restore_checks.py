@@ -1,8 +1,13 @@
-"""Finds what would stop a restore halfway. These checks change no key.
+"""Checks for the conditions that would stop a restore halfway.
 
-etcd keeps the old values until its next compaction, so every member needs room for all writes on
-top of its present database. etcd does not publish its limits for one request, so the largest
-transactions are sent to it in a form that it checks but does not execute.
+etcd keeps the old values until its next compaction. So every member needs space for all writes, in
+addition to its current database. etcd does not publish its limits for one request. So keel sends
+the largest transactions in a form that etcd checks but does not execute.
+
+Invariants:
+(K1) No check changes a key, and no value from the snapshot reaches etcd's log.
+(K2) The quotas are checked before any transaction is sent. A request that exceeds a quota raises
+     etcd's alarm, even if the request is not executed.
 """
 
 from collections.abc import Iterable
@@ -28,7 +33,7 @@ MB = 1 << 20
 PAGE_BYTES = 4096
 PAGE_FILL_BYTES = 3600  # etcd fills a page to 90 %
 RECORD_BYTES = 72
-"""What etcd stores with each key and value: revisions, a lease, and bbolt's entry."""
+"""The overhead that etcd stores with each key and value: revisions, a lease, and bbolt's entry."""
 SPARE_BYTES = 2 * MB
 SPARE_RECORDS = 16
 """Each commit copies the last page, which has up to four records. The old copies are reused only
@@ -37,7 +42,7 @@ ASK_SECONDS = 6.0
 
 
 class Demand(Struct):
-    """What a restore's transactions need of etcd."""
+    """The space and the request sizes that a restore's transactions need."""
 
     largest: Batch = field(default_factory=Batch)
     longest: Batch = field(default_factory=Batch)
@@ -51,7 +56,7 @@ class Demand(Struct):
 
     @property
     def growth_bytes(self) -> int:
-        """An estimate, on the safe side, of how much a database grows."""
+        """A conservative estimate of how much the restore enlarges a database."""
         return self.stored_bytes * 11 // 10 + SPARE_RECORDS * self.largest.size + SPARE_BYTES
 
 
@@ -61,7 +66,7 @@ class Database(Struct, frozen=True, kw_only=True):
 
 
 def _stored(size: int) -> int:
-    """A record's share of its pages. bbolt keeps at least two records together."""
+    """The bytes that a record occupies on disk. bbolt stores at least two records together."""
     record = size + RECORD_BYTES
     together = max(2, PAGE_FILL_BYTES // record)
     pages = together * record // PAGE_BYTES + 1
@@ -69,33 +74,33 @@ def _stored(size: int) -> int:
 
 
 def refuse_alarms(status: EtcdStatus) -> None:
-    """During an alarm etcd takes no writes."""
+    """Raise Refused if etcd has an alarm, because etcd then rejects writes."""
     alarms = {alarm for _, alarm in filter(None, map(alarm_in, status.errors))}
     if Alarm.CORRUPT in alarms:
         raise Refused(
             "restore-alarm",
-            "etcd takes no writes, because a member's data is corrupt",
-            "`keel mesh etcd status` names the member and the fix; then run this again",
+            "etcd rejects writes, because a member's data is corrupt",
+            "run `keel mesh etcd status` and follow its hint, then retry the restore",
         )
     if alarms:
         raise Refused(
             "restore-alarm",
-            "etcd takes no writes, because a database has reached its quota",
-            "run `keel mesh etcd defrag`, then run this again",
+            "etcd rejects writes, because a database has reached its quota",
+            "run `keel mesh etcd defrag`, then retry the restore",
         )
 
 
 def require(host: Host, node: Node, demand: Demand) -> None:
-    """Refused if a member lacks the room, or if etcd would reject one of the transactions."""
-    host.console.waiting("checking that every member has room for the restore")
+    """Raise Refused if a member lacks space, or if etcd would reject one of the transactions."""
+    host.console.waiting("Checking that every member has enough space for the restore")
     members = [member.address for member in host.etcd_at(LOCALHOST).members() if member.address]
-    # first the quota: a request that exceeds it raises etcd's alarm, even if it is not executed
     databases = in_parallel(lambda address: _database(host, address), members)
-    for address, database in databases.items():
+    for address, database in databases.items():  # before the transactions (K2)
+        name = _name(node, address)
         if database is None:
-            host.console.say(f"{_name(node, address)} does not answer; its quota is not checked")
+            host.console.say(f"Cannot query etcd on {name}, so the quota of {name} is not checked.")
         else:
-            _require_quota(_name(node, address), database, demand.growth_bytes)
+            _require_quota(name, database, demand.growth_bytes)
     _require_disks(host, node, databases, demand.growth_bytes)
     _rehearse(host, demand.largest)
     if demand.longest is not demand.largest:
@@ -116,48 +121,49 @@ def _database(host: Host, address: IPv6Address) -> Database | None:
 
 
 def _require_quota(name: str, database: Database, growth: int) -> None:
-    """Free pages count as used: they may be too scattered for a large value."""
+    """Free pages count as used, because they may be too scattered to hold a large value."""
     size, used = database.status.db_size_bytes, database.status.db_used_bytes
     quota = database.quota_bytes
     if quota is None or size + growth < quota:
         return
     needed_mb = (size + growth) // MB + 1
     if used + growth < quota:
-        remedy = "run `keel mesh etcd defrag` to release the free space, then run this again"
+        remedy = "run `keel mesh etcd defrag` to release unused space, then retry the restore"
     elif needed_mb <= MAX_QUOTA_MB:
         remedy = (
-            f"set etcd.quota_mb to {min(MAX_QUOTA_MB, needed_mb * 5 // 4)} in every member's spec"
-            " and run `keel spec apply` there, then run this again"
+            f"set etcd.quota_mb to {min(MAX_QUOTA_MB, needed_mb * 5 // 4)} in the spec and run"
+            " `keel spec apply` on every member, then retry the restore"
         )
     else:
-        remedy = "restore the snapshot on a new, empty cluster; see docs/restore.md"
+        remedy = "restore the snapshot in a new, empty cluster (see docs/restore.md)"
     raise Refused(
         "restore-no-room",
-        f"the restore needs a quota of {needed_mb} MB on {name}, and the quota is {quota // MB} MB:"
-        f" etcd keeps its present {size // MB} MB beside the restored data",
+        f"the restore needs a quota of {needed_mb} MB on {name}, but the quota is {quota // MB} MB."
+        f" The current database takes {size // MB} MB, and the restored data is added to it",
         remedy,
     )
 
 
 def _require_disks(host: Host, node: Node, members: Iterable[IPv6Address], growth: int) -> None:
-    """Each write goes to etcd's log and to its database. A member whose keel does not answer is
-    not checked."""
+    """Each write goes to etcd's log and to its database. The disk of a member that does not
+    respond is not checked."""
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     free = {member.address: report.free_bytes for member, report in reports.items()}
     free[node.address] = host.machine.free_bytes(host.paths.etcd_data.parent)
     for address in members:
         if address in free and free[address] < 2 * growth:
+            name = _name(node, address)
             raise Refused(
                 "restore-no-room",
-                f"the restore needs {2 * growth // MB} MB of disk on {_name(node, address)}, and"
+                f"the restore needs {2 * growth // MB} MB of disk space on {name}, but only"
                 f" {free[address] // MB} MB are free",
-                f"free some space there (`df -h {host.paths.etcd_data.parent}`), then run this"
-                " again",
+                f"free some space on {name} (see `df -h {host.paths.etcd_data.parent}`), then retry"
+                " the restore",
             )
 
 
 def _rehearse(host: Host, batch: Batch) -> None:
-    """The values are replaced by zeros, because the request is stored in etcd's log."""
+    """Have etcd check a transaction. Zeros replace the values, because etcd logs requests (K1)."""
     puts = [
         KeyValue(key=put.key, value=bytes(len(put.value)), lease=put.lease) for put in batch.puts
     ]
@@ -167,7 +173,7 @@ def _rehearse(host: Host, batch: Batch) -> None:
         if cause_of(error) is Cause.TOO_LARGE:
             first = one_line(printable(puts[0].key if puts else batch.deletes[0]))
             what = f"the key {first}" if len(batch) == 1 else f"{len(batch)} keys at once"
-            problem = f"writing {what} takes {batch.size} bytes, more than etcd accepts"
+            problem = f"writing {what} needs a request of {batch.size} bytes, which etcd rejects"
             setting = f"ETCD_MAX_REQUEST_BYTES={(batch.size + OPERATION_BYTES) // MB * MB + MB}"
         elif cause_of(error) is Cause.TOO_MANY_OPERATIONS:
             problem = f"etcd does not accept {len(batch)} changes in one transaction"
@@ -177,6 +183,6 @@ def _rehearse(host: Host, batch: Batch) -> None:
         raise Refused(
             "restore-too-large",
             problem,
-            f"on every member, add Environment={setting} under [Service] with `systemctl edit etcd`"
-            " and run `keel mesh etcd restart`; then run this again",
+            f"on every member, run `systemctl edit etcd`, add Environment={setting} under"
+            " [Service], and run `keel mesh etcd restart`. Then retry the restore",
         ) from error

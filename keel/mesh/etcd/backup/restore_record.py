@@ -1,10 +1,15 @@
-"""Remembers the snapshot that undoes a restore, and protects the snapshots that a restore needs.
+"""Records the snapshot that undoes a restore, and protects that snapshot from deletion.
 
+Invariants:
 (U1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
-(U2) Until a restore completes, a further restore of the same file in this mesh names that same
-     snapshot. A restore of another file is a new one, and only mentions the interrupted one:
-     another member may have completed that, and the cluster has been in use since.
-(U3) That snapshot is never deleted before a later restore has completed.
+(U2) Until a restore completes, every further restore of the same file in this mesh is undone by
+     that same snapshot. A restore of another file is a new restore, and only mentions the
+     interrupted one. Another member may have completed the interrupted restore, and the cluster may
+     have been in use since.
+(U3) The snapshot that undoes a restore is never deleted before a later restore has completed.
+
+`begin` protects the snapshot before it writes the record, so a record never names a snapshot that
+keel may delete.
 """
 
 from datetime import datetime
@@ -28,36 +33,39 @@ class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
 
 
 def unfinished(host: Host, mesh: MeshId, source: Path) -> Path | None:
-    """The snapshot that undoes an interrupted restore which a restore of `source` continues; None
-    if there is no such restore (U2)."""
+    """Return the snapshot that undoes an interrupted restore of `source`. Returns None if there is
+    no such restore (U2)."""
     path = host.paths.unfinished_restore
     try:
         record = host.load(UnfinishedRestore, path)
     except StateCorrupt as error:
         raise Refused(
             "restore-record-damaged",
-            f"a restore was interrupted, and its record {path} is damaged",
-            "the data from before that restore is in one of the snapshots that"
-            f" {host.paths.restoring} lists. Copy those elsewhere, run `mv {path} {path}.damaged`,"
-            " then run this again",
+            f"the record of an interrupted restore is damaged: {path}",
+            f"copy the snapshots that {host.paths.restoring} lists to a safe place, because one of"
+            " them has the data from before that restore."
+            f" Then run `mv {path} {path}.damaged`, and retry the restore",
         ) from error
     if record is None or record.mesh != mesh:
         return None
     undo = host.paths.snapshots / record.undo
     if not host.files.exists(undo):
-        host.console.say(f"the snapshot from before the interrupted restore is missing: {undo}")
+        host.console.say(
+            f"An earlier restore was interrupted. The snapshot {undo} had the data from before"
+            " that restore, but is missing."
+        )
         return None
     if record.source != source.name:
         host.console.say(
-            f"a restore of {record.source} was interrupted at {codec.format_time(record.time)};"
-            f" the data from before it is in {undo}"
+            f"A restore of {record.source} started at {codec.format_time(record.time)} and was"
+            f" interrupted. The snapshot {undo} has the data from before that restore."
         )
         return None
     return undo
 
 
 def begin(host: Host, mesh: MeshId, source: Path, undo: Path) -> None:
-    """Call this before the first write (U1)."""
+    """Record the restore. Call this before the first write (U1)."""
     snapshots.protect(host, {*snapshots.protected(host), undo.name})
     now = host.clock.now().replace(microsecond=0)
     record = UnfinishedRestore(mesh=mesh, undo=undo.name, source=source.name, time=now)
@@ -65,6 +73,6 @@ def begin(host: Host, mesh: MeshId, source: Path, undo: Path) -> None:
 
 
 def complete(host: Host, *kept: Path) -> None:
-    """Call this after the last write. Only these snapshots stay protected (U3)."""
+    """Remove the record after the last write. Only the `kept` snapshots stay protected (U3)."""
     snapshots.protect(host, {snapshot.name for snapshot in kept})
     host.files.remove(host.paths.unfinished_restore)

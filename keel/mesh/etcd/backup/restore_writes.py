@@ -1,6 +1,6 @@
 """Groups a restore's changes into transactions, and writes them to etcd.
 
-A transaction sets keys to fixed values, so it may be repeated after any failure.
+A transaction sets keys to fixed values, so it is safe to retry after any failure.
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,16 +15,16 @@ from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
 from keel.types import LOCALHOST
 
-BATCH = 100  # etcd takes 128 changes at once
+BATCH = 100  # etcd accepts 128 changes in one transaction
 BATCH_BYTES = 256 << 10  # on a bad link, more would not commit within etcd's timeout
 OPERATION_BYTES = 32
-"""The most that an operation adds to a request, beside its key and value."""
-RETRY_SECONDS = 120.0  # several leader elections
+"""The largest overhead that an operation adds to a request, apart from its key and value."""
+RETRY_SECONDS = 120.0  # enough for several leader elections
 
 
 class Batch(Struct):
-    """One transaction. Its keys have at most one lease, which is granted just before: a short lease
-    could expire while many others are granted."""
+    """One transaction. Its keys share at most one lease, which is granted just before the write.
+    Otherwise a short lease could expire while many other leases are granted."""
 
     puts: list[KeyValue] = []
     deletes: list[bytes] = []
@@ -56,7 +56,7 @@ def batches(changes: Iterable[Change]) -> Iterator[Batch]:
 
 
 def write(host: Host, snapshot: SnapshotContent, batch: Batch) -> None:
-    """Retries during a leader election, and if the lease expired just before the write."""
+    """Write one transaction. Retries during a leader election, and if the lease has expired."""
     deadline = Deadline.after(host.clock, RETRY_SECONDS)
     while True:
         try:
@@ -64,10 +64,11 @@ def write(host: Host, snapshot: SnapshotContent, batch: Batch) -> None:
                 _grant(host, batch.lease, snapshot.lease_seconds(batch.lease))
             host.etcd_at(LOCALHOST).write_keys(batch.puts, batch.deletes)
         except EtcdError as error:
-            passing = error.grpc_code in (GrpcCode.UNAVAILABLE, GrpcCode.DEADLINE)
-            if deadline.passed(host.clock) or not (passing or cause_of(error) is Cause.NO_LEASE):
+            is_unavailable = error.grpc_code in (GrpcCode.UNAVAILABLE, GrpcCode.DEADLINE)
+            is_transient = is_unavailable or cause_of(error) is Cause.NO_LEASE
+            if deadline.passed(host.clock) or not is_transient:
                 raise
-            host.console.waiting(f"retrying: {error.summary()}")
+            host.console.waiting(f"Retrying a write: {error.message}")
             host.clock.sleep(1.0)
         else:
             return

@@ -1,4 +1,9 @@
-"""Which snapshots are kept, and when the next is due. Pure. The newest is never deleted."""
+"""Decides which snapshots are kept, and when the next snapshot is due. This module is pure.
+
+Invariants:
+(Q1) The newest snapshot is never chosen for deletion, even if it alone exceeds a limit.
+(Q2) If deleting old snapshots would not free enough space for a new snapshot, none is chosen.
+"""
 
 from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta
@@ -11,7 +16,7 @@ from keel.errors import Refused
 from keel.spec.model import Backup
 
 ETCD_BYTES = 512 << 20
-"""The room that etcd itself may need for its log and new writes, beside a copy of its database."""
+"""The disk space reserved for etcd's log and new writes, in addition to a copy of its database."""
 DAY = timedelta(days=1)
 
 
@@ -21,21 +26,22 @@ class Snapshot(Struct, frozen=True, kw_only=True):
 
 
 def last_turn(members: Collection[IPv6Address], me: IPv6Address, now: datetime) -> datetime:
-    """When this member's turn last began. Turns are spread over the day, so that no two coincide
-    and the cluster's newest snapshot is at most some hours old."""
+    """The time when this member's last turn began. The turns are spread over the day. So no two
+    turns coincide, and the cluster's newest snapshot is at most a few hours old."""
     midnight = now.replace(hour=0, minute=0, second=0, microsecond=0)
     begun = midnight + DAY * sorted(members).index(me) / len(members)
     return begun if begun <= now else begun - DAY
 
 
 def may_retry(failed: datetime, now: datetime) -> bool:
-    """Hourly, as each try may read the whole database. The clock may have been ahead then."""
+    """Allow one retry each hour, because each attempt may read the whole database. `failed` may be
+    in the future, if the clock was ahead at that time."""
     return abs(now - failed) >= timedelta(hours=1)
 
 
 def surplus(kept: Sequence[Snapshot], wanted: Backup) -> tuple[Snapshot, ...]:
-    """The snapshots beyond the limits; `kept` is newest first. Each day's first is preferred, so
-    that many on one day do not push out earlier days."""
+    """The snapshots that exceed the limits. `kept` must be sorted newest first. The first snapshot
+    of each day is preferred, so that many snapshots on one day do not displace earlier days."""
     firsts = {snapshot.taken.date(): snapshot for snapshot in kept}.values()
     by_worth = sorted(kept, key=lambda snapshot: (snapshot != kept[0], snapshot not in firsts))
     totals = accumulate(snapshot.size_bytes for snapshot in by_worth)
@@ -47,9 +53,14 @@ def surplus(kept: Sequence[Snapshot], wanted: Backup) -> tuple[Snapshot, ...]:
 
 
 def make_room(
-    kept: Sequence[Snapshot], database_bytes: int, free_bytes: int
+    kept: Sequence[Snapshot],
+    database_bytes: int,
+    free_bytes: int,
+    *,
+    next_step: str = "run `keel mesh etcd backup now`",
 ) -> tuple[Snapshot, ...]:
-    """The oldest snapshots that must go to leave room for a new one and for etcd itself."""
+    """The oldest snapshots that must be deleted to leave space for a new snapshot and for etcd.
+    `next_step` tells the operator what to do after freeing space."""
     needed = 2 * database_bytes + ETCD_BYTES
     to_delete = []
     for snapshot in reversed(kept[1:]):
@@ -58,10 +69,11 @@ def make_room(
         to_delete.append(snapshot)
         free_bytes += snapshot.size_bytes
     if free_bytes < needed:
+        state = "would be free without the old snapshots" if to_delete else "are free"
         raise Refused(
             "snapshot-no-room",
-            f"a snapshot of etcd needs {needed >> 20} MB of free disk, with what etcd itself may"
-            f" need, and there are {free_bytes >> 20} MB",
-            "make room below /var/lib (`df -h /var/lib/keel`), then `keel mesh etcd backup now`",
+            f"a new snapshot needs {needed >> 20} MB of disk space, including a reserve for etcd."
+            f" Only {free_bytes >> 20} MB {state}",
+            f"free some space (see `df -h /var/lib/keel`), then {next_step}",
         )
     return tuple(to_delete)

@@ -1,7 +1,14 @@
-"""Turns the data of a member without a leader into a snapshot, and that into a new cluster's data.
+"""Creates a snapshot from the data of a member without a leader, and a new cluster's data from it.
 
 etcd's own tools lose the entries that a survivor acknowledged but never saw committed. So keel
-commits the log to its end and has a private etcd apply it, all in a copy: the data is only read.
+commits the log to its end, and has a private etcd apply the log.
+
+Invariants:
+(V1) The member's data is only read. Every change is made in a working copy.
+(V2) A voter's snapshot has every entry of the voter's log. A learner's snapshot has only the
+     learner's database, because keel cannot commit a learner's log.
+(V3) The new cluster's revision is REVISION_BUMP above the snapshot's revision, and all earlier
+     revisions are marked as compacted. So no client misses the reset.
 """
 
 from collections.abc import Iterator
@@ -18,20 +25,21 @@ from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.ports import Host
 from keel.types import EtcdClusterId
 
-_LOG, _DATABASE = "member/wal", "member/snap/db"
+_LOG = "member/wal"
+_DATABASE = "member/snap/db"
 REVISION_BUMP = 1_000_000_000
-"""Added to the revision: above all that a client can have seen, so every watcher notices."""
+"""Raises the revision above any revision that a client can have seen (V3)."""
 COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
 SPARE_BYTES = 128 << 20
 
 
 def inspect_data(host: Host) -> LogAnswer:
-    """How far this member's data goes; etcd may run meanwhile, as long as it has no leader."""
+    """Report how recent this member's data is. etcd may be running if it has no leader."""
     log, last = _read_log(host, host.paths.etcd_log)
     with (
-        snapshots.locked(host, "a look into etcd's data", LOCK_SECONDS),
-        # a running etcd holds its database's lock, for which etcdutl would wait for ever
+        snapshots.locked(host, LOCK_SECONDS),
+        # A running etcd locks its database, and etcdutl would wait forever for that lock.
         _working_copy(host, host.paths.etcd_data / _DATABASE) as copy,
     ):
         revision, records = snapshots.inspect(host, copy)
@@ -48,28 +56,31 @@ def inspect_data(host: Host) -> LogAnswer:
 
 
 def salvage(host: Host) -> tuple[Path, snapshots.SnapshotNote]:
-    """Make a snapshot of all of this member's data. Its etcd has to be stopped."""
-    with snapshots.locked(host, "a snapshot of etcd's data", LOCK_SECONDS):
-        host.files.remove(host.paths.salvaged_data)  # left by an interrupted run
+    """Create a snapshot of all of this member's data. etcd must be stopped."""
+    with snapshots.locked(host, LOCK_SECONDS):
+        host.files.remove(host.paths.salvaged_data)  # an interrupted run may have left this copy
         _refuse_without_room(host)
-        host.console.waiting("copying etcd's data")
+        host.console.waiting("Copying etcd's data")
         with _working_copy(host, host.paths.etcd_data) as work:
             log, last = _read_log(host, work / _LOG)
             keys = None
-            if log.member in log.voters:  # a learner's log cannot be committed here
+            if log.member in log.voters:  # V2
                 host.files.replace_end(work / _LOG / last, log.end, raft_log.commit_record(log))
-                host.console.waiting("applying the whole of its log")
-                # with its users enabled etcd refuses the count, but has applied the log
+                host.console.waiting("Applying etcd's log to the copy of the data")
+                # With user authentication, etcd applies the log but refuses to count the keys.
                 with host.open_member(work) as etcd, suppress(EtcdError):
                     keys = etcd.count_keys().count
             return snapshots.adopt(host, work / _DATABASE, EtcdClusterId(log.cluster), keys)
 
 
 def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> None:
-    """Write a one-member cluster's data beside the old. The new token keeps old members out."""
-    target, name, url = host.paths.etcd_next_data, member_name(address), peer_url(address)
-    host.files.remove(target)  # what an interrupted etcdutl leaves looks complete
-    host.console.waiting("making the new cluster's data")
+    """Write the data of a one-member cluster beside the old data. The new token gives the cluster a
+    new ID, so that members with the old data cannot connect."""
+    target = host.paths.etcd_next_data
+    name = member_name(address)
+    url = peer_url(address)
+    host.files.remove(target)  # an interrupted etcdutl leaves data that looks complete
+    host.console.waiting("Creating the data of the new cluster")
     host.proc.run(
         (
             *("etcdutl", "snapshot", "restore", str(snapshot), f"--data-dir={target}"),
@@ -84,13 +95,15 @@ def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> N
 
 
 def _read_log(host: Host, directory: Path) -> tuple[raft_log.RaftLog, str]:
-    """Returns the log and the name of its last file."""
+    """Return the log and the name of its last file."""
     names = [name for name in host.files.names(directory) if name.endswith(".wal")]
     if not names:
+        # Another member may receive this refusal, so the text does not say "this member".
         raise Refused(
             "reset-no-data",
-            "this member has no data of an etcd cluster",
-            "type it on one that has: `keel mesh etcd status` names the members",
+            "etcd's data directory has no write-ahead log",
+            "run the reset on a member that still has etcd's data."
+            " `keel mesh etcd status` lists the members",
         )
 
     def earlier() -> Iterator[BinaryIO]:
@@ -102,12 +115,12 @@ def _read_log(host: Host, directory: Path) -> tuple[raft_log.RaftLog, str]:
         with host.files.reading(directory / names[-1]) as last:
             return raft_log.read(earlier(), last), names[-1]
     except ValueError as error:
-        raise StateCorrupt(directory, "etcd's log is damaged in its middle") from error
+        raise StateCorrupt(directory, "etcd's write-ahead log has a damaged record") from error
 
 
 @contextmanager
 def _working_copy(host: Host, source: Path) -> Iterator[Path]:
-    """A working copy, which is always deleted: a full disk would stop more than this."""
+    """Create a working copy (V1). The copy is always deleted, because it could fill the disk."""
     target = host.paths.salvaged_data
     host.files.make_dir(target.parent)
     host.files.remove(target)
@@ -120,15 +133,16 @@ def _working_copy(host: Host, source: Path) -> Iterator[Path]:
 
 
 def _refuse_without_room(host: Host) -> None:
-    """The working copy, the snapshot and the new data exist at the same time."""
+    """The disk must hold the working copy, the snapshot and the new data at the same time."""
     log = host.paths.etcd_log
     sizes = [host.snapshots.size(log / name) for name in host.files.names(log)]
     database = host.snapshots.size(host.paths.etcd_data / _DATABASE)
     wanted = sum(sizes) + 2 * database + SPARE_BYTES
-    free = host.machine.free_bytes(host.paths.snapshots.parent)
+    directory = host.paths.snapshots.parent
+    free = host.machine.free_bytes(directory)
     if free < wanted:
         raise Refused(
             "reset-no-room",
-            f"there are {free >> 20} MB free below /var/lib, and this takes {wanted >> 20} MB",
-            "make room there, or put a larger disk in, then run this again",
+            f"the reset needs {wanted >> 20} MB in {directory}, but only {free >> 20} MB are free",
+            f"free some space (see `df -h {directory}`) or enlarge the disk, then retry",
         )

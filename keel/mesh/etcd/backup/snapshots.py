@@ -1,7 +1,18 @@
-"""Takes snapshots from the local etcd, and keeps them on disk.
+"""Takes snapshots of the local etcd, stores them on disk, and deletes old snapshots.
 
-A file gets its final name only once it is complete, checked and durable. Snapshots have a lock of
-their own, so that nothing else waits for one.
+Invariants:
+(S1) A snapshot gets its final name only when it is complete, verified and durable.
+(S2) The newest snapshot is never deleted before a new snapshot has its final name.
+(S3) A snapshot that a restore needs, or that undoes the last restore, is never deleted.
+(S4) Pruning never deletes the newest snapshot of an earlier cluster, because the operator may be
+     about to restore it.
+(S5) Nothing is pruned while etcd has a corruption alarm, because a new snapshot may be corrupt.
+(S6) A file that the operator stores in the directory is never deleted, unless it has the name of a
+     snapshot, of a snapshot's note or of one of keel's temporary files.
+(S7) Snapshots have a separate lock, so a slow snapshot does not block keel's other work.
+
+Before it takes the new snapshot, `take` deletes only as many old snapshots as the disk space
+requires. It applies backup.keep and backup.limit_mb after the new snapshot has its final name.
 """
 
 import contextlib
@@ -19,20 +30,27 @@ from keel.mesh.etcd.backup.retention import Snapshot
 from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.node import store
+from keel.outcome import Row
 from keel.ports import Deadline, Host
 from keel.ports.etcd import Alarm, EtcdStatus
 from keel.record_types import StateRecord
 from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId
 
-SAVE_SECONDS = 3600.0  # eight gigabytes, etcd's largest database, from a slow disk to the same
+SAVE_SECONDS = 3600.0  # enough to copy etcd's largest database (8 GB) on a slow disk
 NAME = re.compile(r"(\d{8}T\d{6}Z)(\..*)")
-DATA, NOTE, PARTIAL, ENCRYPTED = ".db", ".json", ".new", ".sealed"
+DATA = ".db"
+NOTE = ".json"
+PARTIAL = ".new"
+ENCRYPTED = ".sealed"
 
 
 class SnapshotNote(StateRecord, frozen=True, kw_only=True):
-    """Stored beside a snapshot. `keys`: how many exist at its revision, None if etcd refused to
-    count. `without_leader`: the newest writes may be missing."""
+    """Facts about a snapshot, stored beside it.
+
+    `keys` is the number of keys at the snapshot's revision, or None if they could not be counted.
+    `without_leader` means that the snapshot may lack the newest writes.
+    """
 
     cluster_id: EtcdClusterId
     revision: int
@@ -47,13 +65,13 @@ def stored(host: Host) -> tuple[Snapshot, ...]:
     times = []
     for match in matches:
         if match and match[2] == DATA:
-            with contextlib.suppress(ValueError):  # no date, so not keel's file
+            with contextlib.suppress(ValueError):  # keel did not write an invalid date
                 times.append(datetime.fromisoformat(match[1]))
     return tuple(Snapshot(taken=t, size_bytes=host.snapshots.size(path(host, t))) for t in times)
 
 
 def newest(host: Host) -> datetime | None:
-    """The time of the newest snapshot, without those that a wrong clock dated ahead."""
+    """The time of the newest snapshot. Ignores snapshots that a wrong clock dated in the future."""
     limit = host.clock.now() + timedelta(minutes=1)  # _unused_time may add some seconds
     return next((snapshot.taken for snapshot in stored(host) if snapshot.taken <= limit), None)
 
@@ -65,41 +83,51 @@ def path(host: Host, taken: datetime, kind: str = DATA) -> Path:
 def take(
     host: Host, wanted: Backup | None = None, *, timeout_seconds: float = SAVE_SECONDS
 ) -> datetime:
-    """Take a snapshot and return its time; then delete those beyond `wanted`'s limits. After a
-    failure only those are gone that had to make room."""
+    """Take a snapshot, prune the old snapshots to the limits in `wanted`, and return the new
+    snapshot's time."""
     deadline = Deadline.after(host.clock, timeout_seconds)
-    with locked(host, "taking a snapshot of etcd", timeout_seconds):
-        if not host.dry_run:  # first: leftovers may be what fills the disk
+    with locked(host, timeout_seconds):
+        if not host.dry_run:  # clean up first, because leftover files may fill the disk
             _sweep(host)
             host.files.remove(host.paths.salvaged_data)
             host.files.remove(host.paths.opened_snapshot)
         status = etcd_status(host)
         if status.member_id in local_status.corrupt_ids(host, status):
-            remedy = "`keel mesh etcd backup now` on another member takes the others'"
+            remedy = "run `keel mesh etcd backup now` on a member whose data is not corrupt"
             raise Refused("snapshot-corrupt", "etcd's data on this member is corrupt", remedy)
-        old, size = _deletable(host, status), status.db_size_bytes
-        first = retention.make_room(old, size, _free_bytes(host))
+        old = _deletable(host, status)
+        size = status.db_size_bytes
+        for_space = retention.make_room(old, size, _free_bytes(host))
         new = Snapshot(taken=host.clock.now(), size_bytes=size)
-        kept = (new, *(snapshot for snapshot in old if snapshot not in first))
-        later = retention.surplus(kept, wanted) if wanted else ()
-        names = [str(path(host, snapshot.taken)) for snapshot in (*first, *later)]
-        steps = [(True, "delete", name, "it makes room") for name in names]
-        steps.append((True, "take-snapshot", str(path(host, new.taken)), f"{size >> 20} MB"))
-        host.begin(*steps)
+        kept = (new, *(snapshot for snapshot in old if snapshot not in for_space))
+        over_limit = retention.surplus(kept, wanted) if wanted else ()
+        file = str(path(host, new.taken))
+        host.begin(
+            *_deletion_steps(host, for_space, "to free disk space"),
+            *_deletion_steps(host, over_limit, "to stay within backup.keep and backup.limit_mb"),
+            (True, "take-snapshot", file, f"save etcd's data ({size / 2**20:.2f} MB) to {file}"),
+        )
         host.files.make_dir(host.paths.snapshots)
-        _delete(host, first)
+        _delete(host, for_space)
         taken = _save(host, status, deadline)
-        _delete(host, later)
+        _delete(host, over_limit)
         return taken
 
 
+def _deletion_steps(host: Host, old: Sequence[Snapshot], purpose: str) -> list[Row]:
+    files = [str(path(host, snapshot.taken)) for snapshot in old]
+    return [(True, "delete", file, f"delete the old snapshot {file} {purpose}") for file in files]
+
+
 def require_room(host: Host, *, keep: Path) -> tuple[Path, ...]:
-    """The snapshots that `take` would delete to make room. Refused if it would find no room without
-    deleting the snapshot `keep`."""
+    """For a restore: return the snapshots that `take` would delete to free disk space. Raises
+    Refused if there would not be enough space without deleting the snapshot `keep`."""
     status = etcd_status(host)
     old = [one for one in _deletable(host, status) if path(host, one.taken).name != keep.name]
-    doomed = retention.make_room(old, status.db_size_bytes, _free_bytes(host))
-    return tuple(path(host, snapshot.taken) for snapshot in doomed)
+    for_space = retention.make_room(
+        old, status.db_size_bytes, _free_bytes(host), next_step="retry the restore"
+    )
+    return tuple(path(host, snapshot.taken) for snapshot in for_space)
 
 
 def _free_bytes(host: Host) -> int:
@@ -110,18 +138,18 @@ def _free_bytes(host: Host) -> int:
 def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
     etcd = host.etcd_at(LOCALHOST)
     local = not status.leader
-    # with a leader this read is linearizable: the snapshot then has every acknowledged write
+    # With a leader this read is linearizable, so the snapshot has every acknowledged write.
     before = etcd.count_keys(local=local)
     taken = _unused_time(host)
     partial = path(host, taken, PARTIAL)
-    host.console.waiting(f"taking a snapshot of etcd: {status.db_size_bytes / 2**20:.2f} MB")
+    host.console.waiting(f"Taking a snapshot of etcd ({status.db_size_bytes / 2**20:.2f} MB)")
     environment = local_status.etcdctl_environment(host)
     names = ("ENDPOINTS", "CACERT", "CERT", "KEY")
     options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]
     argv = ("etcdctl", *options, "snapshot", "save", str(partial))
     host.proc.run(argv, timeout_seconds=deadline.remaining(host.clock))
     if not host.snapshots.sync_and_verify(partial):
-        raise _damaged(partial, "its checksum is not that of its bytes")
+        raise _damaged(partial, "the checksum does not match the content")
     revision, _ = inspect(host, partial, timeout_seconds=deadline.remaining(host.clock))
     revision = max(revision, before.revision)
     note = SnapshotNote(
@@ -143,15 +171,17 @@ def etcd_status(host: Host) -> EtcdStatus:
             raise
         raise Refused(
             "snapshot-etcd-auth",
-            "etcd's users are enabled, and it refuses keel: no snapshot can be taken",
-            f"{DISABLE_USERS}; or take one by hand, with `etcdctl --user root snapshot save FILE`",
+            "cannot take a snapshot: etcd rejects keel, because user authentication is enabled",
+            f"run {DISABLE_USERS}, then retry. To take a snapshot without keel, run"
+            ' `eval "$(keel mesh etcd env)"; etcdctl --user root snapshot save FILE`',
         ) from error
 
 
 def adopt(
     host: Host, database: Path, cluster: EtcdClusterId, keys: int | None
 ) -> tuple[Path, SnapshotNote]:
-    """Move a stopped etcd's database here as a snapshot, replacing equal ones. Hold the lock."""
+    """Turn a stopped etcd's database into a snapshot, and delete earlier snapshots of the same
+    data. The caller must hold the lock."""
     _sweep(host)
     taken = _unused_time(host)
     partial = path(host, taken, PARTIAL)
@@ -177,8 +207,7 @@ def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
 
 
 def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
-    """None during a corruption alarm, when a new one may be bad; never one that a restore needs;
-    and never the newest one of an earlier cluster, which may be about to be restored."""
+    """The snapshots that may be pruned (S3, S4, S5), newest first."""
     if any(f"alarm:{Alarm.CORRUPT}" in error for error in status.errors):
         return ()
     notes = {old.taken: load_note(host, old.taken) for old in reversed(stored(host))}
@@ -189,32 +218,35 @@ def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
 
 
 def protected(host: Host) -> frozenset[str]:
-    """The names of the snapshots that a restore needs, or that undo the last one."""
+    """The names of the snapshots that a restore needs, or that undo the last restore."""
     return frozenset(os.fsdecode(host.files.read(host.paths.restoring) or b"").splitlines())
 
 
 def protect(host: Host, names: Collection[str]) -> None:
-    """From now on, exactly these snapshots are protected from deletion."""
+    """Replace the set of snapshots that are protected from deletion (S3)."""
     host.files.write(host.paths.restoring, os.fsencode("\n".join(sorted(names))))
 
 
 def inspect(host: Host, file: Path, *, timeout_seconds: float = SAVE_SECONDS) -> tuple[int, int]:
-    """Have etcdutl read the whole file; Refused when it is damaged. Returns the newest record's
-    revision (etcd's own is higher after a compacted deletion), and the number of records."""
+    """Have etcdutl read the whole file, which fails if the file is damaged.
+
+    Returns the revision of the newest record, and the number of records. etcd's own revision is
+    higher if the newest change was a deletion that has been compacted.
+    """
     argv = ("etcdutl", "snapshot", "status", "--write-out=json", str(file))
     output = host.proc.run(argv, timeout_seconds=timeout_seconds).stdout
     try:
         status = json.loads(output)
         return int(status["revision"]), int(status["totalKey"])
     except (ValueError, KeyError, TypeError) as error:
-        raise _damaged(file, "etcdutl does not say its revision") from error
+        raise _damaged(file, "etcdutl did not report a revision") from error
 
 
 def _damaged(file: Path, why: str) -> Refused:
     return Refused(
         "snapshot-damaged",
-        f"{file} is no good snapshot: {why}",
-        "`keel mesh etcd backup now` takes another; if that is damaged too, see `dmesg`",
+        f"cannot verify {file}: {why}",
+        "run the command again. If the error repeats, check `dmesg` for disk errors",
     )
 
 
@@ -226,7 +258,7 @@ def _unused_time(host: Host) -> datetime:
 
 
 def _sweep(host: Host) -> None:
-    """Delete the files that interrupted snapshots left behind."""
+    """Delete the files that interrupted snapshots left behind (S6)."""
     directory = host.paths.snapshots
     names = host.files.names(directory)
     for match in filter(None, map(NAME.fullmatch, names)):
@@ -238,12 +270,14 @@ def _sweep(host: Host) -> None:
 
 
 def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
-    """None also for a damaged note: the snapshot itself may be good."""
+    """Returns None if the note is missing or damaged. The snapshot itself may still be good."""
     return store.load_hint(host, SnapshotNote, path(host, taken, NOTE))
 
 
-def locked(host: Host, what: str, wait_seconds: float) -> AbstractContextManager[None]:
-    return host.locks.hold(host.paths.snapshot_lock, what=what, wait_seconds=wait_seconds)
+def locked(host: Host, wait_seconds: float) -> AbstractContextManager[None]:
+    return host.locks.hold(
+        host.paths.snapshot_lock, what="the snapshot lock", wait_seconds=wait_seconds
+    )
 
 
 def _delete(host: Host, snapshots: Sequence[Snapshot]) -> None:
