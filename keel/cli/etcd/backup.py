@@ -105,7 +105,7 @@ def _update_warnings(host: Host) -> None:
     """Run the tend's snapshot step, because `status` shows the last result of that step. If a tend
     is already running, the step is left to that tend."""
     if not host.dry_run:
-        with suppress(LockHeld), host.locks.hold(host.paths.tend_lock, what="the tend"):
+        with suppress(LockHeld), host.locks.hold(host.paths.tend_lock, what="the etcd state"):
             tend.Pass(host).run("snapshot")
 
 

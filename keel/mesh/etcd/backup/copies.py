@@ -92,7 +92,7 @@ def copy(host: Host, wanted: Backup, node: Node) -> Outcome:
     A directory that has unencrypted copies receives the snapshot again, because each copy also
     checks whether those files still exist.
     """
-    with host.locks.hold(host.paths.copy_lock, what="the copy lock", wait_seconds=COPY_SECONDS):
+    with host.locks.hold(host.paths.copy_lock, what="copying snapshots", wait_seconds=COPY_SECONDS):
         stored = snapshots.stored(host)
         if not stored:
             remedy = "run `keel mesh etcd backup now` to take a snapshot and copy it"

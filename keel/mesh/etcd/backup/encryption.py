@@ -41,7 +41,7 @@ def encrypt(host: Host, file: Path, recipient: str, to: Path) -> None:
         raise Refused(
             "age-failed",
             f"age could not encrypt the snapshot: {_reason(error)}",
-            "check backup.recipient in the spec, and check the free space with `df -h /var/lib/keel`",
+            "check backup.recipient in the spec, and the free disk space (`df -h /var/lib/keel`)",
         ) from error
 
 

@@ -206,7 +206,7 @@ def _opened(host: Host, request: Request) -> Iterator[SnapshotContent]:
     """Take the restore lock (R6), and open the snapshot."""
     file = request.file
     with ExitStack() as stack:
-        lock = host.locks.hold(host.paths.restore_lock, what="the restore lock")
+        lock = host.locks.hold(host.paths.restore_lock, what="restoring a snapshot")
         stack.enter_context(lock)
         host.console.waiting("Reading the snapshot")
         with _decrypted(host, request) as plain:  # an open file stays readable after its removal

@@ -276,7 +276,7 @@ def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
 
 def locked(host: Host, wait_seconds: float) -> AbstractContextManager[None]:
     return host.locks.hold(
-        host.paths.snapshot_lock, what="the snapshot lock", wait_seconds=wait_seconds
+        host.paths.snapshot_lock, what="the snapshots", wait_seconds=wait_seconds
     )
 
 
