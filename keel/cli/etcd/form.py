@@ -18,21 +18,40 @@ from keel.record_types import fields_of, replace
     argument(
         "--without",
         "NAME",
-        "form although this member is silent; it joins the cluster later. May be repeated",
+        "form the cluster without this offline member, which can join later; may be repeated",
         action="append",
         default=[],
     ),
-    argument("--replace-learner", "NAME", "only take this silent learner out, for the next one"),
+    argument(
+        "--replace-learner",
+        "NAME",
+        "only remove this offline learner from etcd, so that the next waiting member can join",
+    ),
 )
 def form(
     host: Host, *, without: Sequence[str] = (), replace_learner: str | None = None, dry_run: bool
 ) -> Report:
-    """On a mesh without a cluster: asks every member, makes etcd's root if there is none, enrols
-    every capable member, and starts it with three of them. On a formed cluster the ready members
-    that are not in it get in line as learners. Refuses, with nothing changed, whenever a member
-    could lose by it. Run again it goes on where it stopped."""
+    """Start the etcd cluster in a mesh that has none.
+
+    The cluster normally starts automatically when the third member that can run etcd joins. You
+    need this command if the mesh was created on a node that could not run etcd.
+
+    Three members that can run etcd must be online, including this node. The other two, and any
+    further ones, must trust this node: see `keel mesh trust add --help`. If a member is not ready,
+    the command names that member and changes nothing.
+
+    This node becomes the signer, which is the member that issues etcd's certificates. If the mesh
+    already has a signer, run the command there. If the cluster already exists, the command adds
+    the members that can run etcd and are not in the cluster yet.
+
+    With --dry-run, the command also checks the clocks, disks, versions and network links of the
+    members. A failed check is advice, and does not prevent the cluster from starting.
+
+    Exit status 4 means that a member did not get its certificate. Run the command again to
+    continue, as after any interruption.
+    """
     if replace_learner is not None and without:
-        raise UsageError("--replace-learner takes no --without")
+        raise UsageError("--replace-learner cannot be combined with --without")
     if replace_learner is not None:
         acting = replace(host, dry_run=dry_run)
         change = add_learners.replace_learner(acting, store.require(host), replace_learner)
@@ -40,7 +59,7 @@ def form(
     if dry_run:
         return _preview(*form_flow.preview(host, without=without))
     outcome = form_flow.form(host, without=without)
-    shows = "`keel mesh etcd status` shows the cluster"
+    shows = "run `keel mesh etcd status` to see the state of the cluster"
     hint = shows if isinstance(outcome, Done) else outcome.remedy
     changed = outcome.changed if isinstance(outcome, Done) else ()
     waiting = outcome.value.waiting
@@ -56,12 +75,14 @@ def form(
 
 
 def _preview(plan: Plan | Refused, checks: Sequence[preflight.Check]) -> Report:
-    """The plan or the refusal, and the verdict of each preflight check."""
+    """Report the plan or the refusal, and the verdict of each preflight check."""
     failed = [check for check in checks if check.verdict is preflight.Verdict.NO_GO]
     rows = [(check.what, check.where, check.value, check.verdict.value) for check in checks]
     parts = [render.plan_text(plan), ""] if isinstance(plan, Plan) else []
     parts.append(render.table(("CHECK", "WHERE", "VALUE", "VERDICT"), rows))
-    parts += [f"{check.what} {check.where}: {check.remedy}" for check in failed]
+    if failed:
+        parts += ["", "Failed checks:"]
+        parts += [f"  - {check.what} ({check.where}): {check.remedy}" for check in failed]
     return render.refusable(
         plan if isinstance(plan, Refused) else None,
         "keel.form/1",

@@ -10,13 +10,18 @@ PROXY_VARIABLES = tuple(
     for upper in ("HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "ALL_PROXY", "NO_PROXY")
     for name in (upper, upper.lower())
 )
-"""Go reads them for the raft transport and for the gateway's dial to itself."""
+"""The drop-in unsets these. etcd would send its raft and gateway traffic through such a proxy."""
 
 
 def render_drop_in(
     prefix: IPv6Network, *, guard: str = GUARD, quota_bytes: int = QUOTA_DEFAULT_BYTES
 ) -> bytes:
-    """`prefix` is the mesh's /64."""
+    """Return the content of keel's drop-in for etcd.service.
+
+    `prefix` is the mesh's /64. etcd can reach only that network and localhost. `guard` is the
+    program that runs before each start, and `quota_bytes` is the maximum size of the database.
+    """
+    # keel compares this text with the installed file. Any change requires a restart of etcd.
     return f"""\
 # Written by keel; a change here lasts until the next apply.
 [Unit]

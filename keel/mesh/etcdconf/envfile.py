@@ -1,8 +1,12 @@
-"""Renders etcd.env, the EnvironmentFile with etcd's settings; docs/design.md has their reasons.
+"""Renders etcd.env, the EnvironmentFile with etcd's settings. docs/design.md explains the settings.
 
-No value may contain a character that systemd would unquote. Never set a wildcard address,
---listen-client-http-urls (gRPC would skip the CRL), --client-cert-allowed-hostname (breaks the
-gateway) or cipher suites (fatal with TLS 1.3 alone).
+Invariants:
+(C1) All settings are environment variables. etcd does not start if a flag repeats a variable.
+(C2) These are never set: --listen-client-http-urls (gRPC would skip the CRL),
+     --client-cert-allowed-hostname (it breaks the JSON gateway), cipher suites (etcd rejects them
+     with TLS 1.3), and a wildcard address.
+(C3) The timers and the TLS settings are the same on every member.
+(C4) No value contains a character that systemd would unquote. So etcd reads what keel wrote.
 """
 
 import re
@@ -14,14 +18,16 @@ from keel.ports.etcd import address_of_url
 from keel.record_types import public_record
 from keel.types import LOCALHOST
 
-QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024  # a snapshot travels at 43 KB/s to 0.75 MB/s on a bad link
+QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024
+"""The quota is small, because a new member copies the whole database. Over a bad link, that copy
+runs at 43 KB/s to 0.75 MB/s."""
 
 DATA_DIR = "/var/lib/keel-etcd/data"
 LAID_DIR = "/etc/etcd/keel"
 
 MEMBER_FILE = "member.pem"
 SERVER_FILE = "server.pem"
-"""The client port's certificate; a copy of member.pem until the root has signed one."""
+"""The certificate of the client port. It is a copy of member.pem while no valid one exists."""
 TRUST_FILE = "trust.pem"
 CRL_FILE = "crl.der"
 
@@ -32,7 +38,15 @@ _OWN_URL = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 
 @public_record
 class EtcdSettings:
-    """What differs between members and starts. `members` are those of the cluster record."""
+    """The settings of etcd that differ between members, or between starts.
+
+    Attributes:
+        address: The member's address in the mesh. etcd's name and URLs are derived from it.
+        members: The addresses of all members of the cluster, including `address`.
+        state: Whether a start without data creates a cluster or joins an existing cluster.
+        token: etcd's initial cluster token, from the cluster record.
+        quota_bytes: The maximum size of etcd's database.
+    """
 
     address: IPv6Address
     members: tuple[IPv6Address, ...]
@@ -42,6 +56,7 @@ class EtcdSettings:
 
 
 def render_env(settings: EtcdSettings) -> bytes:
+    """Return the content of etcd.env for a member with these settings."""
     address = settings.address
     variables = {
         "ETCD_NAME": member_name(address),
@@ -57,7 +72,7 @@ def render_env(settings: EtcdSettings) -> bytes:
         _STATE: settings.state.value,
         "ETCD_INITIAL_CLUSTER_TOKEN": settings.token,
         **_tls(),
-        # stable at 250 ms and 2 % loss; the same on every member
+        # These timers keep the leader stable at a round trip of 250 ms and 2 % packet loss.
         "ETCD_HEARTBEAT_INTERVAL": "300",
         "ETCD_ELECTION_TIMEOUT": "5000",
         "ETCD_PRE_VOTE": "true",
@@ -67,9 +82,9 @@ def render_env(settings: EtcdSettings) -> bytes:
         "ETCD_AUTO_COMPACTION_MODE": "periodic",
         "ETCD_AUTO_COMPACTION_RETENTION": "1h",
         "ETCD_SNAPSHOT_COUNT": "10000",
-        "ETCD_ENABLE_GRPC_GATEWAY": "true",  # keel's client uses it
+        "ETCD_ENABLE_GRPC_GATEWAY": "true",  # keel's client uses the JSON gateway
     }
-    # the default is in the drop-in, where `systemctl edit etcd` can override it
+    # The default quota is set in the drop-in, where `systemctl edit etcd` can override it.
     if settings.quota_bytes != QUOTA_DEFAULT_BYTES:
         variables["ETCD_QUOTA_BACKEND_BYTES"] = str(settings.quota_bytes)
     lines = ["# Written by keel from its state; a change here lasts until the next apply."]
@@ -78,17 +93,18 @@ def render_env(settings: EtcdSettings) -> bytes:
 
 
 def state_of_env(env: bytes) -> RecordState | None:
-    """The initial cluster state in an etcd.env; None when it is missing or invalid."""
+    """Return the initial cluster state in the content of an etcd.env, or None if it has none."""
     value = _value(env, _STATE)
     return RecordState(value) if value in tuple(RecordState) else None
 
 
 def with_state(env: bytes, state: RecordState) -> bytes:
+    """Return the content of an etcd.env with its initial cluster state changed to `state`."""
     return re.sub(rf"(?m)^{_STATE}=.*$", f"{_STATE}={state}", env.decode()).encode()
 
 
 def address_of_env(env: bytes) -> IPv6Address | None:
-    """The address of the member that an etcd.env was rendered for."""
+    """Return the member's address in the content of an etcd.env, or None if it has none."""
     return address_of_url(_value(env, _OWN_URL))
 
 
@@ -104,15 +120,15 @@ def _tls() -> dict[str, str]:
         ("ETCD_PEER", "ETCD_PEER_CRL_FILE", MEMBER_FILE),
     ):
         variables |= {
-            # chain and key in one file: a single rename replaces both
+            # The chain and the key are in one file, so that one rename replaces both.
             f"{side}_CERT_FILE": f"{LAID_DIR}/{credential}",
             f"{side}_KEY_FILE": f"{LAID_DIR}/{credential}",
             f"{side}_TRUSTED_CA_FILE": f"{LAID_DIR}/{TRUST_FILE}",
             f"{side}_CLIENT_CERT_AUTH": "true",
             crl: f"{LAID_DIR}/{CRL_FILE}",
         }
-    # the gateway dials etcd itself, and the client port's certificate is not valid for a client
+    # The gateway connects to etcd as a client, and the server certificate is not valid for that.
     for part in ("CERT", "KEY"):
         variables[f"ETCD_CLIENT_{part}_FILE"] = f"{LAID_DIR}/{MEMBER_FILE}"
-    # every member's leaf has ::1; this shuts the peer port to certificates without a SAN
+    # Every member certificate names ::1. This closes the peer port to certificates without a SAN.
     return variables | {"ETCD_PEER_CERT_ALLOWED_HOSTNAME": LOCALHOST.compressed}

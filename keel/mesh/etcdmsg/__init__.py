@@ -1,45 +1,112 @@
-"""Messages about etcd between members. Other programs import these names."""
+"""The messages about etcd that members send to each other. This module is public.
+
+This module defines the messages, but does not send them. docs/protocol.md describes the transport.
+
+Signed records:
+    The root signs a `ClusterRecord`: see `new_record` and `seal_by_root`. A member signs an
+    `Enrolment`, a `Revocation` or a `GivenUp`. A signed record is stored in an envelope, in the
+    DSSE format. A request or an answer contains an envelope as its exact bytes.
+
+Requests and answers:
+    The other classes are the bodies of requests and their answers, such as `Probe` and
+    `ProbeAnswer`. `Formation` is the public name of `BootstrapAttempt`.
+
+Terms:
+    The signer is the member that has the key of etcd's root certificate; field names call it the
+    holder. The roster is the set of signed records that says which nodes are in the mesh. A self
+    record is the roster record in which a member describes itself. A trust root is a member whose
+    requests another member accepts.
+
+Constants:
+    KIND_CLUSTER, KIND_ENROLMENT, KIND_REVOCATION, KIND_GIVEN_UP: The types of the four envelopes.
+    MAX_RECORD_BYTES: The maximum size of an encoded envelope.
+    RECORD_LIFE: How long after signing a member accepts a cluster record.
+    PROBE: The message type of a `Probe`.
+    PROBE_SECONDS: The timeout for the answer to a `Probe`.
+"""
 
 from keel.mesh.etcdmsg.clustermessages import (
-    PROBE as PROBE,
-    PROBE_SECONDS as PROBE_SECONDS,
-    Ask as Ask,
-    AskPlace as AskPlace,
-    AskReplace as AskReplace,
-    Enroll as Enroll,
-    EnrollAnswer as EnrollAnswer,
-    GiveUp as GiveUp,
-    GiveUpAnswer as GiveUpAnswer,
-    PlaceAnswer as PlaceAnswer,
-    Probe as Probe,
-    ProbeAnswer as ProbeAnswer,
-    ReplaceAnswer as ReplaceAnswer,
-    RestartAnswer as RestartAnswer,
-    Revoke as Revoke,
-    RevokeAnswer as RevokeAnswer,
-    RotationAnswer as RotationAnswer,
-    TakeGrant as TakeGrant,
-    TakeGrantAnswer as TakeGrantAnswer,
-    TakeRecord as TakeRecord,
-    TakeRecordAnswer as TakeRecordAnswer,
-    Tell as Tell,
-    TellAnswer as TellAnswer,
+    PROBE,
+    PROBE_SECONDS,
+    Ask,
+    AskPlace,
+    AskReplace,
+    Enroll,
+    EnrollAnswer,
+    GiveUp,
+    GiveUpAnswer,
+    PlaceAnswer,
+    Probe,
+    ProbeAnswer,
+    ReplaceAnswer,
+    RestartAnswer,
+    Revoke,
+    RevokeAnswer,
+    RotationAnswer,
+    TakeGrant,
+    TakeGrantAnswer,
+    TakeRecord,
+    TakeRecordAnswer,
+    Tell,
+    TellAnswer,
 )
 from keel.mesh.etcdmsg.signedrecords import (
-    KIND_CLUSTER as KIND_CLUSTER,
-    KIND_ENROLMENT as KIND_ENROLMENT,
-    KIND_GIVEN_UP as KIND_GIVEN_UP,
-    KIND_REVOCATION as KIND_REVOCATION,
-    MAX_RECORD_BYTES as MAX_RECORD_BYTES,
-    ClusterRecord as ClusterRecord,
-    Enrolment as Enrolment,
-    GivenUp as GivenUp,
-    Grant as Grant,
-    Revocation as Revocation,
-    new_record as new_record,
-    seal_by_root as seal_by_root,
+    KIND_CLUSTER,
+    KIND_ENROLMENT,
+    KIND_GIVEN_UP,
+    KIND_REVOCATION,
+    MAX_RECORD_BYTES,
+    ClusterRecord,
+    Enrolment,
+    GivenUp,
+    Grant,
+    Revocation,
+    new_record,
+    seal_by_root,
 )
-from keel.mesh.etcdstate import RecordState as RecordState
-from keel.mesh.etcdstate.bootstraps import RECORD_LIFE as RECORD_LIFE, BootstrapAttempt
+from keel.mesh.etcdstate import RecordState
+from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
 
-Formation = BootstrapAttempt  # the public name of what new_record takes
+Formation = BootstrapAttempt  # the public name of the first argument of new_record
+
+# pydoc describes an imported name only if the name is listed here.
+__all__ = [
+    "KIND_CLUSTER",
+    "KIND_ENROLMENT",
+    "KIND_GIVEN_UP",
+    "KIND_REVOCATION",
+    "MAX_RECORD_BYTES",
+    "PROBE",
+    "PROBE_SECONDS",
+    "RECORD_LIFE",
+    "Ask",
+    "AskPlace",
+    "AskReplace",
+    "ClusterRecord",
+    "Enroll",
+    "EnrollAnswer",
+    "Enrolment",
+    "Formation",
+    "GiveUp",
+    "GiveUpAnswer",
+    "GivenUp",
+    "Grant",
+    "PlaceAnswer",
+    "Probe",
+    "ProbeAnswer",
+    "RecordState",
+    "ReplaceAnswer",
+    "RestartAnswer",
+    "Revocation",
+    "Revoke",
+    "RevokeAnswer",
+    "RotationAnswer",
+    "TakeGrant",
+    "TakeGrantAnswer",
+    "TakeRecord",
+    "TakeRecordAnswer",
+    "Tell",
+    "TellAnswer",
+    "new_record",
+    "seal_by_root",
+]

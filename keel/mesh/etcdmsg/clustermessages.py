@@ -1,6 +1,6 @@
 """Requests and answers of /v1/etcd about grants, etcd's members and a reset.
 
-Fields of type bytes hold DER for a certificate or CRL, and otherwise an encoded envelope.
+A field of type bytes holds a certificate or a CRL in DER, or else an encoded envelope.
 """
 
 from datetime import datetime
@@ -27,11 +27,38 @@ class Ask(Struct, frozen=True, kw_only=True):
 
 @public_record
 class Probe:
-    of_me: bool = False  # also send `newest_of_you`
+    """Asks a member for the state of its etcd. The answer is a `ProbeAnswer`.
+
+    With `of_me`, the answer also has the sender's newest self record that the member knows.
+    """
+
+    of_me: bool = False
 
 
 @public_record
 class ProbeAnswer:
+    """A member's report on its part in the etcd cluster.
+
+    Attributes:
+        capability: Whether the member can run etcd.
+        confirmed: Whether the member's join is confirmed.
+        window_open: Whether a network change on the member is waiting for its confirmation.
+        stage: How far the member has come in joining the cluster.
+        epoch: The epoch of the member's cluster record; 0 if the member lacks that record.
+        holder_epoch: The epoch of the signer's statement that the member has accepted, or 0.
+        crl_number: The number of the member's revocation list, or 0.
+        sees_leader: Whether the member's etcd has a leader.
+        formation: The ID of the bootstrap or reset that created the member's cluster.
+        cluster_id: etcd's ID of that cluster.
+        root: The fingerprint of the newest root that the member trusts.
+        intermediate: The serial number of the member's intermediate certificate.
+        given_up: The formations that the member has abandoned.
+        newest_of_you: The sender's newest self record that the member knows, if requested.
+        trusts_you: Whether the sender is a trust root of the member.
+        etcd: The status of the member's etcd; None if etcd does not respond.
+        replacing: Whether the member is waiting for a new member ID.
+    """
+
     capability: Capability
     confirmed: bool
     window_open: bool
@@ -45,25 +72,35 @@ class ProbeAnswer:
     root: Fingerprint | None = None
     intermediate: Serial | None = None
     given_up: tuple[FormationId, ...] = ()
-    newest_of_you: bytes | None = None  # the sender's newest self record that is known here
+    newest_of_you: bytes | None = None
     trusts_you: bool = False
-    etcd: EtcdHealth | None = None  # None while the member's etcd does not answer
-    replacing: bool = False  # its operator ran `recover --replace`
+    etcd: EtcdHealth | None = None
+    replacing: bool = False
 
     def __post_init__(self) -> None:
         for value in (self.epoch, self.holder_epoch, self.crl_number):
-            in_range(value, "a number of the signer's")
+            in_range(value, "an epoch or a CRL number")
 
 
 @public_record
 class Enroll:
+    """Asks the signer for a member's intermediate certificate. The answer is an `EnrollAnswer`.
+
+    `enrolment` is the member's signed `Enrolment`. `admissions` are the roster records that lead
+    from the founder of the mesh to the member, because the signer may not know the member yet.
+    """
+
     enrolment: bytes
-    admissions: tuple[bytes, ...]  # the chain from the genesis to the member
+    admissions: tuple[bytes, ...]
 
 
 @public_record
 class EnrollAnswer:
-    """The grant, and either a cluster record or `why` there is none."""
+    """The signer's `Grant` for an `Enroll` request.
+
+    `record` may have a cluster record, and `why` the reason that there is none. keel sets neither
+    field: the signer sends the cluster record in a `TakeRecord`.
+    """
 
     grant: Grant
     record: bytes | None = None
@@ -72,77 +109,118 @@ class EnrollAnswer:
 
 @public_record
 class TakeGrant:
-    """Delivers a grant that the receiver did not request itself."""
+    """Delivers a `Grant` to the member that it was issued for."""
 
     grant: Grant
 
 
 @public_record
 class TakeGrantAnswer:
+    """Answers `TakeGrant` with the serial number of the member's intermediate certificate.
+
+    A member that already had a certificate keeps it, and returns that serial number.
+    """
+
     intermediate: Serial
 
 
 @public_record
 class TakeRecord:
+    """Delivers a signed `ClusterRecord` to a member. The answer is a `TakeRecordAnswer`.
+
+    `introductions` are the roster records of the listed members, which the receiver may lack.
+    """
+
     record: bytes
-    introductions: tuple[bytes, ...] = ()  # roster records, for members that have not met yet
+    introductions: tuple[bytes, ...] = ()
 
 
 @public_record
 class TakeRecordAnswer:
+    """The member's stage and the epoch of its cluster record, after it has accepted a record."""
+
     stage: Stage
     epoch: int
 
 
 @public_record
 class GiveUp:
-    """Asks a member to abandon a formation, unless it saw a leader."""
+    """Asks a member to abandon a bootstrap. The member refuses if its etcd ever had a leader."""
 
     formation: FormationId
 
 
 @public_record
 class GiveUpAnswer:
-    statement: bytes  # a GivenUp, read only by a signer of the last release
+    """Confirms a `GiveUp`. `statement` is a signed `GivenUp`, which only version 0.1 reads."""
+
+    statement: bytes
 
 
 @public_record
 class Revoke:
+    """Asks the signer to revoke the certificates of a removed member.
+
+    `revocation` is a signed `Revocation`. `records` are the roster records that removed the member.
+    """
+
     revocation: bytes
-    records: tuple[bytes, ...] = ()  # the roster records that removed the member
+    records: tuple[bytes, ...] = ()
 
 
 @public_record
 class RevokeAnswer:
+    """Answers `Revoke` with the number of the signer's current revocation list."""
+
     crl_number: int
 
 
 @public_record
 class AskPlace:
-    """Asks for the sender's position in the queue of learners."""
+    """Asks the signer for the sender's position in the queue of members that wait to join etcd."""
 
 
 @public_record
 class PlaceAnswer:
-    cluster: bool  # whether a cluster exists
+    """The signer's answer to `AskPlace`.
+
+    Attributes:
+        cluster: Whether an etcd cluster exists.
+        of: The number of members in the queue.
+        why: The reason why the sender must wait, as text for the operator.
+        place: The sender's position, counted from 1; None if the sender is not in the queue.
+    """
+
+    cluster: bool
     of: int
     why: str
-    place: int | None = None  # from 1; None if the sender is not queued
+    place: int | None = None
 
 
 @public_record
 class AskReplace:
-    """Asks for a new member ID, because the sender lost its data."""
+    """Asks the signer for a new etcd member ID, because the sender's data is lost or unusable.
+
+    With `dry_run`, the signer only returns its plan.
+    """
 
     dry_run: bool = False
 
 
 @public_record
 class ReplaceAnswer:
-    """The signer's plan, and either the new cluster record or what it waits for."""
+    """The signer's answer to `AskReplace`.
+
+    Attributes:
+        steps: The signer's plan for the replacement.
+        newest_of_you: The sender's newest self record that the signer knows.
+        record: The signed cluster record with which the sender joins again, once it is ready.
+        waiting_for: What the signer is waiting for, if the record is not ready.
+        why: The reason for that wait, as text for the operator.
+    """
 
     steps: tuple[Step, ...]
-    newest_of_you: bytes | None = None  # the sender's newest self record that is known here
+    newest_of_you: bytes | None = None
     record: bytes | None = None
     waiting_for: str | None = None
     why: str | None = None
@@ -150,32 +228,52 @@ class ReplaceAnswer:
 
 @public_record
 class Tell:
-    """A restored signer asks a member for what it has signed."""
+    """Asks a member for the newest items that the root has signed. The answer is a `TellAnswer`.
+
+    A new signer, or a signer whose disk was restored, sends this request to catch up.
+    """
 
 
 @public_record
 class TellAnswer:
+    """The newest items signed by the root that a member has. A missing item is None.
+
+    Attributes:
+        crl: The revocation list, in DER.
+        intermediate: The member's intermediate certificate, in DER.
+        record: The member's signed cluster record.
+        formed: Whether the cluster of that record has had a leader.
+    """
+
     crl: bytes | None = None
     intermediate: bytes | None = None
     record: bytes | None = None
-    formed: bool = False  # the cluster of `record` had a leader
+    formed: bool = False
 
 
 class RestartAnswer(Struct, frozen=True, kw_only=True):
-    """Without `why`, the sender may restart its etcd within half a minute."""
+    """A voter's answer to a member that wants to restart its etcd.
+
+    If `why` is None, the sender may restart within half a minute. Otherwise `why` is the objection.
+    """
 
     why: str | None = None
 
 
 class RotationAnswer(Struct, frozen=True, kw_only=True):
-    """Without `why`, the member's etcd matches the signing record of this epoch."""
+    """A member's report on its progress while the root certificate is replaced.
+
+    If `why` is None, the member's etcd matches the signing record with this `epoch`. Otherwise
+    `why` says what is missing.
+    """
 
     epoch: int
     why: str | None = None
 
 
 class LogAnswer(Struct, frozen=True, kw_only=True):
-    """The end of a member's Raft log. `revision` and `records` are the database's, and may lag."""
+    """The end of a member's raft log. `revision` and `records` describe the database, which may
+    lag behind the log."""
 
     term: int
     index: int

@@ -14,13 +14,13 @@ ENROLMENT = "enrolment"
 ENROLLED = "enrolled"
 
 MAX_PEERS = 32
-PADDING_BYTES = 4096  # above any MTU, so an answer proves that full packets pass
+PADDING_BYTES = 4096  # larger than the MTU, so an answer proves that full-size packets arrive
 
 
 class Reserve(Struct, frozen=True, kw_only=True):
     """Asks a member to accept etcd's first root only from the sender, for ten minutes."""
 
-    release: bool = False
+    release: bool = False  # end the reservation instead
 
 
 class ReserveAnswer(Struct, frozen=True, kw_only=True):
@@ -44,20 +44,22 @@ class Measure(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if len(self.peers) > MAX_PEERS or len(self.padding) > PADDING_BYTES:
-            raise ValueError("too much to measure at once")
+            raise ValueError("too many peers, or too much padding")
 
 
 class Link(Struct, frozen=True, kw_only=True):
-    """Counts of test connections to one peer."""
+    """The results of the test connections to one peer."""
 
     peer: IPv6Address
     tried: int
     answered: int
-    held_up: int  # delayed by a lost packet
-    seconds: float | None = None  # the median round trip of the others
+    held_up: int  # the connections that a lost packet delayed
+    seconds: float | None = None  # the median round trip of the other connections
 
 
 class Measured(Struct, frozen=True, kw_only=True):
+    """A member's measurements. `keel` and `etcd` are the installed versions."""
+
     mode: Mode
     capability: Capability
     keel: str
@@ -65,6 +67,6 @@ class Measured(Struct, frozen=True, kw_only=True):
     free_bytes: int
     mtu: int | None
     foreign: ForeignEtcd
-    links: tuple[Link, ...] = ()  # empty if the sender may not ask for them
-    sync_seconds: float | None = None  # the median fsync on the disk for etcd's data
+    links: tuple[Link, ...] = ()  # empty unless the sender is a trust root of the member
+    sync_seconds: float | None = None  # the median duration of fsync on the disk for etcd's data
     padding: bytes = b""

@@ -1,4 +1,16 @@
-"""Stores the grants and cluster records that this member receives from the signer."""
+"""Stores the grants and cluster records that this member receives from the signer.
+
+Invariants:
+(W1) Nothing is stored before keel.mesh.etcdmsg.verifygrants has accepted it.
+(W2) Only the first grant sets the trusted roots. No grant replaces a valid revocation list with an
+     older list.
+(W3) The intermediate certificate is the last file that a grant writes. If the write is interrupted,
+     the node has no certificate yet, and stores the whole grant again.
+(W4) A cluster record is on disk before cluster.json refers to it.
+(W5) A formed member gives up its member ID, and with it its data, only at its operator's request.
+(W6) A member promises to abandon a bootstrap only if its etcd never had a leader there. The member
+     stops etcd and records the decision on disk before it signs the promise.
+"""
 
 from collections.abc import Iterable
 
@@ -20,7 +32,7 @@ from keel.types import EtcdMemberId, FormationId, MeshId, Secret, SigningKey
 
 
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:
-    """This node's signed request for an intermediate for `key`."""
+    """Return this node's signed request for an intermediate certificate for `key`."""
     address = addressing.address_of(mesh, pair.public)
     body = etcdmsg.Enrolment(
         mesh=mesh,
@@ -33,8 +45,9 @@ def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes
 
 
 def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) -> CheckedGrant:
-    """Verify and store a grant. Hold the lock."""
-    state, pinned = State(host), files.load_pinned(host)
+    """Verify and store a grant. The caller must hold the lock."""
+    state = State(host)
+    pinned = files.load_pinned(host)
     number, key = files.request_key(host)
     checked = check_grant(
         grant,
@@ -47,34 +60,35 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
         trusted=trusted,
         current=signer.current_statement(state),
     )
-    if not state.roots:  # from then on only the signing record changes them
+    if not state.roots:  # after the first grant, only the signing record changes the roots
         host.files.write(host.paths.etcd_trust, bundle.encode_bundle(checked.roots))
-    crl = State(host).crl  # verified under the roots just written
+    crl = State(host).crl  # a new State verifies the CRL with the roots that were just written
     if crl is None or crl.number < checked.crl_number:
         host.files.write(host.paths.etcd_crl, grant.crl)
     host.files.write(host.paths.signer_statement, grant.holder)
-    # last: without it, all is redone
+    # This file must be written last (W3).
     host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate))
     return checked
 
 
 def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
-    """Verify and store a cluster record, then update cluster.json. Hold the lock."""
+    """Verify and store a cluster record, then update cluster.json. The caller holds the lock."""
     state = State(host, node)
     cluster = state.cluster
     checked = verify(state, cluster, raw)
     if checked.again:
-        if state.raw_record != raw:  # an older copy was restored
+        if state.raw_record != raw:  # the file is missing, or is an older copy
             host.files.write(host.paths.etcd_record, raw)
         return checked
-    marker, replacing = files.ask_marker(host), wants_replacement(host, node.key)
+    marker = files.ask_marker(host)
+    replacing = wants_replacement(host, node.key)
     formed = cluster.stage is Stage.FORMED
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
     if checked.statement.epoch > signer.signer_epoch(state):
         host.files.write(host.paths.signer_statement, checked.record.holder)
     host.files.write(host.paths.etcd_record, raw)
-    # A member ID that has served is given up only at the operator's request.
+    # A formed member keeps its member ID unless the operator has asked for a replacement (W5).
     replaced = checked.record.replaces if replacing or not formed else None
     host.save(host.paths.etcd_cluster, apply_record(cluster, raw, replaced, marker))
     return checked
@@ -83,6 +97,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
 def apply_record(
     cluster: Cluster, raw: bytes, replaced: EtcdMemberId | None = None, marker: Marker | None = None
 ) -> Cluster:
+    """Return the state of `cluster` after the verified record `raw` was accepted."""
     record = parse_record(raw)
     return etcdstate.start(
         cluster,
@@ -97,7 +112,7 @@ def apply_record(
 
 
 def without_cluster(cluster: Cluster) -> Cluster:
-    """What a reset's record is verified against and applied to."""
+    """Return the state with its formation abandoned. A reset's record is applied to that state."""
     return cluster if cluster.formation is None else etcdstate.give_up(cluster, cluster.formation)
 
 
@@ -119,8 +134,10 @@ def wants_replacement(host: Host, key: SigningKey) -> bool:
 
 
 def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
-    """Abandon a formation on disk, then sign the promise never to start it. The worker refuses
-    (`formation-alive`) if this member saw a leader."""
+    """Abandon a formation on disk, then return the signed promise never to start it (W6).
+
+    The worker stops etcd first. It refuses with `formation-alive` if etcd ever had a leader.
+    """
     with store.locked(host):
         cluster = files.load_cluster(host)
         if cluster.formation == formation:
@@ -137,12 +154,12 @@ def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
 
 
 def current_record(state: State) -> etcdmsg.ClusterRecord | None:
-    """The newest accepted cluster record. It may have expired since."""
+    """Return the newest accepted cluster record, even if it has expired."""
     return None if state.raw_record is None else parse_record(state.raw_record)
 
 
 def record_is_newest(host: Host, cluster: Cluster) -> bool:
-    """Whether the record on disk is the one that cluster.json names, if it names one."""
+    """Whether the record that cluster.json names is on disk. True if cluster.json names none."""
     raw = files.load_record(host)
     if raw is None or cluster.record is None:
         return cluster.record is None
@@ -150,7 +167,7 @@ def record_is_newest(host: Host, cluster: Cluster) -> bool:
 
 
 def is_of_old_root(raw: bytes, roots: Iterable[x509.Certificate]) -> bool:
-    """Whether the record's root is no longer trusted."""
+    """Whether the record names a root that is not one of the trusted `roots`."""
     try:
         return parse_record(raw).root not in bundle.fingerprints(roots)
     except BadValue:
@@ -158,5 +175,5 @@ def is_of_old_root(raw: bytes, roots: Iterable[x509.Certificate]) -> bool:
 
 
 def parse_record(raw: bytes) -> etcdmsg.ClusterRecord:
-    """Parse without verifying: for records that this node accepted or signed."""
+    """Parse a record without verifying it. Use this only for a record that is already trusted."""
     return dsse.reopen(etcdmsg.ClusterRecord, raw)

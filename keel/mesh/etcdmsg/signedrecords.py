@@ -33,7 +33,15 @@ MAX_RECORD_BYTES = 64 * 1024
 
 @public_record
 class Enrolment:
-    """A member's request for an intermediate."""
+    """A member's request for its intermediate certificate. The member signs the request.
+
+    Attributes:
+        mesh: The ID of the mesh.
+        address: The member's address in the mesh.
+        ed25519: The member's signing key.
+        csr: The certificate signing request, in DER.
+        nonce: A random value that makes the request unique.
+    """
 
     mesh: MeshId
     address: IPv6Address
@@ -44,7 +52,19 @@ class Enrolment:
 
 @public_record
 class Grant:
-    """The answer to an enrolment, in DER. It needs no envelope: the root signed its parts."""
+    """The signer's answer to an `Enrolment`.
+
+    A grant has no signature, because the root has signed each part that must be trusted.
+
+    Attributes:
+        mesh: The ID of the mesh.
+        address: The address of the member that receives the grant.
+        ed25519: The signing key of that member.
+        intermediate: The member's intermediate certificate, in DER.
+        roots: The root certificates that the mesh trusts, in DER.
+        crl: The current revocation list, in DER.
+        holder: The envelope of the statement that names the signer.
+    """
 
     mesh: MeshId
     address: IPv6Address
@@ -52,12 +72,29 @@ class Grant:
     intermediate: bytes
     roots: tuple[bytes, ...]
     crl: bytes
-    holder: bytes  # the envelope of the signer's statement
+    holder: bytes
 
 
 @public_record
 class ClusterRecord:
-    """The list of etcd's members, by which a node configures its etcd."""
+    """The list of etcd's members, from which a node configures its etcd. The root signs the record.
+
+    Attributes:
+        mesh: The ID of the mesh.
+        formation: The ID of the bootstrap or reset that created the cluster.
+        token: etcd's initial cluster token, which is derived from `mesh` and `formation`.
+        cluster_id: etcd's ID of the cluster.
+        epoch: The sequence number of the record. A node accepts only a higher number than its last.
+        nonce: The random value of the formation.
+        issued: When the record was signed.
+        expires: The time after which no node accepts the record. An accepted record stays in use.
+        state: Whether the receiver creates the cluster or joins it.
+        members: The addresses of etcd's members, in ascending order and without duplicates.
+        root: The fingerprint of the root that signs the record.
+        crl_number: The number of the signer's revocation list when the record was signed.
+        holder: The envelope of the statement that names the signer.
+        replaces: The receiver's previous member ID, if the receiver joins again with a new ID.
+    """
 
     mesh: MeshId
     formation: FormationId
@@ -71,20 +108,30 @@ class ClusterRecord:
     members: tuple[IPv6Address, ...]
     root: Fingerprint
     crl_number: int
-    holder: bytes  # the envelope of the signer's statement
-    replaces: EtcdMemberId | None = None  # the receiver's ID before it lost its data
+    holder: bytes
+    replaces: EtcdMemberId | None = None
 
     def __post_init__(self) -> None:
         if self.replaces is not None and self.state is RecordState.NEW:
-            raise ValueError("a bootstrap replaces nobody")
+            raise ValueError("the record of a bootstrap cannot replace a member")
         if self.members != tuple(sorted(set(self.members))):
-            raise ValueError("members are listed once and in order of address")
+            raise ValueError("members must be listed once, in order of address")
         records.in_range(self.epoch, "epoch")
 
 
 @public_record
 class Revocation:
-    """`by` asks the signer to revoke all certificates of a member."""
+    """A request to the signer to revoke all certificates of a member. `by` signs the request.
+
+    Attributes:
+        mesh: The ID of the mesh.
+        address: The address of the member whose certificates are to be revoked.
+        ed25519: The signing key of that member.
+        by: The signing key of the member that makes the request.
+        reason: The reason for the revocation.
+        time: When the request was made.
+        nonce: A random value that makes the request unique.
+    """
 
     mesh: MeshId
     address: IPv6Address
@@ -97,7 +144,15 @@ class Revocation:
 
 @public_record
 class GivenUp:
-    """A member's promise that it saw no leader of a formation and will never start it."""
+    """A member's signed promise that it saw no leader in a formation, and will never start it.
+
+    Attributes:
+        mesh: The ID of the mesh.
+        formation: The ID of the abandoned bootstrap.
+        ed25519: The member's signing key.
+        time: When the promise was made.
+        nonce: A random value that makes the promise unique.
+    """
 
     mesh: MeshId
     formation: FormationId
@@ -120,7 +175,11 @@ def new_record(
     now: datetime,
     replaces: EtcdMemberId | None = None,
 ) -> ClusterRecord:
-    """`epoch` must be in the bootstrap log on disk already, so that it is never used twice."""
+    """Return an unsigned record of the cluster `formation`, valid from `now` for RECORD_LIFE.
+
+    The other arguments are the fields of `ClusterRecord`; `members` may be in any order. The caller
+    must first write `epoch` to the bootstrap log on disk, so that no epoch is used twice.
+    """
     return ClusterRecord(
         mesh=mesh,
         formation=formation.formation,
@@ -142,7 +201,11 @@ def new_record(
 def seal_by_root(
     kind: str, body: object, root: Authority, *, member: SigningPair | None = None
 ) -> bytes:
-    """An envelope signed by the root. A record for the roster also needs `member`'s signature."""
+    """Sign `body` with the root's key, and return the encoded envelope.
+
+    `kind` is the type of the record, such as KIND_CLUSTER. `root` is the root certificate with its
+    key. A record for the roster also needs a member's signature: pass the key pair as `member`.
+    """
     envelope = dsse.seal(kind, body, *(() if member is None else (member,)))
     key_id = dsse.root_key_id(fingerprint(root.certificate))
     signature = sign_with_root(root, dsse.message(envelope))

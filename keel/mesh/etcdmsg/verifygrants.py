@@ -1,4 +1,21 @@
-"""Verifies what the signer sends, and the members' requests to it. Raises Refused."""
+"""Verifies the signer's grants and records, and the members' requests to the signer.
+
+Invariants:
+(X1) A grant is accepted only for this mesh, this member's address and signing key, and the key of
+     this member's certificate request. Its certificate must be valid and not revoked.
+(X2) A grant may contain an unknown root only if the sender is trusted. If this node already knows
+     a root, the grant must also contain a known root.
+(X3) A record of the root is parsed only after the signature of a trusted root has been verified.
+(X4) The epoch of the signer's statement never decreases, and one epoch never has two signers.
+(X5) A new cluster record is accepted only if it lists this member, has not expired, and has a
+     higher epoch than the last record. The last accepted record may be repeated at any time.
+(X6) A member accepts no record of an abandoned formation, and no record of another formation than
+     its current one. The cluster ID of a formation never changes.
+(X7) A member's request is accepted only with the signature of the author that the request names.
+
+Every failure raises Refused. Most refusals can be sent back to the other node, so their texts say
+"the receiver" instead of "this node".
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -25,9 +42,12 @@ from keel.types import Fingerprint, MeshId, SigningKey
 T = TypeVar("T", SignerRecord, ResetRecord, ClusterRecord)
 M = TypeVar("M", bound=Enrolment | Revocation)
 
-ASK_SIGNER = "nothing is changed; let the signer send it again: `keel mesh etcd tend` there"
-ASK_AGAIN = "nothing is changed; run `keel mesh etcd tend` on its sender, with the same keel"
-SEE_STATUS = "nothing is changed; look at `keel mesh etcd status` here and at the signer"
+ASK_SIGNER = "run `keel mesh etcd tend` on the signer, which sends the message again"
+ASK_AGAIN = (
+    "check that both nodes run compatible versions of keel, then run `keel mesh etcd tend` on the"
+    " node that sent the message"
+)
+SEE_STATUS = "compare the output of `keel mesh etcd status` on the signer and on the other member"
 
 
 class CheckedGrant(Struct, frozen=True, kw_only=True):
@@ -39,7 +59,7 @@ class CheckedGrant(Struct, frozen=True, kw_only=True):
 class CheckedRecord(Struct, frozen=True, kw_only=True):
     record: ClusterRecord
     statement: SignerRecord
-    again: bool  # this very record was accepted before
+    again: bool  # the same record was already accepted
 
 
 def check_grant(
@@ -54,12 +74,17 @@ def check_grant(
     trusted: bool,
     current: SignerRecord | None,
 ) -> CheckedGrant:
-    """`pinned` are the roots that this node or its token knows. Only a `trusted` sender (the
-    inviter or a trust root) may add to them."""
+    """Verify a grant for this member (X1, X2).
+
+    `pinned` are the roots that this node already trusts, or that its invite named. `trusted` means
+    that the sender is the inviter or a trust root. `current` is the last accepted signer statement.
+    """
     if grant.mesh != mesh:
-        raise Refused("grant-other-mesh", "the grant is for another mesh", ASK_SIGNER)
+        raise Refused("grant-other-mesh", "the certificate was issued for another mesh", ASK_SIGNER)
     if (grant.address, grant.ed25519) != (address, member):
-        raise Refused("grant-not-for-me", "the grant is another member's", ASK_SIGNER)
+        raise Refused(
+            "grant-not-for-me", "the certificate was issued for another member", ASK_SIGNER
+        )
     with rejected_as("grant-roots"):
         roots = bundle.from_der(grant.roots)
     offered = bundle.fingerprints(roots)
@@ -67,8 +92,10 @@ def check_grant(
     if not (offered <= pinned or vouched_for):
         raise Refused(
             "grant-root-unknown",
-            "the grant brings a root that neither the invite nor a trust root vouches for",
-            "get a new invite from the signer, or `keel mesh trust add --root` its node here",
+            "the certificate comes with an unknown root, which neither the invite nor a trust root"
+            " confirms",
+            "on the node that needs the certificate, run `keel mesh trust add --root NAME` with the"
+            " signer's name. Or join that node with a new invite from the signer",
         )
     with rejected_as("grant-chain"):
         intermediate = certs.parse_certificate(grant.intermediate)
@@ -79,8 +106,9 @@ def check_grant(
     if crl.revokes(intermediate):
         raise Refused(
             "grant-revoked",
-            "the granted intermediate is revoked already",
-            "`keel mesh leave` here, then join again with a new invite",
+            "the issued intermediate certificate is already revoked",
+            "on the node that needs the certificate, run `keel mesh leave`, then join again with a"
+            " new invite",
         )
     check_signer(grant.holder, roots, current=current)
     return CheckedGrant(intermediate=intermediate, roots=roots, crl_number=crl.number)
@@ -89,19 +117,23 @@ def check_grant(
 def check_signer(
     raw: bytes, roots: Sequence[x509.Certificate], *, current: SignerRecord | None = None
 ) -> SignerRecord:
-    """Verify a statement that names the signer. It must not contradict the `current` one."""
+    """Verify a statement that names the signer. It must not contradict `current` (X4)."""
     statement = _verify_and_parse(SignerRecord, HOLDER, raw, roots)
     if current and statement.epoch < current.epoch:
         raise Refused(
             "holder-old",
-            "the signer statement is older than one that was seen here",
-            "the signer was restored or moved: look at `keel mesh etcd status` on each node",
+            f"the statement that names the signer is outdated: it has epoch {statement.epoch}, and"
+            f" epoch {current.epoch} was already accepted",
+            "the signer may have moved, or its disk may have been restored. Run"
+            " `keel mesh etcd status` on each member to see which signer the member accepts",
         )
     if current and statement.epoch == current.epoch and statement.ed25519 != current.ed25519:
         raise Refused(
             "holder-tie",
-            "two nodes hold the etcd root under one epoch; this one obeys the one it knew first",
-            "one of them is a copy: stop it, then look at `keel mesh etcd status` on each node",
+            f"two nodes claim to be the signer in epoch {current.epoch}. The receiver accepts only"
+            " the node that it knew first",
+            "one of the two nodes has a copy of the root's key. Run `keel mesh etcd status` on each"
+            " member to see which signer the member accepts, and shut down the copy",
         )
     return statement
 
@@ -111,7 +143,7 @@ def read_reset(raw: bytes, roots: Sequence[x509.Certificate]) -> ResetRecord:
 
 
 def read_record(raw: bytes, roots: Sequence[x509.Certificate]) -> ClusterRecord:
-    """Verify only the signature, as for a record that was accepted earlier."""
+    """Verify who signed a cluster record, but not whether this node may act on the record."""
     return _verify_and_parse(ClusterRecord, KIND_CLUSTER, raw, roots)
 
 
@@ -125,12 +157,14 @@ def check_record(
     change_pending: bool,
     current: SignerRecord | None,
 ) -> CheckedRecord:
-    """Verify a cluster record, and that this node may act on it now."""
+    """Verify a cluster record, and that this node may act on it (X5, X6)."""
     record = read_record(raw, roots)
     statement = check_signer(record.holder, roots, current=current)
     _check_cluster_id(record, cluster)
     if address not in record.members:
-        raise Refused("record-not-for-me", "the cluster record does not name this node", SEE_STATUS)
+        raise Refused(
+            "record-not-for-me", "the cluster record does not list the receiver", SEE_STATUS
+        )
     again = dsse.record_hash(_decode(KIND_CLUSTER, raw)) == cluster.record
     if not again:
         _check_dates(record, now)
@@ -139,7 +173,7 @@ def check_record(
 
 
 def open_request(cls: type[M], kind: str, raw: bytes, mesh: MeshId) -> M:
-    """Verify that the member it names as its author signed this request for this mesh."""
+    """Verify a member's request for this mesh (X7), and return its content."""
     envelope = _decode(kind, raw)
     signers = dsse.signers(envelope)
     if len(signers) != 1:
@@ -167,71 +201,96 @@ def _decode(kind: str, raw: bytes) -> dsse.Envelope:
 
 
 def is_signed_by(envelope: dsse.Envelope, root: x509.Certificate) -> bool:
-    message, signatures = dsse.message(envelope), dsse.root_signatures(envelope)
+    message = dsse.message(envelope)
+    signatures = dsse.root_signatures(envelope)
     return any(certs.verify_root_signature(root, message, value) for _, value in signatures)
 
 
 def _check_cluster_id(record: ClusterRecord, cluster: Cluster) -> None:
-    """The ID follows from the bootstrap and never changes: another one means a second cluster."""
+    """The cluster ID follows from the bootstrap. A different ID would mean a second cluster."""
     if record.token != cluster_token(record.mesh, record.formation):
-        raise Refused("record-token", "the cluster token is not its formation's", ASK_SIGNER)
+        raise Refused("record-token", "the cluster record has a wrong cluster token", ASK_SIGNER)
     expected = [cluster.cluster_id] if cluster.formation == record.formation else []
     if record.state is RecordState.NEW:
         if len(record.members) != BOOTSTRAP_SIZE:
-            raise Refused("record-size", f"a bootstrap has {BOOTSTRAP_SIZE} members", ASK_SIGNER)
+            raise Refused(
+                "record-size",
+                f"the cluster record lists {len(record.members)} members, but a new cluster must"
+                f" have exactly {BOOTSTRAP_SIZE}",
+                ASK_SIGNER,
+            )
         expected.append(bootstrap_cluster_id(record.members, record.token))
     if any(cluster_id not in (None, record.cluster_id) for cluster_id in expected):
-        raise Refused("record-cluster-id", "the cluster ID is not the bootstrap's", ASK_SIGNER)
+        raise Refused("record-cluster-id", "the cluster record has a wrong cluster ID", ASK_SIGNER)
 
 
 def _check_dates(record: ClusterRecord, now: datetime) -> None:
     if record.expires - record.issued != RECORD_LIFE:
-        raise Refused("record-life", "a cluster record lives for an hour", ASK_SIGNER)
+        raise Refused(
+            "record-life", "the cluster record is not valid for exactly one hour", ASK_SIGNER
+        )
     if record.issued > now + clock_skew.LIMIT:
         raise Refused(
             "record-from-future",
-            f"the cluster record is of {codec.format_time(record.issued)},"
-            f" here it is {codec.format_time(now)}",
-            "set both clocks right, `timedatectl` shows them; the timer tries again",
+            f"the cluster record was signed at {codec.format_time(record.issued)}, but the"
+            f" receiver's clock shows {codec.format_time(now)}",
+            "check the clocks of the signer and the receiver with `timedatectl`, and correct them."
+            " The etcd timer retries automatically",
         )
     if record.expires <= now:
         raise Refused(
             "record-expired",
-            f"the cluster record ended at {codec.format_time(record.expires)}",
-            "nothing: the signer's timer signs it again; `keel mesh etcd tend` there hastens it",
+            f"the cluster record expired at {codec.format_time(record.expires)}",
+            "wait for the etcd timer on the signer to send a new record, or run"
+            " `keel mesh etcd tend` on the signer",
         )
 
 
 def _check_stage(record: ClusterRecord, cluster: Cluster, change_pending: bool) -> None:
     if record.formation in cluster.given_up:
-        raise Refused("record-given-up", "this node has given that formation up", SEE_STATUS)
+        raise Refused(
+            "record-given-up",
+            "the cluster record belongs to a cluster that the receiver has abandoned",
+            SEE_STATUS,
+        )
     formed = cluster.stage is Stage.FORMED
     if formed and record.formation != cluster.formation:
         raise Refused(
             "record-other-cluster",
-            "this node is in a cluster, and the record is another's",
-            "`keel mesh leave` here if it shall go to the other one, then join it again",
+            "the receiver is already in a different etcd cluster than the cluster record describes",
+            "only if the receiver should change to the other cluster, run `keel mesh leave` on the"
+            " receiver, then join again with a new invite",
         )
     if cluster.stage is Stage.STARTING and record.formation != cluster.formation:
         raise Refused(
             "record-other-formation",
-            "this node is starting another formation and has not given it up",
-            "nothing: the signer asks this node to give the old one up, then sends it again",
+            "the receiver is starting a different etcd cluster, and has not abandoned that cluster",
+            SEE_STATUS,
         )
     if record.epoch <= cluster.epoch:
-        raise Refused("record-not-newer", "a newer cluster record was taken here", SEE_STATUS)
+        raise Refused(
+            "record-not-newer",
+            f"the cluster record is outdated: it has epoch {record.epoch}, and epoch"
+            f" {cluster.epoch} was already accepted",
+            SEE_STATUS,
+        )
     if formed and record.state is RecordState.NEW:
-        raise Refused("record-second-birth", "the cluster was formed already", SEE_STATUS)
+        raise Refused(
+            "record-second-birth",
+            "the cluster record would bootstrap a cluster that already exists",
+            SEE_STATUS,
+        )
     if change_pending:
         raise Refused(
             "record-window",
-            "a change to the network waits here for its confirmation",
-            "nothing: the change is confirmed or undone by itself; the timer goes on then",
+            "a network change on the receiver is not confirmed yet",
+            "wait until the change is confirmed or undone. The etcd timer retries automatically",
         )
 
 
 @contextmanager
 def rejected_as(rule: str, remedy: str = ASK_SIGNER) -> Iterator[None]:
+    """Turn a rejected certificate, request or CRL into a refusal with this rule."""
     try:
         yield
     except PkiRejected as error:
@@ -257,9 +316,17 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
     signed_by = Generation(number=certs.generation_of(root), root=certs.fingerprint(root))
     match body:
         case SignerRecord() if signed_by not in body.generations:
-            raise Refused("holder-roots", "the signer statement lacks its own root", SEE_STATUS)
+            raise Refused(
+                "holder-roots",
+                "the statement that names the signer does not list the root that signed it",
+                SEE_STATUS,
+            )
         case ClusterRecord() if body.root != signed_by.root:
-            raise Refused("record-root", "the cluster record names another root", ASK_SIGNER)
+            raise Refused(
+                "record-root",
+                "the cluster record names a different root than the root that signed it",
+                ASK_SIGNER,
+            )
     return body
 
 

@@ -1,38 +1,89 @@
-"""The state in /var/lib/keel/etcd. Other programs import these names."""
+"""The records in which keel stores its state about etcd. This module is public.
+
+The records are immutable. No function reads or writes a file: a function that changes a record
+returns a new record. keel stores the records as JSON, most of them in /var/lib/keel/etcd.
+
+Records:
+    Cluster, Marker: This node's membership in the cluster, and the data that belongs to it.
+    Lived: The age of this node's disk.
+    Queue, Queued: The requests that are not completed yet.
+    Failures, Failure: The errors of `keel mesh etcd tend` that are not resolved yet.
+    Restored, Reservation, Reset: Operations in progress.
+
+Terms:
+    The signer is the member that has the key of etcd's root certificate. A cluster record is the
+    signer's list of etcd's members (keel.mesh.etcdmsg.ClusterRecord), and its epoch is its sequence
+    number. A formation is one bootstrap or reset, and the cluster that results from it.
+
+Each record has the field `extra`, of the type `Extra`. That field maps the names of fields that a
+newer version of keel wrote to their values, so that rewriting a file loses nothing.
+"""
 
 from collections.abc import Mapping
 
 from keel.mesh.etcdstate.clusterstage import (
-    Cluster as Cluster,
-    Lived as Lived,
-    Marker as Marker,
-    RecordState as RecordState,
-    Stage as Stage,
-    give_up as give_up,
-    is_behind as is_behind,
-    mark_formed as mark_formed,
-    marker_for as marker_for,
-    matches as matches,
-    start as start,
-    state_older as state_older,
+    Cluster,
+    Lived,
+    Marker,
+    RecordState,
+    Stage,
+    give_up,
+    is_behind,
+    mark_formed,
+    marker_for,
+    matches,
+    start,
+    state_older,
 )
 from keel.mesh.etcdstate.pending import (
-    Failure as Failure,
-    Failures as Failures,
-    Queue as Queue,
-    Queued as Queued,
-    Reservation as Reservation,
-    Reset as Reset,
-    Restored as Restored,
-    Wanted as Wanted,
-    dequeue as dequeue,
-    enqueue as enqueue,
-    entry_of as entry_of,
-    fail as fail,
-    give_reasons as give_reasons,
-    mend as mend,
-    tried as tried,
+    Failure,
+    Failures,
+    Queue,
+    Queued,
+    Reservation,
+    Reset,
+    Restored,
+    Wanted,
+    dequeue,
+    enqueue,
+    entry_of,
+    fail,
+    give_reasons,
+    mend,
+    tried,
 )
 
 Extra = Mapping[str, object]
-"""The type of each record's `extra`: the fields that a newer release wrote."""
+"""The type of each record's `extra`: the fields that a newer version of keel wrote."""
+
+# pydoc describes an imported name only if the name is listed here.
+__all__ = [
+    "Cluster",
+    "Extra",
+    "Failure",
+    "Failures",
+    "Lived",
+    "Marker",
+    "Queue",
+    "Queued",
+    "RecordState",
+    "Reservation",
+    "Reset",
+    "Restored",
+    "Stage",
+    "Wanted",
+    "dequeue",
+    "enqueue",
+    "entry_of",
+    "fail",
+    "give_reasons",
+    "give_up",
+    "is_behind",
+    "mark_formed",
+    "marker_for",
+    "matches",
+    "mend",
+    "start",
+    "state_older",
+    "tried",
+]

@@ -1,4 +1,8 @@
-"""formation.json: the signer's log of bootstrap attempts. None is ever removed from it."""
+"""formation.json: the signer's log of its attempts to bootstrap a cluster.
+
+No attempt is ever removed from the log. keel.mesh.etcd.cluster.bootstrap_plan decides when a new
+attempt may begin.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
@@ -22,13 +26,29 @@ class BootstrapMember(Struct, frozen=True, kw_only=True):
 
 @public_record
 class BootstrapAttempt:
+    """One attempt of the signer to create a cluster. Its public name is `etcdmsg.Formation`.
+
+    Attributes:
+        formation: The random ID of the attempt, and of the cluster that results from it.
+        nonce: A random value that the attempt's cluster records repeat.
+        members: The first members of the cluster, each with `address` and `key`.
+        cluster_id: The ID that etcd will compute for the cluster.
+        reserved: When the attempt began.
+        expires: When the attempt expires, unless it is confirmed.
+        joiner: The key of the joining node on whose confirmation the attempt depends, if any.
+        confirmed: Whether the members may be told to start.
+        given_up: The keys of the members that have abandoned the attempt.
+        over: Whether the attempt was canceled, or was replaced by a later attempt.
+        extra: The fields that a newer version of keel wrote.
+    """
+
     formation: FormationId
     nonce: Nonce
     members: tuple[BootstrapMember, ...]
     cluster_id: EtcdClusterId
     reserved: datetime
     expires: datetime
-    joiner: SigningKey | None = None  # the node that has yet to confirm its join
+    joiner: SigningKey | None = None
     confirmed: bool = False
     given_up: frozenset[SigningKey] = frozenset()
     over: bool = False
@@ -36,34 +56,35 @@ class BootstrapAttempt:
 
 
 class BootstrapLog(StateRecord, frozen=True, kw_only=True):
-    epoch: int = 0  # of the last cluster record that was signed
+    epoch: int = 0  # the epoch of the last cluster record that was signed
     formations: tuple[BootstrapAttempt, ...] = ()
-    formed: FormationId | None = None
+    formed: FormationId | None = None  # the attempt that elected a leader
 
 
 def current_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:
-    """The newest attempt, if it is confirmed or its reservation has not expired."""
+    """Return the newest attempt, if it is confirmed or its reservation has not expired."""
     newest = _newest(log)
     return newest if newest and (newest.confirmed or now < newest.expires) else None
 
 
 def under_way(log: BootstrapLog, removed: frozenset[SigningKey]) -> BootstrapAttempt | None:
-    """The newest attempt, if it is confirmed and not given up."""
+    """Return the newest attempt, if it is confirmed and not abandoned."""
     newest = _newest(log)
     return newest if newest and newest.confirmed and not is_given_up(newest, removed) else None
 
 
 def confirm(log: BootstrapLog, *joiners: SigningKey) -> BootstrapLog:
-    """Confirm the attempts of these joiners, even expired ones, unless another has begun since."""
+    """Confirm the attempts of these joiners. An expired attempt counts, unless it is over."""
     return _update(log, lambda old: old.joiner in joiners and not old.over, confirmed=True)
 
 
 def cancel(log: BootstrapLog, joiner: SigningKey) -> BootstrapLog:
-    """End the reservation of a joiner that never confirmed."""
+    """Cancel the attempt of a joiner that never confirmed its join."""
     return _update(log, lambda old: old.joiner == joiner and not old.confirmed, over=True)
 
 
 def note_given_up(log: BootstrapLog, formation: FormationId, key: SigningKey) -> BootstrapLog:
+    """Record that the member with this key has abandoned the attempt."""
     given_up = attempt_of(log, formation).given_up | {key}
     return _update(log, lambda attempt: attempt.formation == formation, given_up=given_up)
 
@@ -76,7 +97,7 @@ def _update(
 
 
 def note_leader(log: BootstrapLog, attempt: BootstrapAttempt) -> BootstrapLog:
-    """Record that an attempt elected a leader. Adds it to a log that is too old to list it."""
+    """Record that an attempt elected a leader. Add the attempt if a restored log lacks it."""
     if any(logged.formation == attempt.formation for logged in log.formations):
         return replace(log, formed=attempt.formation)
     past = _update(log, lambda _: True, over=True).formations
@@ -97,8 +118,10 @@ def _newest(log: BootstrapLog) -> BootstrapAttempt | None:
 def still_members(
     attempt: BootstrapAttempt, removed: frozenset[SigningKey]
 ) -> tuple[BootstrapMember, ...]:
+    """Return the members of the attempt that were not removed from the mesh."""
     return tuple(member for member in attempt.members if member.key not in removed)
 
 
 def is_given_up(attempt: BootstrapAttempt, removed: frozenset[SigningKey]) -> bool:
+    """Whether all remaining members of the attempt have abandoned it."""
     return all(member.key in attempt.given_up for member in still_members(attempt, removed))

@@ -1,6 +1,9 @@
 """Reads and writes the files in /var/lib/keel/etcd.
 
-A damaged file raises StateCorrupt and is never taken for an empty one. No key is overwritten.
+Invariants:
+(E1) A `load_` function raises StateCorrupt for a damaged file, and never treats it as empty.
+(E2) The key for a certificate request is never overwritten. So a repeated request uses the same
+     key.
 """
 
 from collections.abc import Callable, Iterator
@@ -36,6 +39,8 @@ MAX_LEDGER_BYTES = 64 << 20
 
 
 class Leaves(Struct, frozen=True, kw_only=True):
+    """This node's member and client certificates, and the number of their directory."""
+
     number: int
     member: Credential
     client: Credential
@@ -45,11 +50,11 @@ class CredentialNote(StateRecord, frozen=True, kw_only=True):
     """credentials/NAME/note.json: a member's record of a program's certificate."""
 
     since: datetime
-    owner: str | None = None  # the local user; None if the files were exported for use elsewhere
+    owner: str | None = None  # the local user, or None if the files were exported
     certificate: bytes | None = None
-    told: str = ""  # digest of the files for which the program's command last succeeded
+    told: str = ""  # the digest of the files for which the program's command last succeeded
     tried: datetime | None = None  # when that command last failed
-    revoked: bool = False  # the signer has yet to be asked to revoke it
+    revoked: bool = False  # the revocation was requested, and must still be sent to the signer
     acknowledged: bool = False  # the operator confirmed that the exported files are in use
 
     @property
@@ -64,45 +69,45 @@ def prepare(host: Host) -> None:
 def load_cluster(host: Host) -> Cluster:
     cluster = host.load(Cluster, host.paths.etcd_cluster)
     if cluster is None and host.files.exists(host.paths.disk_age):
-        raise StateCorrupt(host.paths.etcd_cluster, "missing, though etcd served here")
+        raise StateCorrupt(host.paths.etcd_cluster, "missing, although etcd has run on this node")
     return cluster or Cluster()
 
 
 def load_record(host: Host) -> bytes | None:
-    """The envelope of the newest cluster record."""
+    """Return the envelope of the newest cluster record."""
     return _load_envelope(host, host.paths.etcd_record)
 
 
 def load_roots(host: Host) -> tuple[x509.Certificate, ...]:
-    """The trusted roots. There are none before the first grant."""
+    """Return the trusted roots. There are none before the first grant."""
     return _parse(host, host.paths.etcd_trust, bundle.parse_bundle) or ()
 
 
 def load_pinned(host: Host) -> frozenset[Fingerprint]:
-    """The root that the invite's token named, if any."""
+    """Return the fingerprint of the root that the invite's token named, if any."""
     raw = host.files.read(host.paths.etcd_pinned)
     if raw is None:
         return frozenset()
     try:
         return frozenset({Fingerprint(parse_hex(raw.decode("ascii"), size=32))})
     except ValueError as error:
-        raise StateCorrupt(host.paths.etcd_pinned, "not a fingerprint") from error
+        raise StateCorrupt(host.paths.etcd_pinned, "not a valid fingerprint") from error
 
 
 def load_crl(host: Host) -> bytes | None:
     raw = read_crl(host)
     if raw is not None and not crls.is_crl(raw):
-        raise StateCorrupt(host.paths.etcd_crl, "not one DER CRL")
+        raise StateCorrupt(host.paths.etcd_crl, "not a revocation list in DER format")
     return raw
 
 
 def read_crl(host: Host) -> bytes | None:
-    """The file's bytes, even if they are damaged."""
+    """Return the content of the CRL file, even if it is damaged."""
     return host.files.read(host.paths.etcd_crl, max_bytes=crls.MAX_CRL_BYTES)
 
 
 def load_statement_envelope(host: Host) -> bytes | None:
-    """The envelope of the statement that names the signer."""
+    """Return the envelope of the statement that names the signer."""
     return _load_envelope(host, host.paths.signer_statement)
 
 
@@ -115,20 +120,22 @@ def load_signing_envelope(host: Host) -> bytes | None:
 
 
 def load_signing_record(host: Host) -> SigningRecord | None:
-    """None until the root is replaced or the signer moves."""
+    """Return the signing record. There is none until the root is replaced or the signer moves."""
     return _parse(host, host.paths.signing, partial(dsse.reopen, SigningRecord))
 
 
 def request_key(host: Host) -> tuple[int, Secret]:
-    """The number and key of the newest intermediate, granted or not. Makes the first key."""
+    """Return the number and key of the newest intermediate, granted or not. Create a first key."""
     prepare(host)
     number = numbered.newest(host, "intermediate") or 1
     return number, make_key(host, host.paths.intermediate(number) / "key.pem")
 
 
 def next_key(host: Host, kind: str, algorithm: Algorithm) -> tuple[int, Secret]:
-    """The number and key for the next `intermediate` or `server` certificate. They stay the same
-    until it is granted, so an interrupted renewal resumes."""
+    """Return the number and key for the next `intermediate` or `server` certificate.
+
+    Both stay the same until the certificate is granted, so an interrupted renewal can continue.
+    """
     prepare(host)
     number = numbered.newest_complete(host, kind) + 1
     return number, make_key(host, host.paths.etcd / kind / str(number) / "key.pem", algorithm)
@@ -154,12 +161,12 @@ def make_key(host: Host, path: Path, algorithm: Algorithm = Algorithm.P256) -> S
 
 
 def load_intermediate(host: Host) -> tuple[int, Authority] | None:
-    """The newest granted intermediate, with its number."""
+    """Return the newest granted intermediate, with its number."""
     return _load_granted(host, "intermediate")
 
 
 def load_server(host: Host) -> tuple[int, Credential] | None:
-    """The newest certificate for etcd's client port, with its number."""
+    """Return the newest certificate for etcd's client port, with its number."""
     granted = _load_granted(host, "server")
     if granted is None:
         return None
@@ -193,7 +200,7 @@ def save_leaves(host: Host, leaves: Leaves) -> None:
 
 
 def load_generation(host: Host, number: int) -> Authority | None:
-    """A root whose key is on this node, whether or not it signs now."""
+    """Return the root of this generation with its key, whether or not the root is in use."""
     return _load_authority(host, host.paths.generation(number), "root.pem", "root.key")
 
 
@@ -204,7 +211,7 @@ def load_ledger(host: Host) -> Ledger:
 
 def append_grant(host: Host, line: GrantLine) -> None:
     raw = host.files.read(host.paths.ledger, max_bytes=MAX_LEDGER_BYTES) or b""
-    whole = raw[: raw.rfind(b"\n") + 1]  # the last release may have left a torn line
+    whole = raw[: raw.rfind(b"\n") + 1]  # version 0.1 may have left an incomplete last line
     host.files.write(host.paths.ledger, whole + codec.dumps(line) + b"\n")
 
 
@@ -234,7 +241,7 @@ def load_credential(host: Host, name: str) -> CredentialNote | None:
 
 
 def load_credentials(host: Host) -> dict[NodeName, CredentialNote]:
-    """All notes by program name. An interrupted command may leave a directory without one."""
+    """Return the notes by program name. An interrupted command may leave a directory with none."""
     names = host.files.names(host.paths.credentials)
     notes = {NodeName(name): load_credential(host, name) for name in names}
     return {name: note for name, note in notes.items() if note is not None}
@@ -251,11 +258,11 @@ def load_failures(host: Host) -> Failures:
 
 
 def load_disk_age(host: Host) -> Lived:
-    """Only this disk may say how old it is: the others' count would hide that it was put back."""
+    """Load the disk's age. The other members' count would hide that the disk was restored."""
     if age := host.load(Lived, host.paths.disk_age):
         return age
     if host.files.exists(host.paths.disk_age_copy) and load_cluster(host).stage is Stage.FORMED:
-        raise StateCorrupt(host.paths.disk_age, "missing, though it has a spare copy")
+        raise StateCorrupt(host.paths.disk_age, "missing, although its spare copy exists")
     return Lived()
 
 
@@ -304,7 +311,7 @@ def _load_authority(host: Host, directory: Path, certificate: str, key: str) -> 
         return None
     secret = host.files.read(directory / key)
     if secret is None:
-        raise StateCorrupt(directory / key, "missing beside its certificate")
+        raise StateCorrupt(directory / key, "missing, although the key's certificate exists")
     try:
         return certs.parse_authority(raw, Secret(secret))
     except PkiRejected as error:

@@ -10,7 +10,15 @@ from keel.types import EtcdMemberId, SigningKey
 
 
 class EtcdHealth(Struct, frozen=True, kw_only=True):
-    """A member's report on its own etcd."""
+    """A member's report on its etcd.
+
+    Attributes:
+        member_id: etcd's ID of the member.
+        leader: The member ID of the leader; 0 if there is none, or if the member's data is corrupt.
+        commit: The index of the last raft entry that the member knows to be committed.
+        applied: The index of the last raft entry that the member has applied.
+        learner: Whether the member is a learner.
+    """
 
     member_id: EtcdMemberId
     leader: EtcdMemberId
@@ -21,11 +29,11 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         numbers = self.member_id, self.leader, self.commit, self.applied
         if any(not 0 <= number < 2**64 for number in numbers):
-            raise ValueError("an ID or an index of etcd's has 64 bits")
+            raise ValueError("etcd's IDs and indexes must be unsigned 64-bit numbers")
 
 
 class PendingLearner(Struct, frozen=True, kw_only=True):
-    """`key` is None for a learner that is not in the roster."""
+    """The learner that is waiting for its promotion. `key` is None if the roster lacks the node."""
 
     address: IPv6Address
     since: datetime
@@ -33,7 +41,7 @@ class PendingLearner(Struct, frozen=True, kw_only=True):
 
 
 class RetiredMember(Struct, frozen=True, kw_only=True):
-    """The former ID of a node that was taken out of etcd's list and is to rejoin."""
+    """The former member ID of a node that was removed from etcd and will join it again."""
 
     key: SigningKey
     id: EtcdMemberId

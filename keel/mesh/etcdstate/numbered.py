@@ -1,4 +1,4 @@
-"""The numbered directories of a member's certificates. Only a complete one is used.
+"""Finds the numbered directories of a member's certificates. Only complete directories are used.
 
 Every client of etcd imports this module, so it must not import cryptography.
 """
@@ -15,7 +15,7 @@ REQUIRED_FILES = {
 
 
 def newest_complete(host: Host, kind: str) -> int:
-    """The highest number whose directory has all its files, or 0."""
+    """Return the highest number whose directory has all its files, or 0."""
     for number in range(newest(host, kind), 0, -1):
         directory = host.paths.etcd / kind / str(number)
         if all(host.files.exists(directory / name) for name in REQUIRED_FILES[kind]):
@@ -29,7 +29,7 @@ def newest(host: Host, kind: str) -> int:
 
 
 def outdated(host: Host, kept: int) -> tuple[Path, ...]:
-    """The directories before the newest `kept` of each kind."""
+    """Return the directories that are older than the newest `kept` directories of their kind."""
     return tuple(
         host.paths.etcd / kind / name
         for kind in REQUIRED_FILES

@@ -1,4 +1,4 @@
-"""Records of unfinished work: queued requests, failures, and operations that are under way."""
+"""Records of unfinished work: queued requests, failures, and operations in progress."""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -10,17 +10,37 @@ from keel.types import SigningKey
 
 
 class Wanted(StrEnum):
+    """The kind of a queued request.
+
+    ENROL: This node needs its intermediate certificate from the signer.
+    RELAY: This node must fetch the intermediate certificate for a node that it invited.
+    LEARNER: A member is waiting to be added to etcd as a learner.
+    REPLACE: This node needs a new etcd member ID, after `keel mesh etcd recover --replace`.
+    REVOKE, CONFIRMATION: Not used. A queue that version 0.1 wrote may contain them.
+    """
+
     ENROL = "enrol"
     RELAY = "relay"
     LEARNER = "learner"
     REPLACE = "replace"
     REVOKE = "revoke"
-    CONFIRMATION = "confirmation"  # unused, like REVOKE, but an older queue file may have them
+    CONFIRMATION = "confirmation"
 
 
 @public_record
 class Queued:
-    """A request that could not be served yet. `envelope` is the message to send, if any."""
+    """A request that is not completed yet. `what` and `subject` identify it in its `Queue`.
+
+    Attributes:
+        what: The kind of request.
+        subject: The signing key of the member that the request concerns.
+        since: When the request was first queued.
+        why: The reason for the delay, as text for the operator.
+        attempts: The number of failed attempts.
+        last_try: When the last attempt failed.
+        envelope: The signed message that must be sent, if any.
+        extra: The fields that a newer version of keel wrote.
+    """
 
     what: Wanted
     subject: SigningKey
@@ -34,12 +54,26 @@ class Queued:
 
 @public_record
 class Queue:
+    """The content of queue.json: the `Queued` requests, in the order in which they were added."""
+
     entries: tuple[Queued, ...] = ()
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
 @public_record
 class Failure:
+    """An error of a step of `keel mesh etcd tend`. `code` and `subject` identify the failure.
+
+    Attributes:
+        code: The error's rule or code.
+        subject: The name of the step that failed.
+        text: What is wrong, as text for the operator.
+        remedy: What the operator can do.
+        since: When the failure first occurred.
+        last: When the failure last occurred.
+        extra: The fields that a newer version of keel wrote.
+    """
+
     code: str
     subject: str
     text: str
@@ -51,24 +85,41 @@ class Failure:
 
 @public_record
 class Failures:
+    """The content of failures.json: one `Failure` for each error that is not resolved yet."""
+
     entries: tuple[Failure, ...] = ()
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
 @public_record
 class Restored:
-    """restored.json: this signer is new or was restored. It signs nothing while the file exists."""
+    """The content of restored.json, which exists while a new or restored signer catches up.
+
+    Such a signer may not know everything that was signed with its root. So it first queries the
+    other members, and signs nothing while the file exists.
+
+    Attributes:
+        since: When the signer began to catch up.
+        epoch: The highest epoch of a cluster record that a member has shown.
+        crl_number: The highest number of a revocation list that a member has shown.
+        heard: The signing keys of the members that have responded.
+        giver: The previous signer, if it handed over its files.
+        extra: The fields that a newer version of keel wrote.
+    """
 
     since: datetime
-    epoch: int = 0  # the highest that a member has shown, like crl_number
+    epoch: int = 0
     crl_number: int = 0
-    heard: tuple[SigningKey, ...] = ()  # the members that have answered
-    giver: SigningKey | None = None  # the previous signer, if it handed over its files
+    heard: tuple[SigningKey, ...] = ()
+    giver: SigningKey | None = None
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
 class Reservation(StateRecord, frozen=True, kw_only=True):
-    """forming.json: for a time, this node accepts etcd's first root only from `by`."""
+    """The content of forming.json: the node with the key `by` runs `keel mesh etcd form`.
+
+    From `since` to `until`, no other node can reserve this node.
+    """
 
     by: SigningKey
     since: datetime
@@ -76,7 +127,11 @@ class Reservation(StateRecord, frozen=True, kw_only=True):
 
 
 class Reset(StateRecord, frozen=True, kw_only=True):
-    """reset.json: the accepted record of the new cluster, and what its prepared data must hold."""
+    """The content of reset.json, which exists while `keel mesh etcd reset` is in progress.
+
+    `record` is the accepted record of the new cluster. `revision` and `keys` are the revision and
+    the number of keys that the prepared data must have.
+    """
 
     record: bytes
     revision: int
@@ -84,7 +139,11 @@ class Reset(StateRecord, frozen=True, kw_only=True):
 
 
 def enqueue(queue: Queue, entry: Queued) -> Queue:
-    """Append an entry. One that is queued already keeps its position and its history."""
+    """Return the queue with `entry` appended.
+
+    If the same request is already queued, `entry` replaces it. The request then keeps its position,
+    and its values of `since`, `attempts` and `last_try`.
+    """
     old = entry_of(queue, entry.what, entry.subject)
     if old is None:
         return replace(queue, entries=(*queue.entries, entry))
@@ -93,11 +152,12 @@ def enqueue(queue: Queue, entry: Queued) -> Queue:
 
 
 def tried(queue: Queue, entry: Queued, now: datetime, why: str) -> Queue:
-    """Count a failed attempt."""
+    """Return the queue after an attempt for `entry` has failed at `now`, for the reason `why`."""
     return _update(queue, replace(entry, attempts=entry.attempts + 1, last_try=now, why=why))
 
 
 def dequeue(queue: Queue, what: Wanted, subject: SigningKey) -> Queue:
+    """Return the queue without the request of this kind for this member."""
     kept = tuple(e for e in queue.entries if (e.what, e.subject) != (what, subject))
     return replace(queue, entries=kept)
 
@@ -105,7 +165,7 @@ def dequeue(queue: Queue, what: Wanted, subject: SigningKey) -> Queue:
 def fail(
     failures: Failures, *, code: str, subject: str, text: str, remedy: str, now: datetime
 ) -> Failures:
-    """Add a failure. One that is listed already keeps its `since`."""
+    """Return the list with a failure that occurred at `now`. A known failure keeps its `since`."""
     since = next((f.since for f in failures.entries if (f.code, f.subject) == (code, subject)), now)
     new = Failure(code=code, subject=subject, text=text, remedy=remedy, since=since, last=now)
     others = mend(failures, code=code, subject=subject).entries
@@ -113,12 +173,13 @@ def fail(
 
 
 def mend(failures: Failures, *, code: str, subject: str) -> Failures:
-    """Remove a failure."""
+    """Return the list without the failure that has this code and subject."""
     kept = tuple(f for f in failures.entries if (f.code, f.subject) != (code, subject))
     return replace(failures, entries=kept)
 
 
 def give_reasons(queue: Queue, what: Wanted, reasons: Mapping[SigningKey, str]) -> Queue:
+    """Return the queue with a new `why` for requests of this kind. `reasons` has it by member."""
     for entry in queue.entries:
         if entry.what is what and entry.subject in reasons:
             queue = _update(queue, replace(entry, why=reasons[entry.subject]))
@@ -126,6 +187,7 @@ def give_reasons(queue: Queue, what: Wanted, reasons: Mapping[SigningKey, str]) 
 
 
 def entry_of(queue: Queue, what: Wanted, subject: SigningKey) -> Queued | None:
+    """Return the queued request of this kind for this member, or None."""
     return next((e for e in queue.entries if (e.what, e.subject) == (what, subject)), None)
 
 

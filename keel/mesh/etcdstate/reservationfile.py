@@ -1,4 +1,14 @@
-"""Reserves this member for the node that runs `keel mesh etcd form`, so that two cannot race."""
+"""Reserves this member for a node that runs `keel mesh etcd form`, so that two nodes cannot race.
+
+Invariants:
+(V1) The reservation is on disk before the request is answered, so it survives a restart.
+(V2) While a reservation is in force, only the same node can renew or release it.
+(V3) A member is reserved only while it is in no cluster, knows no other signer, and has no pending
+     network change. A member that can run etcd is reserved only for itself or for a trust root.
+(V4) A reservation expires after ten minutes, so an interrupted command blocks no member for longer.
+
+The refusals are also read on the node that sent the request. So they name this member.
+"""
 
 from datetime import timedelta
 
@@ -22,41 +32,48 @@ def load(host: Host) -> Reservation | None:
 
 
 def in_force(host: Host) -> Reservation | None:
-    """The reservation in force. One that a fast clock made is ignored."""
-    reservation, now = load(host), host.clock.now()
+    """Return the unexpired reservation. One that was made with a clock far ahead is ignored."""
+    reservation = load(host)
+    now = host.clock.now()
     if reservation is None or not now < reservation.until <= now + 2 * RESERVED_FOR:
         return None
     return reservation
 
 
 def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
-    """Make or renew the reservation for `by`. Hold the lock."""
+    """Create or renew the reservation for `by`. The caller must hold the lock."""
     clock_check.refuse_wrong_clock(host)
     capable = self_record.is_capable(host, spec)
     if capable and by != node.key and not may_ask(node.trust, by):
         raise Refused(
             "reserve-not-trusted",
-            "the node that forms is no trust root of this capable member",
-            "`keel mesh trust add --root` on that member, naming the node that forms",
+            f"{node.name_of(by)} is not a trust root of {node.name}",
+            f"run `keel mesh trust add --root {node.name_of(by)}` on {node.name}",
         )
     commit_confirm.refuse_pending(host, "reserve-window")
     state = State(host, node)
     if state.cluster.stage is not Stage.IDLE:
         raise Refused(
-            "reserve-in-cluster", "it is in a cluster already", "look at `keel mesh etcd status`"
+            "reserve-in-cluster",
+            f"{node.name} is already in an etcd cluster",
+            f"run `keel mesh etcd status` on {node.name} to see that cluster",
         )
     if (state.authority is not None and by != node.key) or signer_of(state) not in (None, by):
         raise Refused(
             "reserve-root-known",
-            "it knows of an etcd root already",
-            "`keel mesh etcd status` names the signer: form on that node",
+            f"{node.name} already knows the signer of another etcd root",
+            f"run `keel mesh etcd status` on {node.name} to find the signer, then run"
+            " `keel mesh etcd form` on the signer",
         )
-    existing, now = in_force(host), host.clock.now()
+    existing = in_force(host)
+    now = host.clock.now()
     if existing is not None and existing.by != by:
+        other = node.name_of(existing.by)
         raise Refused(
             "reserve-taken",
-            f"it is reserved for {node.name_of(existing.by)}, who forms the cluster",
-            "nothing: that one goes on; if it was cut off, form again in ten minutes",
+            f"{other} is already forming the cluster, and has reserved {node.name}",
+            f"wait for the command on {other} to finish. If that command was interrupted, run it"
+            " there again, or run this command again in ten minutes",
         )
     reservation = Reservation(by=by, since=now, until=now + RESERVED_FOR)
     files.prepare(host)
@@ -65,7 +82,7 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
 
 
 def release(host: Host, by: SigningKey) -> None:
-    """Hold the lock."""
+    """Remove the reservation if `by` made it. The caller must hold the lock."""
     reservation = load(host)
     if reservation is not None and reservation.by == by:
         host.files.remove(host.paths.forming)

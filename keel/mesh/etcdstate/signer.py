@@ -1,4 +1,4 @@
-"""Which member is the signer, and which root signs, as far as this node knows."""
+"""Determines which member is the signer, and which root signs, as far as this node knows."""
 
 from cryptography import x509
 
@@ -16,12 +16,12 @@ MAX_CANDIDATES = 8
 
 
 def signer_of(state: State) -> SigningKey | None:
-    """The signer's key. Before this node's first grant it is only a hint from the roster."""
+    """Return the signer's key. Before this node's first grant, the key is not verified."""
     return verified_signer(state) or next((member.key for member in candidates(state)), None)
 
 
 def lost(state: State) -> SigningKey | None:
-    """The signer's key, if it was removed and has no successor."""
+    """Return the signer's key if the signer was removed and has no successor."""
     node = state.node
     if node.is_removed:
         return None
@@ -33,36 +33,41 @@ def lost(state: State) -> SigningKey | None:
 
 
 def why_no_signer(state: State) -> str:
-    gone = lost(state)
-    if gone is None:
-        return "no signer of the etcd root is known here yet"
-    return f"{_removed_text(state.node, gone)}, and nobody else has the key"
+    """Return the reason why no member can be asked for a certificate."""
+    removed = lost(state)
+    if removed is None:
+        return "no signer is known yet"
+    return f"{_removed_text(state.node, removed)}, and no member has replaced it"
 
 
 def lost_refusal(state: State) -> Refused | None:
-    gone = lost(state)
-    if gone is None:
+    """Return the error for a command that needs the signer, if the signer was removed."""
+    removed = lost(state)
+    if removed is None:
         return None
     return Refused(
         "signer-lost",
-        f"{_removed_text(state.node, gone)}: nobody can grant a certificate any more",
-        "`keel mesh etcd signer replace` on a member of the cluster: it signs instead;"
-        " docs/trouble.md says more under signer-lost",
+        f"{_removed_text(state.node, removed)}, so no member can issue certificates",
+        "run `keel mesh etcd signer replace` on a member of the etcd cluster to make that member"
+        " the signer. The section `signer-lost` in docs/trouble.md has the details",
     )
 
 
 def candidates(state: State) -> tuple[Member, ...]:
-    """The members to ask for a grant. Without a root this node cannot verify who claims to be the
-    signer, so it tries them all."""
+    """Return the members to ask for a grant.
+
+    A node without a root cannot verify a claim to be the signer. So it tries every member that
+    makes such a claim.
+    """
     node = state.node
     accepted = verified_signer(state)
-    # A statement of this node's that it does not obey is for a root that it has given up.
+    # An unverified claim of this node belongs to a root that this node has moved aside.
     keys = (accepted,) if accepted else [key for key in _claimants(node) if key != node.key]
     return tuple(filter(None, map(node.view.by_key, keys)))[:MAX_CANDIDATES]
 
 
 def signer_member(state: State) -> Member | None:
-    """None if no signer is known, or if it was removed."""
+    """Return the signer, or None if no signer is known or the signer was removed."""
     key = signer_of(state)
     return None if key is None else state.node.view.by_key(key)
 
@@ -73,29 +78,30 @@ def signer_epoch(state: State) -> int:
 
 
 def verified_signer(state: State) -> SigningKey | None:
-    """The signer's key according to a verified statement."""
+    """Return the signer's key according to a verified statement."""
     statement = current_statement(state)
     return None if statement is None else statement.ed25519
 
 
 def is_published(host: Host, node: Node) -> bool:
-    """Whether the signer's statement is in the roster, which is the last step of making a root."""
+    """Whether the signer's statement is in the roster. That is the last step of creating a root."""
     return files.load_statement_envelope(host) in node.roster.raws.values()
 
 
 def _removed_text(node: Node, key: SigningKey) -> str:
-    return f"the signer, {node.name_of(key)}, was removed"
+    return f"the signer {node.name_of(key)} was removed from the mesh"
 
 
 def _claimants(node: Node) -> tuple[SigningKey, ...]:
-    """The keys that signer statements in the roster name, the highest epoch first."""
+    """Return the keys that the signer statements in the roster name, the highest epoch first."""
     claims = [(body.epoch, body.ed25519) for body in node.roster.bodies(SignerRecord)]
     return tuple(dict.fromkeys(key for _, key in sorted(claims, reverse=True)))
 
 
 def current_statement(state: State) -> SignerRecord | None:
-    """The signer's statement, derived from the signing record unless that is older."""
-    statement, record = state.statement, state.signing_record
+    """Return the signer's statement. It is derived from the signing record unless that is older."""
+    statement = state.statement
+    record = state.signing_record
     if record is None or (statement is not None and statement.epoch > record.epoch):
         return statement
     named = generations(record)
@@ -112,7 +118,7 @@ def generations(record: SigningRecord) -> tuple[Generation, ...]:
 
 
 def signing_root(state: State, *, programs: bool = False) -> x509.Certificate | None:
-    """The root that signs for members, or for programs. None without a signing record."""
+    """Return the root that signs for members or for programs; None without a signing record."""
     record = state.signing_record
     if record is None:
         return None
@@ -127,18 +133,18 @@ def numbered_root(record: SigningRecord, generation: int) -> x509.Certificate:
 def signing_issuer(
     state: State, certificate: x509.Certificate, *, programs: bool = False
 ) -> x509.Certificate | None:
-    """The certificate's root, unless that one no longer signs."""
+    """Return the root that issued the certificate, if that root is still used for signing."""
     signs = signing_root(state, programs=programs)
     signing = state.roots if signs is None else (signs,)
     return next((root for root in signing if certs.is_issued_by(certificate, root)), None)
 
 
 def algorithm(state: State, *, programs: bool = False) -> certs.Algorithm:
-    """The type for new keys: that of the root that will sign them."""
+    """Return the algorithm for new keys, which is the algorithm of the signing root."""
     root = signing_root(state, programs=programs)
     return certs.Algorithm.P256 if root is None else certs.algorithm_of(root)
 
 
 def roots(record: SigningRecord) -> tuple[x509.Certificate, ...]:
-    """The trusted roots, newest first. Raises PkiRejected."""
+    """Return the trusted roots, newest first. Raises PkiRejected."""
     return bundle.from_der(record.roots)

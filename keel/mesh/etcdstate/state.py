@@ -1,9 +1,9 @@
-"""This node's state as one value, which a pass reads once and hands down.
+"""This node's state as one object, which a pass reads once and gives to its steps.
 
-A State may be older than the disk, because the channel and commands write while a pass runs. So it
-only answers whether something is due. The code that then writes takes the lock and a new State.
+A State may be older than the disk, because the channel and commands write while a pass runs. So a
+State only shows whether work is due. Code that writes must take the lock and read a new State.
 
-Each file is read on first use: a damaged one fails the steps that need it, and no others.
+Each file is read on first use. So a damaged file fails only the steps that need that file.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def _loaded(load: Callable[[Host], T]) -> cached_property[T]:
 
 
 class State:
-    """`node` and `spec`: for a caller that has loaded them already."""
+    """A cache of the state files. Pass `node` and `spec` if they are already loaded."""
 
     def __init__(
         self, host: Host, node: store.Node | None = None, spec: Spec | None = None
@@ -63,7 +63,11 @@ class State:
 
     @cached_property
     def crl(self) -> crls.Crl | None:
-        """None when it is missing, damaged or not a trusted root's: the step `crl` mends that."""
+        """The verified revocation list.
+
+        None if the file is missing, is damaged, or is not signed by a trusted root. The step `crl`
+        of `keel mesh etcd tend` repairs the file.
+        """
         try:
             return crls.read_crl(self.raw_crl or b"", self.roots)
         except PkiRejected:
@@ -71,19 +75,20 @@ class State:
 
     @cached_property
     def authority(self) -> Authority | None:
-        """The root that this node signs with; None on any but the signer, whatever its keys."""
-        host, record = self.host, self.signing_record
+        """The root with which this node signs. None unless this node is the signer."""
+        host = self.host
+        record = self.signing_record
         if record is not None and record.ed25519 != self._own_key():
             return None
         if record is not None and host.files.exists(host.paths.signer_state):
-            return None  # its files are only staged, or half installed
+            return None  # the signer's files are not completely installed yet
         number = 1 if record is None else record.signs
         authority = files.load_generation(host, number)
         key = host.paths.generation(number) / "root.key"
         if authority is None:
             named = record or self.statement
             if named and host.files.exists(key) and named.ed25519 == self._own_key():
-                raise StateCorrupt(key.with_name("root.pem"), "missing beside the signer's key")
+                raise StateCorrupt(key.with_name("root.pem"), "missing, although its key exists")
         return authority
 
     def _own_key(self) -> SigningKey:
@@ -91,6 +96,6 @@ class State:
 
     @contextmanager
     def locked(self) -> Iterator[State]:
-        """Hold the lock, and yield the state as it is now."""
+        """Take the lock, and yield a new State."""
         with store.locked(self.host):
             yield State(self.host)

@@ -1,8 +1,20 @@
-"""`keel mesh etcd form`: asks every member, then executes what formplan decides.
+"""`keel mesh etcd form`: queries every member, then executes the plan of `form_plan`.
 
-It reserves, makes the root and enrols; the bootstrap itself is left to a tend. Typed again, it goes
-on from whatever it finds. While this node's own reservation exists, its root is provisional: it is
-moved aside if another node's root has won.
+The command reserves the members, creates the root, and issues the members' certificates. Then it
+runs a pass of `keel mesh etcd tend`, which bootstraps the cluster. After an interruption, the
+command continues from the state that it finds.
+
+Invariants:
+(F1) The order is: reserve all members, create the root, issue certificates, release the members.
+     No pass of the etcd timer runs on this node during these steps.
+(F2) The root is created under the lock under which this node renews its own reservation. So a
+     command that was suspended creates no root after this node has accepted another root.
+(F3) If one reservation fails, the command releases every member that it has asked. A member that
+     misses the release is free again after ten minutes.
+(F4) Once the root exists, this node keeps its own reservation until all certificates are delivered.
+     The root is provisional while that reservation exists and no other member trusts the root.
+(F5) Only a provisional root is moved aside, and only if a member trusts another root. The directory
+     `roots` is moved last, so that the next run completes an interrupted move.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -32,14 +44,15 @@ from keel.ports import Host
 from keel.record_types import replace
 from keel.types import SigningKey
 
+ROOT_CREATED = "etcd/root g1 created"  # programs match this entry of `changed`
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
-"""What depends on a root. `roots` is moved last, so that an interrupted move is taken up again."""
+"""The files that depend on a root, in the order in which they are moved aside (F5)."""
 
 
 def preview(
     host: Host, *, without: Sequence[str] = ()
 ) -> tuple[Plan | Refused, tuple[preflight.Check, ...]]:
-    """What a dry run shows: the plan or the refusal, and the checks either way."""
+    """Return the plan or the refusal for a dry run, and the preflight checks in both cases."""
     view, by_name = _observe(host, without)
     capable = [by_name[peer.name] for peer in view.peers if form_plan.is_capable(peer)]
     silent = [preflight.no_answer(peer.name, peer.why) for peer in form_plan.silent(view)]
@@ -51,7 +64,10 @@ def preview(
 
 
 def form(host: Host, *, without: Sequence[str] = ()) -> Done[Plan] | Incomplete[Plan]:
-    """Form the cluster, or enrol the members that it lacks. The plan returned says who waits."""
+    """Form the cluster, or prepare the members that an existing cluster lacks.
+
+    The returned plan has no steps. It lists the members that must wait.
+    """
     with store.between_passes(host):
         outcome = _prepare(host, without)
     if isinstance(outcome, Incomplete):
@@ -59,7 +75,7 @@ def form(host: Host, *, without: Sequence[str] = ()) -> Done[Plan] | Incomplete[
     try:
         results = tend.tend(host)
     except LockHeld:
-        return outcome  # a pass that was kicked meanwhile does the same
+        return outcome  # another pass has started, and does the same work
     texts = tuple(step.text for step in results if step.result is Result.DONE)
     return replace(outcome, changed=(*outcome.changed, *texts))
 
@@ -78,26 +94,27 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
     }
     changed: list[str] = []
 
-    def note(text: str) -> None:
+    def note(text: str, *, entry: str | None = None) -> None:
+        """Log a change. `entry` is its fixed form for programs, if there is one."""
         host.console.say(f"etcd: {text}")
-        changed.append(text)
+        changed.append(entry or text)
 
     if due[Action.RESERVE]:
         _reserve(host, node, due[Action.RESERVE], by_name)
-        note(f"reserved {', '.join(due[Action.RESERVE])}")
+        note(f"reserved {', '.join(sorted(due[Action.RESERVE]))} for the new cluster")
     if due[Action.MAKE_ROOT]:
         _make_root(host)
-        note("etcd/root g1 created")
+        note("created the root certificate g1; this node is the signer", entry=ROOT_CREATED)
     if due[Action.GRANT_SELF]:
         enrol.grant_self(host, store.require(host))
-        note("this node has its own certificate")
+        note("issued this node's intermediate certificate")
     failed = _enrol(host, [by_name[name] for name in due[Action.ENROL]])
     if enrolled := [name for name in due[Action.ENROL] if name not in failed]:
-        note(f"enrolled {', '.join(enrolled)}")
+        note(f"issued an intermediate certificate to {', '.join(enrolled)}")
     remaining = Plan(waiting=plan.waiting)
     if failed:
         missing = tuple(f"{name}: {error.text}" for name, error in failed.items())
-        remedy = "run `keel mesh etcd form` again; it goes on where it stopped"
+        remedy = "run `keel mesh etcd form` again to continue"
         return Incomplete(value=remaining, missing=missing, remedy=remedy)
     reserved = [by_name[name] for name in due[Action.RESERVE] if name in by_name]
     _release(host, node, reserved, finished=True)
@@ -105,32 +122,33 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
 
 
 def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str, Member]) -> None:
-    """Reserve one member after another; the first refusal releases all."""
+    """Reserve the members in the given order. After the first failure, release them all (F3)."""
     asked: list[Member] = []
-    for name in names:
-        host.console.waiting(f"reserving {name}")
+    for done, name in enumerate(names):
+        host.console.waiting(f"Reserving members: {done} of {len(names)} done, waiting for {name}")
         try:
             if name in by_name:
-                asked.append(by_name[name])  # also when only its answer is lost
+                asked.append(by_name[name])  # the request may succeed although its answer is lost
                 rpc.call(host, node, by_name[name], RESERVE, Reserve(), ReserveAnswer)
             else:
                 with store.locked(host):
                     reservationfile.reserve(host, spec_file.load(host), node, node.key)
         except (Refused, PeerError) as error:
             _release(host, node, asked, finished=False)
+            summary = f"cannot reserve {name}: {error.text}"
             if isinstance(error, PeerError) and error.reason in ("unreachable", "timeout"):
                 raise Refused(
                     "form-silent",
-                    error.summary(),
-                    f"bring {name} back, or form without it: add --without {name}",
+                    summary,
+                    f"run this command again when {name} responds. To form the cluster without"
+                    f" {name}, add `--without {name}`",
                 ) from error
             rule = error.rule if isinstance(error, Refused) else error.reason
-            raise Refused(rule, f"{name}: {error.text}", error.remedy()) from error
+            raise Refused(rule, summary, error.remedy()) from error
 
 
 def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bool) -> None:
-    """A member that misses this is free after ten minutes. This node's own reservation stays while
-    its root is provisional."""
+    """Release the members. An unfinished run that has a root keeps this node reserved (F4)."""
     asked = dict.fromkeys(reserved, Reserve(release=True))
     rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
     if finished or State(host).authority is None:
@@ -139,8 +157,11 @@ def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bo
 
 
 def _make_root(host: Host) -> None:
-    """Renew this node's reservation under the same lock. The reservation may have expired while
-    this command was suspended, and another node may have made a root since."""
+    """Renew this node's reservation, and create the root under the same lock (F2).
+
+    The reservation may have expired while this command was suspended, and another node may have
+    created a root since then.
+    """
     with store.locked_node(host) as node:
         reservationfile.reserve(host, spec_file.load(host), node, node.key)
         signing.publish_first_root(host)
@@ -156,17 +177,18 @@ def _set_root_aside(host: Host) -> None:
             if host.files.exists(host.paths.etcd / name):
                 host.files.rename(host.paths.etcd / name, directory / name)
         reservationfile.release(host, node.key)
-    host.console.say(f"etcd: moved this node's unused root to {directory}")
+    host.console.say(f"etcd: moved this node's unused root certificate to {directory}")
 
 
 def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
-    """Fetch each member's request and send back its grant. Returns the failures by name."""
+    """Fetch each member's certificate request, and send the grant. Return the errors by name."""
     if not members:
         return {}
-    node, asked = store.require(host), dict.fromkeys(members, Ask())
-    host.console.waiting(f"enrolling {', '.join(member.display for member in members)}")
+    node = store.require(host)
+    asked = dict.fromkeys(members, Ask())
+    host.console.waiting(f"Issuing certificates: waiting for {measure.short_list(members)}")
     replies = rpc.call_all(host, node, asked, formmessages.ENROLMENT, formmessages.EnrolmentAnswer)
-    failed = {m.display: reply for m, reply in replies.items() if isinstance(reply, KeelError)}
+    failed = _errors(replies)
     grants: dict[Member, TakeGrant] = {}
     for member, request in rpc.bodies(replies).items():
         try:
@@ -176,20 +198,26 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
         except KeelError as error:
             failed[member.display] = error
     answers = rpc.call_all(host, node, grants, formmessages.ENROLLED, EnrolledAnswer)
-    return failed | {m.display: got for m, got in answers.items() if isinstance(got, KeelError)}
+    return failed | _errors(answers)
+
+
+def _errors(replies: Mapping[Member, object]) -> dict[str, KeelError]:
+    return {
+        member.display: reply for member, reply in replies.items() if isinstance(reply, KeelError)
+    }
 
 
 def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str, Member]]:
-    """Probe the other members. Returns the planner's view, and the members by name."""
+    """Query the other members. Return the planner's view, and the members by name."""
     node = store.require(host)
     removed.refuse_removed(host, node)
     clock_check.refuse_wrong_clock(host)
     left_out = frozenset(find(node.view, name).key for name in without)
     members = sorted(others(node), key=lambda member: member.display)
     if members:
-        host.console.waiting(f"asking {', '.join(member.display for member in members)}")
+        host.console.waiting(f"Checking members: waiting for {measure.short_list(members)}")
     replies = dict(health_probe.ask(host, node, members))
-    # a path that drops full packets may carry the probe, but none of the later steps
+    # A path that drops full-size packets may carry this query, but none of the later messages.
     answering = list(rpc.bodies(replies))
     full = broadcast.answered(broadcast.ping(host, node, answering, full=True)) if answering else ()
     suspects = [
@@ -200,7 +228,7 @@ def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str,
         and (member in answering or broadcast.time_answered(reply) is None)
     ]
     for member in broadcast.small_only(host, node, suspects):
-        why = f"it answers small messages, and full packets ({FULL_PACKET} bytes) do not pass"
+        why = f"small packets arrive, but full-size packets of {FULL_PACKET} bytes are lost"
         replies[member] = PeerError(member.display, "narrow", why)
     state = State(host, node)
     peers = tuple(_peer(state.ledger, member, replies[member]) for member in members)
@@ -215,21 +243,26 @@ def _peer(ledger: Ledger, member: Member, reply: Answered[ProbeAnswer] | KeelErr
         capable=member.capable,
         has_self_record=member.self_record is not None,
         answer=reply.body if isinstance(reply, Answered) else None,
-        why=reply.text if isinstance(reply, PeerError) else "no answer",
+        why=reply.text if isinstance(reply, PeerError) else "no response",
         granted=frozenset(line.serial for line in granted_to(ledger, member.key) if line.serial),
         granted_since=first_granted(ledger, member.key),
     )
 
 
 def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey]) -> FormView:
-    host, node, authority = state.host, state.node, state.authority
+    host = state.host
+    node = state.node
+    authority = state.authority
     complete = files.load_crl(host) is not None and signer.is_published(host, node)
     root = certs.fingerprint(authority.certificate) if authority and complete else None
-    reservation, unexpired = reservationfile.load(host), reservationfile.in_force(host)
+    reservation = reservationfile.load(host)
+    unexpired = reservationfile.in_force(host)
     provisional = reservation is not None and reservation.by == node.key
     shared = any(peer.answer and peer.answer.root == root for peer in peers)
-    log, stage, signs = state.bootstrap_log, state.cluster.stage, signer.signer_of(state)
-    # etcd may have a leader that no tend has noted yet
+    log = state.bootstrap_log
+    stage = state.cluster.stage
+    signer_key = signer.signer_of(state)
+    # etcd may have a leader that no pass has recorded yet.
     formed = stage is Stage.FORMED or (stage is Stage.STARTING and local_status.sees_leader(host))
     listed = member_list.MemberList()
     if formed:
@@ -251,7 +284,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         listed=frozenset(member_list.addresses(listed.members)),
         queued=frozenset(e.subject for e in state.queue.entries if e.what is Wanted.LEARNER),
         without=without,
-        other_signer=node.name_of(signs) if signs and signs != node.key else None,
+        other_signer=node.name_of(signer_key) if signer_key and signer_key != node.key else None,
         reserved_for=node.name_of(unexpired.by) if unexpired and unexpired.by != node.key else None,
         lost=signer.lost_refusal(state),
     )

@@ -1,7 +1,16 @@
-"""Plans `keel mesh etcd form`, and finds every reason to refuse before anything changes. Pure.
+"""Plans `keel mesh etcd form`. Pure; keel.mesh.etcd.form.form executes the plan.
 
-Until another member trusts this node's root, every capable member is reserved first, in order of
-address: of two nodes that form at once, one is refused at the first member they share.
+Invariants:
+(P1) All refusals of this module are raised before the first step.
+(P2) No cluster is planned while a member that may be able to run etcd does not respond, unless the
+     operator leaves that member out. A member that responds cannot be left out.
+(P3) While this node has no root, or only a provisional root, the plan first reserves every ready
+     member, in order of address. If two nodes run the command at once, one of them is refused at
+     the first member that they share.
+(P4) No plan is made while a member trusts another root, or is in a cluster that this node's
+     bootstrap log does not list.
+(P5) A bootstrap has three members: the signer, and the two ready members that got their
+     certificates first. The other members join later, as learners.
 """
 
 from collections.abc import Iterable
@@ -19,17 +28,21 @@ from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.outcome import Plan, Waiting
 from keel.types import Capability, Fingerprint, FormationId, SigningKey
 
-AGAIN = "then run this again"
+AGAIN = "then run this command again"
+MAKE_CAPABLE = (
+    "install the package keel-overlay-etcd, set installation.mode to cloud_advanced in the spec,"
+    " and run `keel spec apply`"
+)
 NEVER = datetime.max.replace(tzinfo=UTC)
 UNDER_WAY = Waiting(
     what="the bootstrap of the cluster",
-    waiting_for="its members",
-    why="they were told to start; `keel mesh etcd status` shows them",
+    waiting_for="the first three members",
+    why="the bootstrap was already in progress. Run `keel mesh etcd status` to see its state",
 )
 
 
 class Action(StrEnum):
-    """The steps of a form, in their order; each is idempotent."""
+    """The kinds of step, in their order. Each step is idempotent. The values appear in JSON."""
 
     RESERVE = "reserve"
     MAKE_ROOT = "make-root"
@@ -40,153 +53,205 @@ class Action(StrEnum):
 
 
 class Peer(Struct, frozen=True, kw_only=True):
+    """What this node knows about another member."""
+
     name: str
     key: SigningKey
     address: IPv6Address
-    capable: bool  # by the roster
-    has_self_record: bool = True  # else it may be capable all the same
+    capable: bool  # the roster says that the member can run etcd
+    has_self_record: bool = True  # without a self record, `capable` is unknown
     answer: ProbeAnswer | None = None
-    why: str = "no answer"
-    granted: frozenset[Serial] = frozenset()  # its serials in this node's ledger
-    granted_since: datetime | None = None  # None once it is revoked
+    why: str = "no response"  # why there is no answer
+    granted: frozenset[Serial] = frozenset()  # the member's intermediates in this node's ledger
+    granted_since: datetime | None = None  # None if there is no grant, or if it was revoked
 
 
 class FormView(Struct, frozen=True, kw_only=True):
-    """What the forming node knows about itself and its peers."""
+    """What the node that runs the command knows about itself and the other members."""
 
     name: str
     key: SigningKey
     address: IPv6Address
     capable: bool
     change_pending: bool
-    root: Fingerprint | None  # the root it signs with, once that is complete and in the roster
+    root: Fingerprint | None  # this node's root, once it is complete and published in the roster
     trusts_a_root: bool
-    established: bool  # another member trusts `root`, or no form made it
-    granted: bool
-    formations: frozenset[FormationId]  # those in its bootstrap log
-    begun: bool
+    established: bool  # this node has a root that is not provisional
+    granted: bool  # this node has its intermediate certificate
+    formations: frozenset[FormationId]  # the formations in this node's bootstrap log
+    begun: bool  # a bootstrap has begun
     formed: bool
     peers: tuple[Peer, ...]
     listed: frozenset[IPv6Address] = frozenset()  # etcd's members
-    queued: frozenset[SigningKey] = frozenset()  # in line as learners
+    queued: frozenset[SigningKey] = frozenset()  # the members that are queued as learners
     without: frozenset[SigningKey] = frozenset()
     other_signer: str | None = None  # the signer's name, if that is another node
     reserved_for: str | None = None  # the name of another node that has reserved this one
-    lost: Refused | None = None  # the signer was removed, and has no successor
+    lost: Refused | None = None  # set if the signer was removed and has no successor
 
 
 def decide(view: FormView) -> Plan:
-    """The ordered steps to a cluster, and who has to wait to become a learner."""
+    """Return the steps that lead to a cluster, and the members that must wait to join it."""
     answers = [(peer, peer.answer) for peer in view.peers if peer.answer is not None]
     in_cluster = any(answer.stage is not Stage.IDLE for _, answer in answers)
     if view.lost and (view.formed or view.begun or in_cluster):
-        raise view.lost  # without a cluster a new root will do
-    _check_here(view)
+        raise view.lost  # without a cluster, this command can create a new root instead
+    _check_this_node(view)
     _check_silent(view)
     _check_peers(view, answers)
     ready = sorted(filter(is_capable, view.peers), key=lambda peer: peer.name)
     if view.formed:
-        missing = [peer for peer in ready if peer.address not in view.listed]
-        # The tend that ends a form queues them, except those whose data has served.
-        fresh = (peer for peer in missing if peer.answer and peer.answer.stage is not Stage.FORMED)
-        why = "it is ready and not in the cluster"
-        line = ((new.key not in view.queued, Action.QUEUE_LEARNER, new.name, why) for new in fresh)
-        return Plan.of(_enrol(view, missing), *line, _queue(missing))
-    if 1 + len(ready) < BOOTSTRAP_SIZE:
-        unready = _names(peer for peer in view.peers if peer not in ready)
-        raise Refused(
-            "form-too-few",
-            f"{1 + len(ready)} of {BOOTSTRAP_SIZE} members are ready: {_names((view, *ready))}"
-            + (f"; not ready: {unready}" if unready else ""),
-            "make another member capable (cloud_advanced and keel-overlay-etcd), or invite one",
-        )
-    everybody = sorted([(view.address, view.name), *((peer.address, peer.name) for peer in ready)])
-    why = "nobody else may form meanwhile"
-    plan = Plan.of(
-        *((not view.established, Action.RESERVE, name, why) for _, name in everybody),
-        (view.root is None, Action.MAKE_ROOT, "etcd root g1", "this mesh has none"),
-        (not view.granted, Action.GRANT_SELF, view.name, "the signer carries the cluster as well"),
-        _enrol(view, ready),
-    )
+        return _extend(view, [peer for peer in ready if peer.address not in view.listed])
+    _check_count(view, ready)
+    preparation = _prepare(view, ready)
     if view.begun:
-        return Plan.of(plan, Plan(waiting=(UNDER_WAY,)))
-    # the order in which the tend will choose
+        return Plan.of(preparation, Plan(waiting=(UNDER_WAY,)))
+    # The bootstrap chooses its members in this order (P5).
     by_grant = sorted(ready, key=lambda peer: (peer.granted_since or NEVER, peer.address))
     later = by_grant[BOOTSTRAP_SIZE - 1 :]
     first = _names((view, *(peer for peer in ready if peer not in later)))
-    start = Plan.of((True, Action.BOOTSTRAP, first, "there is no cluster and three are ready"))
-    return Plan.of(plan, start, _queue(later))
+    bootstrap = (True, Action.BOOTSTRAP, first, f"start the etcd cluster on {first}")
+    return Plan.of(preparation, bootstrap, _queue(later))
+
+
+def _prepare(view: FormView, ready: list[Peer]) -> Plan:
+    """Plan the steps before a bootstrap: reservations, the root, and the certificates."""
+    by_address = sorted([(view.address, view.name), *((peer.address, peer.name) for peer in ready)])
+    reserve = "reserve {}, so that no other node can form a cluster with it"
+    create_root = "create etcd's root certificate g1, which makes this node the signer"
+    return Plan.of(
+        *(
+            (not view.established, Action.RESERVE, name, reserve.format(name))
+            for _, name in by_address
+        ),
+        (view.root is None, Action.MAKE_ROOT, "etcd root g1", create_root),
+        (not view.granted, Action.GRANT_SELF, view.name, _issue_text(view.name)),
+        _enrol(view, ready),
+    )
+
+
+def _extend(view: FormView, missing: list[Peer]) -> Plan:
+    """Plan the steps for the ready members that an existing cluster lacks."""
+    # The pass at the end of the command queues the members, except those that have served before.
+    queue = (
+        (peer.key not in view.queued, Action.QUEUE_LEARNER, peer.name, _queue_text(peer.name))
+        for peer in missing
+        if not _has_served(peer)
+    )
+    return Plan.of(_enrol(view, missing), *queue, _queue(missing))
+
+
+def _has_served(peer: Peer) -> bool:
+    return peer.answer is not None and peer.answer.stage is Stage.FORMED
 
 
 def _enrol(view: FormView, peers: Iterable[Peer]) -> Plan:
-    why = "it has no certificate of this root yet"
-    return Plan.of(*((not _enrolled(view, peer), Action.ENROL, peer.name, why) for peer in peers))
+    rows = (
+        (not _enrolled(view, peer), Action.ENROL, peer.name, _issue_text(peer.name))
+        for peer in peers
+    )
+    return Plan.of(*rows)
+
+
+def _issue_text(name: str) -> str:
+    return f"issue an intermediate certificate to {name}"
+
+
+def _queue_text(name: str) -> str:
+    return f"queue {name} to join the etcd cluster as a learner"
 
 
 def _queue(peers: Iterable[Peer]) -> Plan:
-    why = "a bootstrap has three members; the others come as learners, one after the other"
-    places = (f"the place of {peer.name}" for peer in peers)
-    waiting = (Waiting(what=place, waiting_for="the cluster", why=why) for place in places)
-    return Plan(waiting=tuple(waiting))
+    return Plan(waiting=tuple(map(_until_added, peers)))
+
+
+def _until_added(peer: Peer) -> Waiting:
+    what = f"the addition of {peer.name} to etcd"
+    why = "members after the first three join as learners, one at a time"
+    return Waiting(what=what, waiting_for="the cluster", why=why)
 
 
 def _names(nodes: Iterable[Peer | FormView]) -> str:
     return ", ".join(node.name for node in nodes)
 
 
-def _check_here(view: FormView) -> None:
+def _check_this_node(view: FormView) -> None:
     if not view.capable:
         raise Refused(
             "form-not-capable",
-            "this node cannot run etcd",
-            "set `installation: {mode: cloud_advanced}`, install keel-overlay-etcd,"
-            " `keel spec apply`; or form on a node that can",
+            "cannot form the cluster: this node cannot run etcd",
+            f"{MAKE_CAPABLE}. Or run `keel mesh etcd form` on a member that can run etcd",
         )
     if view.change_pending:
         raise _change_pending("this node")
     if view.key in view.without:
-        raise Refused("form-without-self", "a cluster is not formed without its signer", AGAIN)
+        raise Refused(
+            "form-without-self",
+            f"cannot leave out {view.name}: the node that forms the cluster must be a member of it",
+            f"run this command again without `--without {view.name}`",
+        )
     if view.lost is None and view.other_signer is not None:
         raise Refused(
             "form-not-the-holder",
-            f"{view.other_signer} is the signer",
+            f"this command must run on the signer, which is {view.other_signer}",
             f"run `keel mesh etcd form` on {view.other_signer}",
         )
 
 
+def _check_count(view: FormView, ready: list[Peer]) -> None:
+    count = 1 + len(ready)
+    if count >= BOOTSTRAP_SIZE:
+        return
+    summary = (
+        f"cannot form the cluster: only {count} of the {BOOTSTRAP_SIZE} required members can run"
+        f" etcd and respond ({_names((view, *ready))})"
+    )
+    if unready := _names(peer for peer in view.peers if peer not in ready):
+        summary += f". Not ready: {unready}"
+    remedy = "add a node that can run etcd with `keel mesh invite`"
+    if offline := _names(peer for peer in view.peers if peer.capable and peer.answer is None):
+        remedy = f"bring {offline} back online, or {remedy}"
+    elif unready:
+        remedy = f"on a member that is not ready, {MAKE_CAPABLE}. Or {remedy}"
+    raise Refused("form-too-few", summary, remedy)
+
+
 def _check_silent(view: FormView) -> None:
-    """Only silent members can be left out: one that answers may know a reason not to form."""
+    """A member that responds cannot be left out, because it may know a reason to refuse (P2)."""
     if answering := _names(peer for peer in view.peers if peer.answer and peer.key in view.without):
         raise Refused(
             "form-without-answers",
-            f"{answering} was to be left out, and answers",
-            "run it again without `--without` for a member that answers",
+            f"cannot leave out {answering}: --without is only for members that do not respond",
+            f"run this command again without `--without` for {answering}",
         )
     if not view.formed and (peers := silent(view)):
+        names = _names(peers)
+        reasons = ", ".join(f"{peer.name} ({peer.why})" for peer in peers)
         left_out = [peer for peer in view.peers if peer in peers or peer.key in view.without]
+        options = " ".join(f"--without {peer.name}" for peer in left_out)
         raise Refused(
             "form-silent",
-            "; ".join(f"{peer.name}: {peer.why}" for peer in peers),
-            f"bring it back, {AGAIN}; or form without it: "
-            + " ".join(f"--without {peer.name}" for peer in left_out),
+            f"cannot form the cluster without a response from {reasons}",
+            f"check {names} with `keel mesh status`, {AGAIN}. To form the cluster without {names},"
+            f" use `{options}`",
         )
 
 
 def silent(view: FormView) -> list[Peer]:
-    """The peers whose answer is needed and missing."""
+    """Return the members whose response is needed and missing."""
     needed = (peer for peer in view.peers if peer.capable or not peer.has_self_record)
     return [peer for peer in needed if peer.answer is None and peer.key not in view.without]
 
 
 def _check_peers(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> None:
-    # first, because the winner's cluster would look like a stranger's below
+    # This check comes first. The checks below would report the other node's cluster as unknown.
     rivals = _names(peer for peer, reply in answers if reply.root not in (None, view.root))
     if rivals and view.root is not None and not (view.established or view.formed):
         raise Refused(
             "form-lost",
-            f"another node has formed first: {rivals} trusts another etcd root",
-            "nothing: this node's unused root is moved aside; `keel mesh etcd tend` asks the"
-            " signer",
+            f"another node has already created an etcd root, which is trusted on {rivals}",
+            "run `keel mesh etcd tend` to get a certificate from the signer. After a dry run, first"
+            " run `keel mesh etcd form` once, which moves this node's unused root aside",
         )
     if busy := _names(peer for peer, reply in answers if reply.window_open and is_capable(peer)):
         raise _change_pending(busy)
@@ -197,49 +262,53 @@ def _check_peers(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
     ):
         raise Refused(
             "form-other-cluster",
-            f"{elsewhere} is in a cluster that this node does not know",
-            "see `keel mesh etcd status` there: it may serve; only if nobody needs that cluster,"
-            " `keel mesh leave` frees the node",
+            f"cannot form the cluster: an etcd cluster that this node does not know includes"
+            f" {elsewhere}",
+            f"run `keel mesh etcd status` on {elsewhere} to see whether that cluster is in use."
+            " Only if the cluster is not needed, run `keel mesh leave` there",
         )
     _check_roots(view, answers)
-    commands = [
-        f"{peer.name}: `keel mesh trust add --root {view.name}`"
+    if distrusting := _names(
+        peer
         for peer, reply in answers
         if is_capable(peer) and not reply.trusts_you and not (view.formed and _enrolled(view, peer))
-    ]
-    if commands:
+    ):
         raise Refused(
             "form-not-trusted",
-            "this node is not a trust root of every other capable member",
-            f"on each of these, {AGAIN}: {'; '.join(commands)}",
+            f"{view.name} must be a trust root of every member that can run etcd, and is not a"
+            f" trust root of {distrusting}",
+            f"run `keel mesh trust add --root {view.name}` on {distrusting}, {AGAIN}",
         )
     if view.reserved_for is not None:
         raise Refused(
             "form-reserved",
-            f"this node is reserved for {view.reserved_for}, who forms the cluster",
-            "nothing: that one goes on; if it was cut off, form again in ten minutes",
+            f"{view.reserved_for} is already forming the cluster, and has reserved this node",
+            f"wait for the command on {view.reserved_for} to finish. If that command was"
+            " interrupted, run it there again, or run this command again in ten minutes",
         )
 
 
 def _check_roots(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> None:
-    """Everybody has to trust this node's root or none, with a certificate from its ledger."""
+    """Each member must trust this node's root or no root. Its certificate must be in the ledger."""
     others = [peer.name for peer, reply in answers if reply.root not in (None, view.root)]
     if view.root is None and view.trusts_a_root:
         others.append("this node")
+    names = ", ".join(others)
     if others and view.lost:
         raise Refused(
             "form-root-lost",
-            f"{', '.join(others)} trusts the etcd root of a signer that was removed",
-            "it is in no cluster and loses nothing by it: `keel mesh leave` there, join it again,"
-            " then run this again",
+            f"cannot form the cluster: the etcd root of a removed signer is trusted on {names}",
+            f"on {names}, run `keel mesh leave` and join with a new invite, {AGAIN}. No etcd data"
+            " is lost, because no cluster exists",
         )
     if others:
         raise Refused(
             "form-other-root",
-            f"{', '.join(others)} trusts another etcd root than this node holds",
-            "`keel mesh etcd status` there names the signer; form on that node",
+            f"an etcd root that this node cannot sign with is already trusted on {names}",
+            f"run `keel mesh etcd status` on {others[0]} to find the signer, then run"
+            " `keel mesh etcd form` on the signer",
         )
-    if strange := _names(
+    if unknown := _names(
         peer
         for peer, reply in answers
         if reply.intermediate is not None
@@ -248,21 +317,22 @@ def _check_roots(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
     ):
         raise Refused(
             "form-other-identity",
-            f"{strange} has a certificate that this node never granted to it",
-            "see whether its disk is another node's copy; only a copy has to join again:"
-            " docs/trouble.md says how",
+            f"the signer has no record of issuing the intermediate certificate of {unknown}",
+            f"check whether the disk of {unknown} was copied from another node. Only a copy must"
+            " join again, as the section `clone` in docs/trouble.md describes",
         )
 
 
 def _change_pending(names: str) -> Refused:
     return Refused(
         "form-window",
-        f"{names}: a change to the network waits for its confirmation",
-        f"wait until it is confirmed or undone, {AGAIN}",
+        f"a network change on {names} is not confirmed yet",
+        f"wait until the change is confirmed or undone, {AGAIN}",
     )
 
 
 def _enrolled(view: FormView, peer: Peer) -> bool:
+    """Whether the member has an unrevoked intermediate certificate from this node's root."""
     reply = peer.answer
     return (
         reply is not None
@@ -274,4 +344,5 @@ def _enrolled(view: FormView, peer: Peer) -> bool:
 
 
 def is_capable(peer: Peer) -> bool:
+    """Whether the member has responded that it can run etcd."""
     return peer.answer is not None and peer.answer.capability is Capability.ETCD

@@ -23,17 +23,26 @@ from keel.ports.local_etcd import DataState, ForeignEtcd, StrayMember
 from keel.spec.model import Spec
 from keel.unit_names import ETCD_UNIT
 
-LINK_SECONDS = 12.0  # for all tries to all members; the channel has to answer within 30 s
+LINK_SECONDS = 12.0  # for all test connections together; the channel must respond within 30 s
 HELD_UP_SECONDS = 0.9
-"""A connection this much slower than the quickest lost a SYN, which is resent after 1 s."""
+"""A connection that is this much slower than the fastest has lost a SYN, which TCP resends after
+one second."""
+MAX_NAMES = 3  # in a progress line
+
+
+def short_list(members: Sequence[Member]) -> str:
+    """Return the members' names for a progress line, or their number if there are many."""
+    if len(members) > MAX_NAMES:
+        return f"{len(members)} members"
+    return ", ".join(sorted(member.display for member in members))
 
 
 def examine(host: Host, spec: Spec, node: Node, members: Sequence[Member]) -> tuple[Check, ...]:
-    """The checks of this node, of `members`, and of the paths between them."""
+    """Measure this node, `members` and the paths between them, and return the checks."""
     members = members[:MAX_PEERS]
     targets = [member.address for member in members]
     if members:
-        host.console.waiting(f"measuring on {', '.join(sorted(m.display for m in members))}")
+        host.console.waiting(f"Measuring disks and links: waiting for {short_list(members)}")
     requests = {
         member: Measure(
             peers=tuple(peer for peer in (node.address, *targets) if peer != member.address),
@@ -44,11 +53,11 @@ def examine(host: Host, spec: Spec, node: Node, members: Sequence[Member]) -> tu
     sent = host.clock.now()
     replies = rpc.call_all(host, node, requests, REPORT, Measured)
     received = host.clock.now()
-    host.console.waiting("measuring here")
+    host.console.waiting("Measuring the disk and the links of this node")
     nodes = [Examined(name=node.name, address=node.address, measured=measure(host, spec, targets))]
     for member, reply in replies.items():
-        its_time = broadcast.time_answered(reply)
-        ahead = clock_skew.ahead_by(its_time, sent, received).total_seconds() if its_time else None
+        answered = broadcast.time_answered(reply)
+        ahead = clock_skew.ahead_by(answered, sent, received).total_seconds() if answered else None
         nodes.append(
             Examined(
                 name=member.display,
@@ -62,6 +71,7 @@ def examine(host: Host, spec: Spec, node: Node, members: Sequence[Member]) -> tu
 
 
 def measure(host: Host, spec: Spec, peers: Iterable[IPv6Address]) -> Measured:
+    """Measure this machine and its links to `peers`."""
     disk = codec.loads(DiskCheck, host.worker(WorkerRequest.DISK_CHECK), max_bytes=MAX_ANSWER_BYTES)
     device = host.wireguard.show(spec.network.wireguard.interface)
     times = host.machine.connect_times(
@@ -82,7 +92,7 @@ def measure(host: Host, spec: Spec, peers: Iterable[IPv6Address]) -> Measured:
 
 
 def check_disk(host: Host) -> DiskCheck:
-    """The part of `measure` that runs in the worker, which may read etcd's directories."""
+    """Measure the disk. This runs in the worker, which may read etcd's directories."""
     data = host.paths.etcd_data.parent
     directory = data if host.files.exists(data) else host.paths.mesh
     return DiskCheck(
@@ -113,7 +123,7 @@ def _link(peer: IPv6Address, times: tuple[float | None, ...]) -> Link:
 
 
 def _foreign(host: Host) -> ForeignEtcd:
-    """An etcd that keel would refuse to start over, or that runs already."""
+    """Find etcd data or a running etcd on this machine that keel does not manage."""
     if host.overlay.stray() is StrayMember.FOREIGN:
         return ForeignEtcd.STRAY
     unmarked = not host.files.exists(host.paths.etcd_marker)

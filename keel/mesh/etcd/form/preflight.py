@@ -1,6 +1,8 @@
-"""The go/no-go checks of `keel mesh etcd form --dry-run`, each with its remedy. Pure.
+"""Evaluates the measurements of `keel mesh etcd form --dry-run`. Pure.
 
-The limits follow from etcd's timers (heartbeat 300 ms, election 5 s) and from its quota.
+Each check has a verdict, and a failed check has a remedy. A failed check is advice: it does not
+make the command refuse. The limits follow from etcd's timers (heartbeat 300 ms, election timeout
+5 s) and from its quota.
 """
 
 from collections.abc import Iterator
@@ -17,45 +19,49 @@ from keel.record_types import replace
 from keel.spec.model import MIN_MTU
 from keel.types import parse_version
 
-ROUND_TRIP_SECONDS = 0.5  # an election takes some round trips: ten of them fit into its time-out
+ROUND_TRIP_SECONDS = 0.5  # an election takes several round trips; ten fit into its timeout
 HELD_UP_SHARE = 0.25
-"""Of all connections. Each needs two packets, so this is a packet loss of about an eighth."""
-CLOCK_SECONDS = 60.0  # keel itself stops at 300
-SYNC_SECONDS = 0.1  # a third of a heartbeat; every write waits for a majority's disks
+"""The share of test connections that may be delayed or lost. Each connection needs two packets, so
+this is a packet loss of about one eighth."""
+CLOCK_SECONDS = 60.0  # at a difference of 300 s, members reject each other's messages
+SYNC_SECONDS = 0.1  # a third of a heartbeat; every write waits for the disks of a majority
 FREE_BYTES = 1 << 30
-"""The quota of 256 MiB four times: data, log, a snapshot on its way in, and room to defragment."""
+"""Four times the quota of 256 MiB: for the data, the log, an incoming snapshot, and for
+defragmentation."""
 LEAST_ETCD = "3.5.16"
 FOREIGN = {
-    ForeignEtcd.STRAY: "move /var/lib/etcd/default away",
-    ForeignEtcd.DATA: "move /var/lib/keel-etcd away",
-    ForeignEtcd.RUNNING: "`systemctl stop etcd`, and see who started it",
+    ForeignEtcd.STRAY: "move /var/lib/etcd/default aside",
+    ForeignEtcd.DATA: "move /var/lib/keel-etcd aside",
+    ForeignEtcd.RUNNING: "find out what started it, and run `systemctl stop etcd`",
 }
 REMEDIES = {
-    "answer": "`keel mesh status` here says why {0} gives no answer; where full packets do not"
-    f" pass, network.wireguard.mtu: {MIN_MTU} on both sides, and the network between has to carry"
-    f" {FULL_PACKET} bytes",
-    "clock": "set the wrong clock right: `timedatectl set-ntp true` on {0}, or here",
-    "mtu": f"set network.wireguard.mtu to {MIN_MTU} at least on {{0}}, `keel spec apply`",
-    "disk-free": f"make room below /var/lib on {{0}}: at least {FREE_BYTES >> 20} MiB",
-    "disk-sync": "give {0} a faster disk for /var/lib/keel-etcd, or take load off it",
-    "etcd-version": f"install etcd-server {LEAST_ETCD} or a later one of its series on {{0}}",
-    "foreign-etcd": "on {0}, if it is not needed: {detail}",
+    "answer": "run `keel mesh status` to see why {0} does not respond. If full-size packets are"
+    f" lost, set network.wireguard.mtu to {MIN_MTU} on both nodes. The network between the nodes"
+    f" must carry packets of {FULL_PACKET} bytes",
+    "clock": "run `timedatectl set-ntp true` on {0} or on this node, whichever has the wrong time",
+    "mtu": f"set network.wireguard.mtu to at least {MIN_MTU} on {{0}}, and run `keel spec apply`"
+    " there",
+    "disk-free": f"free at least {FREE_BYTES >> 20} MiB under /var/lib on {{0}}",
+    "disk-sync": "use a faster disk for /var/lib/keel-etcd on {0}, or reduce the load on the disk",
+    "etcd-version": f"install etcd-server {LEAST_ETCD} or a later 3.5 version on {{0}}",
+    "foreign-etcd": "{0} has an etcd that keel does not manage. If that etcd is not needed,"
+    " {detail} on {0}",
     "keel-version": "upgrade keel on {0} to {detail}",
-    "round-trip": f"an etcd cluster over {ROUND_TRIP_SECONDS * 1000:.0f} ms loses its leader again"
-    " and again: bring {0} and {1} nearer to each other",
-    "loss": "mend the path between {0} and {1}: `ping` shows what is lost",
+    "round-trip": "connect {0} and {1} over a faster path. With a round trip above"
+    f" {ROUND_TRIP_SECONDS * 1000:.0f} ms, etcd may lose its leader repeatedly",
+    "loss": "fix the packet loss between {0} and {1}. Use `ping` to measure the loss",
 }
-"""By check. {0} is the member, {1} the other end of a path."""
+"""The remedy for each check. {0} is the member, and {1} is the other end of a path."""
 
 
 class Verdict(StrEnum):
     GO = "go"
     NO_GO = "no-go"
-    UNKNOWN = "unknown"  # could not be measured; does not count against
+    UNKNOWN = "unknown"  # the value could not be measured; this is not a failure
 
 
 class Check(Struct, frozen=True, kw_only=True):
-    """One measurement of a member or of a path. Only a no-go has a remedy."""
+    """The result of one measurement of a member or a path. Only a failed check has a remedy."""
 
     what: str
     where: str
@@ -65,7 +71,10 @@ class Check(Struct, frozen=True, kw_only=True):
 
 
 class Examined(Struct, frozen=True, kw_only=True):
-    """A member's measurements, or `why` there are none. `ahead_seconds` is its clock's offset."""
+    """A member's measurements, or `why` there are none.
+
+    `ahead_seconds` is the offset of the member's clock from this node's clock.
+    """
 
     name: str
     address: IPv6Address
@@ -75,7 +84,7 @@ class Examined(Struct, frozen=True, kw_only=True):
 
 
 def checks(members: tuple[Examined, ...]) -> tuple[Check, ...]:
-    """The checks of each member, then of keel's versions, then of each path."""
+    """Return the checks of each member, then of keel's versions, then of each path."""
     results = [check for member in members for check in _check_member(member)]
     reports = {member.name: member.measured for member in members if member.measured is not None}
     newest = max((report.keel for report in reports.values()), default="", key=parse_version)
@@ -94,11 +103,13 @@ def no_answer(name: str, why: str) -> Check:
 
 
 def _check_member(member: Examined) -> Iterator[Check]:
-    report, ahead, judge = member.measured, member.ahead_seconds, partial(_judge, [member.name])
+    report = member.measured
+    ahead = member.ahead_seconds
+    judge = partial(_judge, [member.name])
     if report is None:
         yield no_answer(member.name, member.why)
         return
-    offset = "this one" if ahead is None else f"{ahead:+.0f} s"
+    offset = "this node" if ahead is None else f"{ahead:+.0f} s"
     yield judge("clock", offset, abs(ahead or 0) < CLOCK_SECONDS)
     yield judge("mtu", str(report.mtu or "<none>"), (report.mtu or 0) >= MIN_MTU)
     yield judge("disk-free", f"{report.free_bytes >> 20} MiB", report.free_bytes >= FREE_BYTES)
@@ -106,8 +117,10 @@ def _check_member(member: Examined) -> Iterator[Check]:
         yield judge("disk-sync", "<unknown>", None)
     else:
         yield judge("disk-sync", f"{sync * 1000:.1f} ms", sync <= SYNC_SECONDS)
-    etcd, least = parse_version(report.etcd or ""), parse_version(LEAST_ETCD)
-    yield judge("etcd-version", report.etcd or "<none>", etcd >= least and etcd[:2] == least[:2])
+    etcd = parse_version(report.etcd or "")
+    least = parse_version(LEAST_ETCD)
+    same_series = etcd[:2] == least[:2]
+    yield judge("etcd-version", report.etcd or "<none>", etcd >= least and same_series)
     foreign = report.foreign
     yield judge("foreign-etcd", foreign.value, foreign not in FOREIGN, FOREIGN.get(foreign, ""))
 
@@ -115,7 +128,10 @@ def _check_member(member: Examined) -> Iterator[Check]:
 def _check_path(source: str, target: str, link: Link) -> list[Check]:
     judge = partial(_judge, [source, target])
     if link.answered == 0:
-        remedy = f"open UDP between {source} and {target}: `keel mesh status` on both"
+        remedy = (
+            f"run `keel mesh status` on {source} and on {target}. A firewall between the two may"
+            " block WireGuard's UDP port"
+        )
         return [replace(judge("round-trip", "no answer", False), remedy=remedy)]
     seconds = link.seconds if link.seconds is not None else float("inf")
     lost = link.tried - link.answered + link.held_up
@@ -126,8 +142,7 @@ def _check_path(source: str, target: str, link: Link) -> list[Check]:
 
 
 def _judge(where: list[str], what: str, value: str, good: bool | None, detail: str = "") -> Check:
-    """`good`: None where it could not be measured."""
-    verdict = Verdict.UNKNOWN if good is None else Verdict.GO if good else Verdict.NO_GO
-    remedy = REMEDIES[what].format(*where, detail=detail)
-    advice = remedy if verdict is Verdict.NO_GO else ""
-    return Check(what=what, where=" -> ".join(where), value=value, verdict=verdict, remedy=advice)
+    """Build a check. `good` is None if the value could not be measured."""
+    verdict = {True: Verdict.GO, False: Verdict.NO_GO, None: Verdict.UNKNOWN}[good]
+    remedy = REMEDIES[what].format(*where, detail=detail) if verdict is Verdict.NO_GO else ""
+    return Check(what=what, where=" -> ".join(where), value=value, verdict=verdict, remedy=remedy)

@@ -1,15 +1,16 @@
-"""Stops this node's etcd once its data is known to be corrupt: it would serve wrong values.
+"""Stops this node's etcd when its data is corrupt, so that etcd serves no wrong values.
 
 Invariants:
+(K1) keel stops only this node's etcd, and only while etcd's corruption alarm is raised.
+(K2) keel stops etcd only if more than half of all voters have the same data, and this member's data
+     differs. Those voters are a quorum without this member. An alarm alone is not enough, because
+     etcd may name the wrong member.
+(K3) The member raises the alarm under its own ID before it stops. The other members then know which
+     member to replace, although they cannot query its hash any more.
+(K4) The data is moved aside and never deleted. So neither a boot nor a reset uses the data again.
 
-* Only this member's own etcd is stopped, and only while etcd's corruption alarm is raised.
-* More than half of all voters have the same data, and this member's differs. Those voters are a
-  quorum without this member. An alarm alone is not enough: etcd may name the wrong member.
-* Before it stops, the member raises the alarm under its own ID. The other members then know which
-  member to replace, although they can no longer ask it for its hash.
-* The data is moved aside, never deleted. So neither a boot nor a reset uses it again.
-
-A pass that is killed before the data has moved is followed by one that starts etcd and stops it.
+The order is: raise the alarm, stop etcd, move the data. If a pass is killed before the data has
+moved, the next pass starts etcd, and the check is repeated.
 """
 
 from keel.mesh.etcd.errors import corrupt_members
@@ -22,7 +23,7 @@ from keel.unit_names import ETCD_UNIT
 
 
 def stop_if_corrupt(host: Host, local: EtcdStatus) -> bool:
-    """Whether etcd was stopped. `local` is its status."""
+    """Stop etcd if its data is corrupt, and return whether it was. `local` is etcd's status."""
     if not corrupt_members(local.errors):
         return False
     if local.member_id not in data_hash.find_differing(host):
@@ -31,16 +32,16 @@ def stop_if_corrupt(host: Host, local: EtcdStatus) -> bool:
     host.units.stop(ETCD_UNIT)
     time = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
     aside = host.overlay.set_data_aside(time + _suffix(files.load_cluster(host)))
-    host.console.say(f"etcd: stopped, because its data is corrupt; the data is now in {aside}")
+    host.console.say(f"etcd: stopped etcd because its data is corrupt. Moved the data to {aside}")
     return True
 
 
 def was_stopped(host: Host, cluster: Cluster) -> bool:
-    """Whether the data of this member's current place in the cluster was moved aside as corrupt."""
+    """Whether the data of this member's current attempt was moved aside as corrupt."""
     names = host.files.names(host.paths.etcd_data.parent)
     return any(name.endswith(_suffix(cluster)) for name in names)
 
 
 def _suffix(cluster: Cluster) -> str:
-    """A replaced member has another attempt, so older directories do not count."""
+    """The suffix names the attempt, so that a replaced member ignores its older directories."""
     return f".corrupt-{cluster.attempt}"

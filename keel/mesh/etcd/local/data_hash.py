@@ -1,8 +1,8 @@
-"""Compares the voters' data by hashes. etcd 3.5's alarm does not name the corrupt member.
+"""Compares hashes of the voters' data, because etcd 3.5's alarm may not name the corrupt member.
 
-The alarm is an entry of the raft log, and no write is applied after it. So all healthy members that
-have applied the alarm have the same hash. A member that has not applied it may merely lag behind,
-and counts as silent.
+The corruption alarm is an entry of the raft log, and etcd applies no write after that entry. So all
+healthy members that have applied the alarm have the same hash. A member that has not applied the
+alarm may only be lagging. Such a member is treated like a member that does not respond.
 """
 
 from collections import Counter
@@ -21,16 +21,16 @@ HASH_SECONDS = 4.0  # enough to connect and to read 256 MiB
 
 
 def find_differing(host: Host) -> frozenset[int]:
-    """The IDs of the voters whose data differs from a majority's, by the local etcd's list."""
+    """Return the IDs of the voters whose data differs from the data of a majority."""
     try:
         listed = host.etcd_at(LOCALHOST).listed(timeout_seconds=HASH_SECONDS)
-    except EtcdError:  # a learner, which has the leader's data
+    except EtcdError:  # a learner does not serve the member list
         return frozenset()
     return differing(fetch_hashes(host, listed))
 
 
 def fetch_hashes(host: Host, members: Iterable[EtcdMember]) -> Mapping[int, DataHash | None]:
-    """Each voter's hash by member ID; None for a voter that is silent."""
+    """Return each voter's hash by member ID, or None if the voter reports no alarm or no hash."""
     return {
         member.id: _fetch_hash(host, member.address)
         for member in members
@@ -51,15 +51,19 @@ def _fetch_hash(host: Host, address: IPv6Address) -> DataHash | None:
 def find_disagreement(
     host: Host, voters: Iterable[IPv6Address]
 ) -> tuple[IPv6Address, IPv6Address] | None:
-    """Two voters whose data differs. This needs no alarm: writes may continue, so the hashes are of
-    a revision that all have. A voter that is silent, or is compacting just now, proves nothing."""
+    """Return two voters whose data differs, if there are any.
+
+    This check needs no alarm. Writes may continue, so the hashes are taken at a revision that all
+    voters have. A voter is ignored if it does not respond, or if its compaction revision differs.
+    """
     newest = _hashes_at(host, voters, 0)
     common = min((revision for revision, _, _ in newest.values()), default=0)
     ahead = [address for address, (revision, _, _) in newest.items() if revision > common]
     hashes = newest | _hashes_at(host, ahead, common)
-    for one, other in combinations(hashes, 2):
-        if hashes[one][:2] == hashes[other][:2] and hashes[one] != hashes[other]:
-            return one, other
+    for first, second in combinations(hashes, 2):
+        same_revisions = hashes[first][:2] == hashes[second][:2]
+        if same_revisions and hashes[first] != hashes[second]:
+            return first, second
     return None
 
 
@@ -75,7 +79,7 @@ def _hashes_at(
 
 
 def differing(hashes: Mapping[int, DataHash | None]) -> frozenset[int]:
-    """The voters that differ from a majority of all voters; none if there is no such majority."""
+    """Return the voters that differ from a majority of all voters. Without a majority, none do."""
     for common, count in Counter(hashes.values()).items():
         if common is not None and count * 2 > len(hashes):
             return frozenset(voter for voter in hashes if hashes[voter] not in (None, common))
@@ -83,4 +87,5 @@ def differing(hashes: Mapping[int, DataHash | None]) -> frozenset[int]:
 
 
 def agree(hashes: Mapping[int, DataHash | None]) -> bool:
+    """Whether every voter has reported a hash, and all hashes are equal."""
     return None not in hashes.values() and len(set(hashes.values())) == 1

@@ -1,8 +1,14 @@
-"""Holds etcd's start back on a machine that may be a copy of a running member.
+"""Delays the start of etcd on a machine that may be a copy of a running member.
 
 Two machines that act as one voter can lose acknowledged writes. It takes minutes to find out
-whether the original still runs (keel.mesh.node.clone_watch), which is too long for every boot. So
-etcd waits only where the disk is in another machine than the one in which etcd last served.
+whether the original still runs (keel.mesh.node.clone_watch), which is too long for every boot.
+
+Invariants:
+(M1) etcd waits only if the cluster is formed, and this machine shares no identifier with the
+     machine on which etcd last served.
+(M2) On such a machine etcd does not start while another machine signs with this node's key.
+(M3) On such a machine etcd starts only after this node has announced itself and has waited for five
+     minutes. The exception is a node that reaches no member, and so cannot announce itself.
 """
 
 from keel.mesh.etcdstate import Stage, files
@@ -15,32 +21,38 @@ WHAT = "the start of etcd"
 IS_COPY = Waiting(
     what=WHAT,
     waiting_for="the operator",
-    why="this machine is a copy: another machine runs with the same keys",
-    remedy="shut this machine down; docs/trouble.md describes the rest under `clone`",
+    why="this machine is a copy of a member, and another machine runs with the same keys",
+    remedy="shut down this machine. The section `clone` in docs/trouble.md has the next steps",
 )
 MAY_BE_COPY = Waiting(
     what=WHAT,
-    waiting_for="the check for a clone",
-    why="this disk was moved or copied to another machine, and the original may still run",
-    remedy="wait five minutes: etcd starts by itself if the original does not answer",
+    waiting_for="the check for a cloned machine",
+    why="this disk was moved or copied to another machine, and the original may still be running",
+    remedy="wait five minutes. etcd starts automatically if the original machine does not respond",
 )
 
 
 def identify(host: Host) -> tuple[str, ...]:
-    """The MAC addresses of the network cards, which a hypervisor changes when it copies a machine.
-    A container has no card, and is identified by its IP addresses."""
+    """Return the identifiers of this machine: the MAC addresses of its network cards.
+
+    A hypervisor changes these addresses when it copies a machine. A container has no network card,
+    so its IP addresses are returned instead.
+    """
     devices = host.paths.network_devices
     cards = [
         name for name in host.files.names(devices) if host.files.exists(devices / name / "device")
     ]
-    raws = (host.files.read(devices / name / "address") or b"" for name in cards)
-    macs = {raw.decode(errors="replace").strip() for raw in raws} - {""}
+    contents = (host.files.read(devices / name / "address") or b"" for name in cards)
+    macs = {content.decode(errors="replace").strip() for content in contents} - {""}
     return tuple(sorted(macs or {str(own.host) for own in host.machine.underlay_endpoints(1)}))
 
 
 def wait_before_start(host: Host, node: Node, *, is_cut_off: bool = False) -> Waiting | None:
-    """Why etcd must not start on this machine yet. `is_cut_off`: no member answers, so a boot that
-    has not announced itself could wait for ever."""
+    """Return the reason why etcd must not start on this machine yet, or None.
+
+    `is_cut_off` means that no member responds. A node that has not announced itself since the boot
+    would then wait forever (M3).
+    """
     last = files.load_disk_age(host).machine
     if not last or files.load_cluster(host).stage is not Stage.FORMED:
         return None

@@ -1,4 +1,22 @@
-"""Decides what this node's own etcd needs next, from any interrupted state. Pure."""
+"""Plans the next steps for this node's etcd. Pure; keel.mesh.etcd.local.service executes them.
+
+Invariants:
+(L1) The plan depends only on the observed state, and every step is idempotent. So a pass that was
+     interrupted at any point is completed by the next pass.
+(L2) Data is moved aside only if it belongs to an attempt that this member has abandoned. Any other
+     unexpected data is left in place, and the plan is refused.
+(L3) The only data that is deleted is the empty member that Debian's package created, and only if
+     keel-overlay-etcd has marked that member.
+(L4) A member of a formed cluster that has lost its data is not started. A lost marker is written
+     again only while etcd serves the right cluster, and has passed the start guard.
+(L5) The stage becomes `formed` only when an etcd that passed the start guard reports the expected
+     cluster ID and a leader.
+(L6) The plan never restarts a running member to apply new settings. In a formed cluster, the plan
+     never unmasks etcd's unit.
+
+The steps for the data come first, then the files, then the start. The start guard checks the data
+again, because systemd also starts etcd without a plan.
+"""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -18,62 +36,65 @@ from keel.ports.local_etcd import DataIdentity, DataState, StrayMember
 from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 
+DATA_MISSING = "this node was a running member of the cluster, but its etcd data is missing"
 DATA_LOST = (
-    "if /var/lib/keel-etcd was moved, move it back, then `keel mesh etcd tend`; if it is lost,"
-    " `keel mesh etcd recover --replace`"
+    "if /var/lib/keel-etcd was moved or is not mounted, restore it and run `keel mesh etcd tend`."
+    " If the data is lost, run `keel mesh etcd recover --replace` to copy it from the other members"
 )
 UNMARKED = (
-    "put /var/lib/keel-etcd/marker.json back; if it is lost and this member served before,"
-    " `keel mesh etcd recover --replace`; if it never did, move the data away once nobody needs it,"
-    " then `keel mesh etcd tend`"
+    "restore the file /var/lib/keel-etcd/marker.json that belongs to the data. If that file is lost"
+    " and this node was a running member of the cluster, run `keel mesh etcd recover --replace`. If"
+    " this node never was a member and the data is not needed, move /var/lib/keel-etcd/data aside"
+    " and run `keel mesh etcd tend`"
 )
-"""Cautious, because the data may be a voter's own, healthy and the newest."""
+"""This hint is cautious, because the data may be a voter's healthy and most recent data."""
 
-
-A_LEADER = "the election of a leader"
-A_VOTE = "a vote in the cluster"
-CLOCK = "the clock"
-CLOCK_DIFFERS = "most members' clocks, or a time it has seen, contradict it: `keel mesh doctor`"
-CHANGE = "the change to the network"
-UNCONFIRMED = "it is not confirmed yet"
+A_LEADER = "the startup of etcd"
+"""What is waiting after the unit was started, until etcd responds and has a leader."""
+A_VOTE = "the promotion to voter"
+CLOCK = "a correct clock"
+CLOCK_DIFFERS = "keel does not trust the system clock. Run `keel mesh doctor` to see the reason"
+CHANGE = "a pending network change"
+UNCONFIRMED = "the change is not confirmed yet"
 
 BARRED = Waiting(
     what="the etcd cluster",
     waiting_for="the operator",
-    why=f"etcd's users are enabled, and it refuses keel: {DISABLE_USERS}",
+    why=f"etcd rejects keel because authentication is enabled. Run {DISABLE_USERS}",
 )
 
 MASKED = Waiting(
     what="the start of etcd",
     waiting_for="the operator",
-    why="etcd.service is masked: `systemctl unmask etcd`, then `keel mesh etcd tend`",
+    why="etcd.service is masked. Run `systemctl unmask etcd`, then `keel mesh etcd tend`",
 )
-"""keel never removes an operator's mask."""
+"""keel never removes an operator's mask (L6)."""
 
 CRASHING = Waiting(
-    what="etcd here",
+    what="this node's etcd",
     waiting_for="the operator",
-    why="it ends whenever it is started: `journalctl -u etcd` says why",
+    why="etcd.service has failed. Run `journalctl -u etcd` to see the reason",
 )
 
 UNGUARDED = Waiting(
-    what="etcd here",
+    what="this node's etcd",
     waiting_for="the operator",
-    why="it was started without keel's guard and settings: `systemctl restart etcd`",
+    why="etcd was started without keel's checks and settings. Run `systemctl restart etcd`",
 )
-"""keel does not restart it: it may be serving while other voters are down."""
+"""keel does not restart this etcd, because it may be serving while other voters are down (L6)."""
 
 UNGUARDED_NO_DROP_IN = replace(
     UNGUARDED,
-    why="it was started without keel's guard, and keel's settings are gone: `keel mesh etcd tend`",
+    why="etcd was started without keel's checks, and keel's drop-in for etcd.service is missing or"
+    " outdated. Run `keel mesh etcd tend`",
 )
 
 UNIT_CHANGED = "the next start of etcd"
-"""What waits while somebody's drop-in changes what etcd.service runs."""
+"""What is waiting while etcd.service has a harmful change."""
 
 
 class Action(StrEnum):
-    """The steps in their order; each is idempotent."""
+    """The kinds of step. The values appear in JSON."""
 
     REMOVE_STRAY = "remove-stray"
     ISSUE_LEAF = "issue-leaf"
@@ -87,19 +108,23 @@ class Action(StrEnum):
 
 
 class Unit(Struct, frozen=True, kw_only=True):
+    """The state of etcd.service."""
+
     active: bool
     enabled: bool
     ours: bool  # keel's files are installed
     masked: bool = False
     crashing: bool = False
     guarded: bool = True  # the running process passed the start guard
-    foreign: str | None = None  # what somebody else's drop-in changes about the start
+    foreign: str | None = None  # a harmful change to the unit
 
 
 class MemberView(Struct, frozen=True, kw_only=True):
+    """The observed state of this node and of its etcd."""
+
     address: IPv6Address
     capable: bool
-    confirmed: bool  # this node's join
+    confirmed: bool  # this node's join is confirmed
     change_pending: bool
     clock_off: bool
     cluster: Cluster
@@ -110,43 +135,45 @@ class MemberView(Struct, frozen=True, kw_only=True):
     stray: StrayMember
     data: DataState
     marker: Marker | None
-    files_current: bool  # what is installed equals what would be rendered now
+    files_current: bool  # the installed files match keel's state
     drop_in_current: bool
     unit: Unit
     running: EtcdStatus | None
-    identity: DataIdentity | None = None  # of the data, while etcd is down
-    clone_check: Waiting | None = None  # why the guard holds the start back
-    barred: bool = False  # etcd answers, but refuses keel
+    identity: DataIdentity | None = None  # the IDs in the data; read only while etcd is down
+    clone_check: Waiting | None = None  # why the start guard delays the start
+    barred: bool = False  # etcd responds, but rejects keel
     stopped_as_corrupt: bool = False
     names: Mapping[IPv6Address, str] = field(default_factory=dict)
 
 
 def decide(view: MemberView, now: datetime) -> Plan:
-    """The ordered steps to a running member, and what it waits for."""
+    """Return the steps that lead to a running member, and what the member is waiting for."""
     if is_behind(view.cluster, view.marker):
         raise state_older()
-    unit, formed = view.unit, view.cluster.stage is Stage.FORMED
     if view.cluster.stage is Stage.IDLE:
         leaf_waits = view.has_grant and not view.has_leaf and view.clock_off
-        clock = until_clock("a certificate of its own", since=now)
+        clock = until_clock("this node's member certificate", since=now)
         return Plan(steps=tuple(_install_steps(view)), waiting=(clock,) if leaf_waits else ())
+    unit = view.unit
+    formed = view.cluster.stage is Stage.FORMED
     steps = [*_data_steps(view), *_install_steps(view)]
-    masked = unit.masked and formed  # before that the mask is keel's own
+    masked = unit.masked and formed  # before the cluster is formed, keel itself masks the unit
     problem = (MASKED,) if masked else _unit_problem(view)
     waiting = _start_blocker(view, now) or problem
     if unit.active or not waiting:
-        if not (masked or (unit.active and unit.enabled and unit.ours)):
-            steps.append(_step(Action.START_ETCD, "it does not run as keel's yet"))
+        is_started = unit.active and unit.enabled and unit.ours
+        if not masked and not is_started:
+            steps.append(_step(Action.START_ETCD))
         waiting = _serving_blocker(view) if unit.guarded else problem
         if not waiting and formed:
             waiting = problem
         elif not waiting:
-            steps.append(_step(Action.MARK_FORMED, "it answers with the computed ID and a leader"))
+            steps.append(_step(Action.MARK_FORMED))
     return Plan(steps=tuple(steps), waiting=waiting)
 
 
 def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
-    """What a started etcd still waits for, by its status."""
+    """Return what a started etcd is still waiting for."""
     formed = view.cluster.stage is Stage.FORMED
     if view.barred:
         return (BARRED,)
@@ -157,15 +184,18 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
     if view.running.cluster_id != view.cluster.cluster_id:
         raise Refused(
             "etcd-other-cluster",
-            "the etcd that runs here is in another cluster than the record names",
-            "stop it with `systemctl stop etcd`, then look at `keel mesh etcd status`",
+            "the etcd that runs on this node belongs to a different cluster than keel expects",
+            "run `systemctl stop etcd`, then check `keel mesh etcd status`",
         )
     return () if formed or view.running.leader else (_until_quorum(view),)
 
 
 def _unit_problem(view: MemberView) -> tuple[Waiting, ...]:
-    if view.drop_in_current and (how := view.unit.foreign) is not None:
-        why = f"its unit would start it with {how}; `systemctl cat etcd` shows where that stands"
+    if view.drop_in_current and (change := view.unit.foreign) is not None:
+        why = (
+            f"etcd.service would run etcd with {change}."
+            " Run `systemctl cat etcd` to find the change"
+        )
         return (Waiting(what=UNIT_CHANGED, waiting_for="the operator", why=why),)
     if view.unit.active and not view.unit.guarded:
         return (UNGUARDED if view.drop_in_current else UNGUARDED_NO_DROP_IN,)
@@ -181,48 +211,49 @@ def until_change_confirmed(what: str) -> Waiting:
 
 
 def _data_steps(view: MemberView) -> list[Step]:
-    """Make sure that etcd starts over its own data or, the first time, over none."""
-    ours = matches(view.marker, view.cluster)
-    if ours and view.data is DataState.PRESENT:
+    """Return the steps that let etcd start with this member's data, or at first with no data."""
+    is_marked = matches(view.marker, view.cluster)
+    if is_marked and view.data is DataState.PRESENT:
         if why := data_identity.why_foreign(view.identity, view.cluster):
             raise Refused("etcd-data-replaced", why, data_identity.REPLACED)
         return []
     formed = view.cluster.stage is Stage.FORMED
     serving = view.running is not None and view.running.cluster_id == view.cluster.cluster_id
     if view.marker is None and formed and serving and view.unit.guarded:
-        return [_step(Action.MARK_DATA, "its marker is gone, and etcd was let start over it")]
-    if view.data is DataState.PRESENT or (view.data is DataState.NO_LOG and not ours):
+        return [_step(Action.MARK_DATA)]
+    if view.data is DataState.PRESENT or (view.data is DataState.NO_LOG and not is_marked):
         if not _is_abandoned(view.marker, view.cluster):
+            fault = "is missing" if view.marker is None else "does not match this node's state"
             raise Refused(
                 "etcd-data-foreign",
-                "there is etcd data in /var/lib/keel-etcd that is not of this formation",
+                f"cannot use the etcd data in /var/lib/keel-etcd: its marker.json {fault}",
                 UNMARKED,
             )
-        return [_step(Action.SET_DATA_ASIDE, "it belongs to a place that was given up")]
+        return [_step(Action.SET_DATA_ASIDE)]
     if formed and view.stopped_as_corrupt:
         raise Refused(
             "etcd-data-corrupt",
             "keel stopped etcd because this member's data is corrupt",
-            "run `keel mesh etcd recover --replace`; it copies the data of the other members",
+            "run `keel mesh etcd recover --replace` to copy the data from the other members",
         )
     if formed:
-        raise Refused(
-            "etcd-data-missing", "the cluster was formed, and this member's data is gone", DATA_LOST
-        )
+        raise Refused("etcd-data-missing", DATA_MISSING, DATA_LOST)
     if view.stray is StrayMember.FOREIGN:
         raise Refused(
             "etcd-stray-foreign",
-            "/var/lib/etcd/default has a member that keel did not make",
-            "move it away by hand if it is not needed, then run `keel spec apply`",
+            "/var/lib/etcd/default contains the data of an etcd that keel did not create",
+            "if that data is not needed, move the directory aside and run `keel mesh etcd tend`",
         )
     if view.stray is StrayMember.MARKED:
-        return [_step(Action.REMOVE_STRAY, "etcd-server started it by itself; it is empty")]
+        return [_step(Action.REMOVE_STRAY)]
     return []
 
 
 def _is_abandoned(marker: Marker | None, cluster: Cluster) -> bool:
-    """Whether the data is from an earlier attempt of keel's. A member that asked to be replaced has
-    given up unmarked data too."""
+    """Whether the data belongs to an attempt that this member has abandoned.
+
+    A member that was replaced at its operator's request has also abandoned data without a marker.
+    """
     if cluster.stage is Stage.FORMED:
         return False
     if marker is None:
@@ -233,8 +264,11 @@ def _is_abandoned(marker: Marker | None, cluster: Cluster) -> bool:
 
 
 def _install_steps(view: MemberView) -> list[Step]:
-    """What a start needs. Without a cluster record the certificate and the drop-in are prepared
-    ahead, the drop-in only where there is no foreign etcd."""
+    """Return the steps that install what etcd needs for a start.
+
+    A node without a cluster record prepares its certificates and the drop-in in advance. It does
+    not write the drop-in if the machine has an etcd that keel does not manage.
+    """
     idle = view.cluster.stage is Stage.IDLE
     if idle and not view.has_grant:
         return []
@@ -242,28 +276,30 @@ def _install_steps(view: MemberView) -> list[Step]:
     foreign = idle and (view.unit.active or view.stray is StrayMember.FOREIGN)
     steps = []
     if leaf_due:
-        steps.append(_step(Action.ISSUE_LEAF, "etcd needs a certificate of its own"))
+        steps.append(_step(Action.ISSUE_LEAF))
     if not idle and not view.spec_enabled:
-        steps.append(_step(Action.ENABLE_SPEC, "this node is in the cluster"))
+        steps.append(_step(Action.ENABLE_SPEC))
     if not foreign and not view.drop_in_current:
-        steps.append(_step(Action.WRITE_DROP_IN, "the unit does not run with keel's settings"))
+        steps.append(_step(Action.WRITE_DROP_IN))
     if not idle and (leaf_due or (view.has_leaf and not view.files_current)):
-        steps.append(_step(Action.INSTALL_FILES, "the installed files differ from keel's state"))
+        steps.append(_step(Action.INSTALL_FILES))
     return steps
 
 
 def _start_blocker(view: MemberView, now: datetime) -> tuple[Waiting, ...]:
+    """Return the first reason why etcd must not be started yet."""
+    requirements = "the package keel-overlay-etcd and `installation.mode: cloud_advanced`"
     reasons = (
-        (not view.has_grant, "the signer", "it has not granted this node's certificate yet"),
-        (not view.capable, "the package keel-overlay-etcd", "etcd is not installed here"),
-        (not view.confirmed, "the inviter", "it has not answered the confirmation yet"),
+        (not view.has_grant, "the signer", "this node has no intermediate certificate yet"),
+        (not view.capable, requirements, "this node needs both to run etcd"),
+        (not view.confirmed, "the inviter", "this node's join is not confirmed yet"),
         (view.change_pending, CHANGE, UNCONFIRMED),
         (view.clock_off, CLOCK, CLOCK_DIFFERS),
-        (view.record is None, "the signer", "there is no cluster record of this formation"),
+        (view.record is None, "the signer", "this node has no cluster record"),
     )
-    for applies, whom, why in reasons:
+    for applies, awaited, why in reasons:
         if applies:
-            return (Waiting(what="the start of etcd", waiting_for=whom, why=why, since=now),)
+            return (Waiting(what="the start of etcd", waiting_for=awaited, why=why, since=now),)
     return ()
 
 
@@ -273,27 +309,55 @@ def _until_quorum(view: MemberView) -> Waiting:
     names = ", ".join(sorted(others)) or "the other members"
     joins = view.record is not None and view.record.state is RecordState.EXISTING
     if joins and view.cluster.stage is not Stage.FORMED:
-        why = "etcd copies the cluster's data first, as a learner"
+        why = "this node must first copy the cluster's data as a learner"
         return Waiting(what=A_VOTE, waiting_for=names, why=why)
     if members == (view.address,):
-        why = "it asks the mesh first whether another cluster took its place, for a minute"
-        return Waiting(what=A_LEADER, waiting_for="the start of etcd", why=why)
-    return Waiting(what=A_LEADER, waiting_for=names, why="etcd serves once most of its members run")
+        why = "keel first checks for up to a minute whether a reset has replaced this cluster"
+        return Waiting(what=A_LEADER, waiting_for="the other members of the mesh", why=why)
+    why = "etcd serves requests once a majority of its members are connected"
+    return Waiting(what=A_LEADER, waiting_for=names, why=why)
 
 
-def _step(action: Action, why: str) -> Step:
-    return Step(action=action.value, subject=TARGETS[action][0], why=why)
+def _step(action: Action) -> Step:
+    subject, _, _ = TARGETS[action]
+    return Step(action=action.value, subject=subject, why=DESCRIPTIONS[action])
 
+
+DESCRIPTIONS: Mapping[str, str] = {
+    Action.REMOVE_STRAY: "delete the empty data that etcd-server created when it was installed",
+    Action.ISSUE_LEAF: "issue this node's member and client certificates for etcd",
+    Action.ENABLE_SPEC: "set overlays.etcd to enabled in the spec",
+    Action.SET_DATA_ASIDE: "move the abandoned etcd data in /var/lib/keel-etcd aside",
+    Action.MARK_DATA: "write the missing file /var/lib/keel-etcd/marker.json",
+    Action.WRITE_DROP_IN: "write keel's drop-in for etcd.service",
+    Action.INSTALL_FILES: "install etcd's settings and certificates in /etc/etcd/keel",
+    Action.START_ETCD: "enable and start etcd.service",
+    Action.MARK_FORMED: "record that this node's etcd has joined a cluster with a leader",
+}
+"""What each step does, as a dry run lists it."""
 
 TARGETS: Mapping[str, tuple[str, str, str]] = {
     Action.REMOVE_STRAY: ("/var/lib/etcd/default", "etcd.stray", "none"),
-    Action.ISSUE_LEAF: ("/var/lib/keel/etcd/leaf", "etcd.leaves", "this node's own"),
+    Action.ISSUE_LEAF: ("/var/lib/keel/etcd/leaf", "etcd.leaves", "issued"),
     Action.ENABLE_SPEC: ("overlays.etcd", "overlays.etcd", "enabled"),
     Action.SET_DATA_ASIDE: ("/var/lib/keel-etcd/data", "etcd.data", "moved aside"),
-    Action.MARK_DATA: ("/var/lib/keel-etcd/marker.json", "etcd.marker", "as keel knows it"),
+    Action.MARK_DATA: ("/var/lib/keel-etcd/marker.json", "etcd.marker", "present"),
     Action.WRITE_DROP_IN: ("etcd.service.d/50-keel.conf", "etcd.unit", "with keel's drop-in"),
-    Action.INSTALL_FILES: ("/etc/etcd/keel", "etcd.files", "as keel knows them"),
+    Action.INSTALL_FILES: ("/etc/etcd/keel", "etcd.files", "up to date"),
     Action.START_ETCD: (ETCD_UNIT, ETCD_UNIT, "runs"),
-    Action.MARK_FORMED: ("cluster.json", "etcd.cluster", "noted as formed"),
+    Action.MARK_FORMED: ("cluster.json", "etcd.cluster", "recorded as formed"),
 }
-"""Each step's subject in a plan, and its name and wanted value in `keel diff`."""
+"""Each step's subject in a plan, followed by its name and its wanted value in `keel diff`."""
+
+FOUND: Mapping[str, str] = {
+    Action.REMOVE_STRAY: "empty data of etcd-server",
+    Action.ISSUE_LEAF: "missing or outdated",
+    Action.ENABLE_SPEC: "not enabled",
+    Action.SET_DATA_ASIDE: "abandoned data",
+    Action.MARK_DATA: "missing",
+    Action.WRITE_DROP_IN: "drop-in missing or outdated",
+    Action.INSTALL_FILES: "missing or outdated",
+    Action.START_ETCD: "stopped, disabled or not set up by keel",
+    Action.MARK_FORMED: "recorded as starting",
+}
+"""The current value in `keel diff` while a step is needed."""

@@ -1,4 +1,4 @@
-"""Observes this node's own etcd and executes the steps that localetcdplan decides on."""
+"""Observes this node's etcd, and executes the steps that keel.mesh.etcd.local.plan returns."""
 
 from collections.abc import Callable, Mapping
 
@@ -28,26 +28,32 @@ from keel.spec import etcd_overrides
 from keel.spec.model import Overlay, Spec
 from keel.unit_names import ETCD_UNIT
 
-MAX_STEPS = 16  # more than a whole bootstrap takes, so that a faulty plan cannot loop for ever
+MAX_STEPS = 16  # more than a bootstrap needs; keeps a faulty plan from looping forever
 
 DONE: Mapping[Action, str] = {
-    Action.REMOVE_STRAY: "removed the empty member that etcd-server had started by itself",
-    Action.ENABLE_SPEC: "set overlays.etcd: enabled in the spec",
-    Action.SET_DATA_ASIDE: "moved the data of the old place aside",
-    Action.MARK_DATA: "wrote the marker beside etcd's data again",
-    Action.START_ETCD: "started etcd",
+    Action.REMOVE_STRAY: "deleted the empty data that etcd-server created when it was installed",
+    Action.ENABLE_SPEC: "set overlays.etcd to enabled in the spec",
+    Action.SET_DATA_ASIDE: "moved the abandoned data in /var/lib/keel-etcd aside",
+    Action.MARK_DATA: "wrote the missing file /var/lib/keel-etcd/marker.json",
+    Action.START_ETCD: "started etcd.service",
     Action.MARK_FORMED: "the cluster has a leader",
 }
-"""The steps that are worth a line on the console."""
+"""The log line after a step. The other steps are not logged."""
 
 
 def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = None) -> Plan:
-    """What this node's etcd needs next, given its status and its unit. Asks no other member."""
-    host, node, spec = state.host, state.node, state.spec
-    own, unit = own or local_status.ask_local(host), unit or host.units.state(ETCD_UNIT)
+    """Plan the next steps for this node's etcd. No other member is queried.
+
+    `own` and `unit` are the status of etcd and of its unit, if the caller already has them.
+    """
+    host = state.host
+    node = state.node
+    spec = state.spec
+    own = own or local_status.ask_local(host)
+    unit = unit or host.units.state(ETCD_UNIT)
     cluster = state.cluster
     record = savereceived.current_record(state)
-    leaves, granted = state.leaves, state.intermediate
+    has_leaf = _has_current_leaves(state)
     wanted = start_guard.files_to_install(state, node.address)
     is_down = own.status is None and not own.barred
     view = MemberView(
@@ -58,13 +64,8 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         clock_off=state.clock_is_off,
         cluster=cluster,
         record=record,
-        has_grant=granted is not None,
-        has_leaf=leaves is not None
-        and granted is not None
-        and (
-            leaves.member.chain[0] == granted[1].certificate
-            or is_superseded(state, granted[1].certificate)  # left to the renewal
-        ),
+        has_grant=state.intermediate is not None,
+        has_leaf=has_leaf,
         spec_enabled=spec.etcd_enabled,
         stray=host.overlay.stray(),
         data=host.overlay.data_state(),
@@ -90,9 +91,24 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     return local_plan.decide(view, host.clock.now())
 
 
+def _has_current_leaves(state: State) -> bool:
+    """Whether this node has member and client certificates that the plan need not replace."""
+    leaves = state.leaves
+    granted = state.intermediate
+    if leaves is None or granted is None:
+        return False
+    _, intermediate = granted
+    if leaves.member.chain[0] == intermediate.certificate:
+        return True
+    # A superseded intermediate must issue nothing. The renewal replaces it first.
+    return is_superseded(state, intermediate.certificate)
+
+
 def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
-    """Execute one step at a time, planning again after each, and return what remains. `own` saves
-    the first request to etcd."""
+    """Execute the plan, and return what remains. The plan is made again after each step.
+
+    `own` is the status of etcd, if the caller already has it.
+    """
     for _ in range(MAX_STEPS):
         state = State(host, node, spec_file.load(host))
         remaining = plan(state, own)
@@ -115,7 +131,7 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
         case Action.ENABLE_SPEC:
             spec_file.set_etcd(host, Overlay.ENABLED)
         case Action.SET_DATA_ASIDE:
-            host.units.stop(ETCD_UNIT)  # it may run, or try to
+            host.units.stop(ETCD_UNIT)  # etcd may be running or restarting
             host.overlay.set_data_aside(host.clock.now().strftime("%Y%m%dT%H%M%SZ"))
         case Action.MARK_DATA:
             marker = etcdstate.marker_for(files.load_cluster(host))
@@ -138,37 +154,47 @@ def issue_leaves(host: Host, node: Node) -> None:
         raise Refused(
             "no-intermediate",
             "this node has no intermediate certificate yet",
-            "wait for the signer; `keel mesh etcd status` names it",
+            "wait until the signer has issued the certificate. `keel mesh etcd status` shows the"
+            " progress",
         )
-    issuer = granted[1]
+    _, issuer = granted
 
     def issue(sign: Callable[..., x509.Certificate]) -> Credential:
         key = files.new_key(host, certs.algorithm_of(issuer.certificate))
-        serial, now = host.random.bytes(etcdpki.SERIAL_BYTES), host.clock.now()
+        serial = host.random.bytes(etcdpki.SERIAL_BYTES)
+        now = host.clock.now()
         leaf = sign(issuer, key=key, address=node.address, serial=serial, now=now)
         return Credential(leaf=leaf, chain=(issuer.certificate,), key=key)
 
-    member, client = issue(etcdpki.member_leaf), issue(etcdpki.client_leaf)
+    member = issue(etcdpki.member_leaf)
+    client = issue(etcdpki.client_leaf)
     number = numbered.newest_complete(host, "leaf") + 1  # reuses the number of a half-written pair
     files.save_leaves(host, files.Leaves(number=number, member=member, client=client))
 
 
 def is_superseded(state: State, intermediate: x509.Certificate) -> bool:
-    """Whether the CRL says that a newer grant replaced `intermediate`, as after a restore."""
-    crl, serial = state.crl, certs.serial_of(intermediate)
+    """Whether the CRL lists `intermediate` as superseded, as it may after a disk was restored."""
+    crl = state.crl
+    serial = certs.serial_of(intermediate)
     return crl is not None and any(
         entry.serial == serial and entry.reason is Reason.SUPERSEDED for entry in crl.revoked
     )
 
 
 def until_clock_trusted(host: Host, node: Node, what: str) -> Waiting | None:
-    """Why `what` cannot trust the clock yet, if so. After a boot a member or NTP has to confirm it:
-    a node alone cannot tell a clock that is ahead from a long time without power."""
+    """Return the reason why `what` cannot rely on the clock yet, or None.
+
+    After a boot, another member or NTP must confirm the clock. A node alone cannot distinguish a
+    clock that is ahead from a long time without power.
+    """
     if clock_check.clock_is_off(host):
         return local_plan.until_clock(what)
     if clock_check.clock_is_unconfirmed(host, node):
-        why = "no member was heard since the boot, nor does NTP keep it: `keel mesh doctor`"
-        return Waiting(what=what, waiting_for=local_plan.CLOCK, why=why)
+        why = (
+            "no other member has responded since the boot, and NTP has not synchronized the clock."
+            " Run `keel mesh doctor`"
+        )
+        return Waiting(what=what, waiting_for="a confirmation of the clock", why=why)
     return None
 
 
@@ -185,6 +211,6 @@ def is_installed(host: Host) -> bool:
 
 
 def settings_without_effect(host: Host, unit: UnitState) -> tuple[str, ...]:
-    """The operator's settings for etcd's unit that etcd.env overrides."""
+    """Return the operator's settings for etcd's unit that etcd.env overrides."""
     env = host.overlay.laid(etcdconf.ENV_FILE)
     return () if env is None else etcd_overrides.without_effect(unit.runs, env.reveal())

@@ -1,4 +1,16 @@
-"""The start guard (ExecStartPre): gathers what startpolicy judges, then installs etcd's files."""
+"""The start guard, which runs as ExecStartPre of etcd.service.
+
+The guard collects the facts for keel.mesh.etcd.local.start_policy, which decides whether etcd may
+start. Then the guard installs the files that etcd loads.
+
+Invariants:
+(S1) The guard writes the marker and etcd's files only after the policy has allowed the start.
+(S2) The marker is on disk before etcd creates any data. So the next start recognizes that data.
+(S3) The installed files follow from keel's state and from the verified cluster record. If the
+     record is lost, the guard keeps the installed settings, and installs only the TLS files.
+(S4) etcd-loaded.json is written last, and only for a real start of the unit. So the file shows
+     whether the running etcd passed the guard, and which settings it loaded.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -28,13 +40,13 @@ from keel.unit_names import ETCD_UNIT
 
 
 class PeerChecks(Struct, frozen=True, kw_only=True):
-    """What has to be asked of the other members before a start."""
+    """The queries that the guard sends to the other members."""
 
     leaders: Callable[[Sequence[IPv6Address]], tuple[IPv6Address, ...]]
-    """Those of these members whose etcd ever had a leader."""
+    """Returns those of the given members whose etcd ever had a leader."""
     remembered_age: Callable[..., int | None]
-    """The highest age of this node's disk that a peer remembers; None if no peer answers.
-    `patient=True`: keep asking for a minute."""
+    """Returns the highest age of this node's disk that another member remembers, or None if no
+    member responds. With `patient=True`, the query is retried for a minute."""
 
 
 class Loaded(StateRecord, frozen=True, kw_only=True):
@@ -52,14 +64,21 @@ def guard(
     environment: Mapping[str, str] | None = None,
     address_seconds: float = 60.0,
 ) -> Allowed:
-    """Let etcd start, or raise Refused. `environment` is what systemd starts it with."""
-    view, env = _observe(host), host.overlay.laid(ENV_FILE)
+    """Prepare a start of etcd, or raise Refused.
+
+    `invocation` is systemd's ID of this run of the unit, and `environment` is etcd's environment.
+    The guard waits up to `address_seconds` for the mesh address.
+    """
+    view = _observe(host)
+    env = host.overlay.laid(ENV_FILE)
     foreign = etcd_overrides.find_override(environment or {}, env.reveal() if env else b"")
-    unit = host.units.state(ETCD_UNIT) if foreign is None else None
-    view = replace(
-        view, foreign=foreign if unit is None else etcd_overrides.find_unit_override(unit.runs)
-    )
-    if view.cluster.stage is not Stage.IDLE and view.foreign is None:  # else refused anyway
+    unit = None
+    if foreign is None:
+        unit = host.units.state(ETCD_UNIT)
+        foreign = etcd_overrides.find_unit_override(unit.runs)
+    view = replace(view, foreign=foreign)
+    refused_anyway = view.cluster.stage is Stage.IDLE or foreign is not None
+    if not refused_anyway:
         for _ in attempts(host.clock, address_seconds, pause=0.25):
             if view.address_present or host.overlay.address_usable(view.address):
                 view = replace(view, address_present=True)
@@ -68,26 +87,26 @@ def guard(
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
-    is_empty = view.data is not DataState.PRESENT  # else etcd reads no initial state
+    is_empty = view.data is not DataState.PRESENT  # with data, etcd ignores the initial state
     wanted = files_to_install(State(host), view.address, allowed.state if is_empty else None)
     if not wanted and env:  # the record is lost, but etcd must not run without its CRL
         wanted = _tls_files(State(host), view.address) | {ENV_FILE: env}
-    host.overlay.lay(wanted)  # systemd reads etcd.env after this guard has ended
+    host.overlay.lay(wanted)  # systemd reads etcd.env after the guard has exited
     if not invocation or (unit is not None and unit.main_pid):
-        return allowed  # run ahead of the start or by hand: no etcd loads these settings now
+        return allowed  # the guard ran for a permit or by hand, so no etcd loads these settings
     host.files.make_dir(host.paths.run)
     host.files.write(host.paths.etcd_loaded, encode_loaded(host, invocation))
     return allowed
 
 
 def refuse_next_start(host: Host) -> None:
-    """Raise whatever on this node would keep a stopped etcd from starting. Asks no other member."""
+    """Raise Refused if the guard would refuse the next start. No other member is queried."""
     foreign = etcd_overrides.find_unit_override(host.units.state(ETCD_UNIT).runs)
     judge_start(replace(_observe(host), foreign=foreign), host.clock.now())
 
 
 def encode_loaded(host: Host, invocation: str) -> bytes:
-    """The content of etcd-loaded.json for a start with the settings that are installed now."""
+    """Return the content of etcd-loaded.json for a start with the installed settings."""
     return codec.dumps(Loaded(settings=_settings_hash(host), invocation=invocation))
 
 
@@ -96,13 +115,16 @@ def is_awaited(
 ) -> bool:
     """Whether the running cluster has exactly the record's members, and `me` has never started."""
     listed = {member.address: member for member in _read_members(at, leaders, record)}
-    # a bootstrap's members are listed by name from the beginning; only a start adds client URLs
+    # etcd lists all members of a bootstrap at once, but adds client URLs only when a member starts.
     never_started = me in listed and not listed[me].client_urls
     return never_started and set(listed) == set(record.members)
 
 
 def started_before(host: Host, cluster: Cluster) -> bool:
-    """By the data marker or, if that was lost with the data, by a start in this boot."""
+    """Whether etcd was already started for this attempt.
+
+    The marker shows that. If the marker was lost with the data, any start in this boot counts.
+    """
     marker = files.load_marker(host)
     return matches(marker, cluster) or host.files.exists(host.paths.etcd_loaded)
 
@@ -116,7 +138,7 @@ def served_before(at: EtcdAt, record: ClusterRecord, me: IPv6Address) -> bool:
 def _read_members(
     at: EtcdAt, members: Iterable[IPv6Address], record: ClusterRecord
 ) -> tuple[EtcdMember, ...]:
-    """The member list from the first of `members` that serves the record's cluster, else ()."""
+    """Return the member list from the first of `members` that serves the record's cluster."""
     for member in members:
         try:
             status = at(member).look(timeout_seconds=local_status.LIST_SECONDS)
@@ -128,18 +150,18 @@ def _read_members(
 
 
 def was_guarded(host: Host, unit: UnitState) -> bool:
-    """Whether the running etcd passed the guard; True also when none runs."""
+    """Whether the running etcd passed the guard. Also true if etcd is not running."""
     if not unit.main_pid:
         return True
     loaded = loaded_settings(host)
     if loaded is not None and loaded.invocation == unit.invocation_id:
         return True
-    # etcd may have restarted since `unit` was read
+    # etcd may have restarted since `unit` was read.
     return host.units.state(ETCD_UNIT).invocation_id != unit.invocation_id
 
 
 def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
-    """Whether etcd runs with outdated settings; `about_to_change`: they are about to change."""
+    """Whether etcd runs with outdated settings. `about_to_change` counts a planned change."""
     loaded = loaded_settings(host)
     if loaded is None or host.units.state(ETCD_UNIT).active != "active":
         return False
@@ -147,41 +169,42 @@ def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
 
 
 def loaded_settings(host: Host) -> Loaded | None:
-    """Of the last start that the guard allowed in this boot."""
+    """Return the record of the last start that the guard allowed in this boot."""
     return store.load_hint(host, Loaded, host.paths.etcd_loaded)
 
 
 def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
-    """Complete the view, asking the peers only what this start depends on."""
-    record, starts = view.record, view.cluster.stage is Stage.STARTING
-    if view.data is DataState.PRESENT:  # it may be an old copy, or of a cluster that ended
+    """Complete the view. Send only the queries on which this start depends."""
+    record = view.record
+    is_starting = view.cluster.stage is Stage.STARTING
+    if view.data is DataState.PRESENT:  # the data may be an old copy, or from before a reset
         node = store.load(host)
         if node is not None and node.is_removed:
             return replace(view, removed=True)
-        # A copy that is held back asks nobody: each question takes the tunnel from the original.
+        # A copy that must wait sends no query: each packet takes the tunnel from the original.
         if node is not None and (
             wait := machine_check.wait_before_start(host, node, is_cut_off=True)
         ):
             return replace(view, clone_check=wait)
-        # after a reset this data counts however old the disk is, and the others may be gone
-        alone = starts and record is not None and record.members == (view.address,)
+        # After a reset the data is valid at any disk age, and the other members may be lost.
+        alone = is_starting and record is not None and record.members == (view.address,)
         age = peers.remembered_age(patient=not alone)
         wait = machine_check.wait_before_start(host, node, is_cut_off=age is None) if node else None
         return replace(view, remembered_age=None if alone else age, clone_check=wait)
-    if record is None or not starts:
+    if record is None or not is_starting:
         return view
     if record.state is RecordState.NEW:
         leaders = peers.leaders([member for member in record.members if member != view.address])
         awaited = is_awaited(host.etcd_at, leaders, record, view.address)
         return replace(view, leaders=leaders, awaited=awaited)
-    # a member that has served and lost its data would panic at every start
+    # etcd would panic at every start on a member that has served and has lost its data.
     if started_before(host, view.cluster):
         return replace(view, served=served_before(host.etcd_at, record, view.address))
     return view
 
 
 def _settings_hash(host: Host) -> str:
-    """A hash of the unit's drop-ins and the environment, without what only a first start reads."""
+    """Hash the unit's drop-ins and etcd.env, without the settings that only a first start reads."""
     env = host.overlay.laid(ENV_FILE)
     lines = b"" if env is None else env.reveal()
     parts = (
@@ -193,22 +216,26 @@ def _settings_hash(host: Host) -> str:
 
 
 def _observe(host: Host) -> StartView:
-    """The view without the peers' answers."""
+    """Collect the facts that this node knows without the other members."""
     env = host.overlay.laid(ENV_FILE)
     address = address_of_env(env.reveal()) if env is not None else None
     if env is None or address is None:
         raise Refused(
             "start-not-laid",
-            "there is no etcd.env of keel's under /etc/etcd/keel",
-            "run `keel spec apply`; etcd is started again by itself",
+            "cannot start etcd: /etc/etcd/keel/etcd.env is missing or damaged",
+            "run `keel mesh etcd tend`, which installs the file if this node is in the etcd"
+            " cluster. `keel mesh etcd status` shows whether it is",
         )
     state = State(host)
-    roots, leaves = state.roots, state.leaves
+    roots = state.roots
+    leaves = state.leaves
     if not roots or leaves is None or state.crl is None:
         raise Refused(
             "start-no-trust",
-            "this node lacks its certificate for the cluster, or the roots or the CRL beside it",
-            "run `keel mesh etcd tend`, which gets what is missing",
+            "cannot start etcd: this node lacks its member certificate, the root certificate or a"
+            " valid revocation list",
+            "run `keel mesh etcd tend` to get the missing files. systemd retries a failed start"
+            " automatically",
         )
     return StartView(
         address=address,
@@ -225,7 +252,7 @@ def _observe(host: Host) -> StartView:
 
 
 def _load_record(state: State) -> ClusterRecord | None:
-    """The verified cluster record; None if it is of another formation or of an earlier root."""
+    """Return the verified cluster record. A record of another formation or old root is ignored."""
     path = state.host.paths.etcd_record
     raw = state.host.files.read(path)
     if raw is None:
@@ -242,8 +269,9 @@ def _load_record(state: State) -> ClusterRecord | None:
 def files_to_install(
     state: State, address: IPv6Address, initial: RecordState | None = None
 ) -> dict[str, Secret]:
-    """The content of /etc/etcd/keel. `initial` overrides the record's initial cluster state."""
-    record, leaves = savereceived.current_record(state), state.leaves
+    """Return the files for /etc/etcd/keel. `initial` overrides the initial cluster state."""
+    record = savereceived.current_record(state)
+    leaves = state.leaves
     cluster = state.cluster
     if record is None or leaves is None or cluster.stage is Stage.IDLE:
         return {}
@@ -258,8 +286,8 @@ def files_to_install(
 
 def _tls_files(state: State, address: IPv6Address) -> dict[str, Secret]:
     leaves = state.leaves
-    assert leaves is not None  # noqa: S101  # the callers have seen them
-    crl = state.crl.der if state.crl else files.load_crl(state.host)  # raises if it is damaged
+    assert leaves is not None  # noqa: S101  # the callers have checked this
+    crl = state.crl.der if state.crl else files.load_crl(state.host)  # raises for a damaged file
     return {
         etcdconf.MEMBER_FILE: encode_credential(leaves.member),
         etcdconf.SERVER_FILE: encode_credential(_valid_server(state, address) or leaves.member),
@@ -269,10 +297,11 @@ def _tls_files(state: State, address: IPv6Address) -> dict[str, Secret]:
 
 
 def _valid_server(state: State, address: IPv6Address) -> Credential | None:
-    """The client port's certificate, unless it has expired while the signer was away."""
+    """Return the client port's certificate if it is valid. It may expire without the signer."""
     if state.server is None:
         return None
-    credential, now = state.server[1], state.host.clock.now()
+    _, credential = state.server
+    now = state.host.clock.now()
     try:
         chain.check_credential(
             credential, state.roots, kind=CertificateKind.SERVER, now=now, address=address

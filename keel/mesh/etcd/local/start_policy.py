@@ -1,12 +1,23 @@
-"""Decides whether etcd may start, for the start guard. Pure.
+"""Decides whether etcd may start. Pure; keel.mesh.etcd.local.start_guard collects the facts.
 
-* Never over data that keel's marker does not claim for this formation and attempt.
-* Never over data whose own IDs are not this member's (keel.mesh.etcd.local.data_identity).
-* Never on a machine that may be a copy of a running member (keel.mesh.etcd.local.machine_check).
-* Never over an empty directory once the cluster was formed: two wiped members of three would be a
-  healthy, empty cluster. A directory without a write-ahead log counts as empty.
-* As `new` only while no member ever had a leader. A latecomer to a bootstrap starts as `existing`,
-  which can join the cluster but cannot begin another.
+Invariants:
+(G1) etcd starts with existing data only if the marker names this member's formation and attempt,
+     and the IDs in the data are this member's (keel.mesh.etcd.local.data_identity).
+(G2) etcd starts as `new` only without data, and only if no other member of the bootstrap reports
+     that it ever had a leader. Otherwise this member may start as `existing`, provided that the
+     running cluster lists it as never started. That state joins a cluster, but cannot create one.
+(G3) etcd never starts without data once this member has served. Two wiped members of three would
+     otherwise form a healthy, empty cluster. A directory without a write-ahead log has no data.
+(G4) etcd does not start from a disk that is older than the other members remember. Such a member
+     has forgotten writes that it acknowledged. This check is skipped if no member responds, and
+     for the first start after a reset on this node.
+(G5) etcd does not start with data on a node that knows that it was removed, or on a machine that
+     may be a copy of a running member (keel.mesh.etcd.local.machine_check).
+(G6) etcd does not start with harmful changes to its unit, without its mesh address, or with an
+     invalid member certificate. An outdated revocation list does not prevent a start.
+
+The operator reads a refusal in etcd's journal. So each refusal says that etcd cannot start, gives
+the reason, and names the next command. systemd retries a refused start every five seconds.
 """
 
 from datetime import datetime
@@ -17,7 +28,7 @@ from msgspec import Struct
 
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.local import data_identity
-from keel.mesh.etcd.local.plan import DATA_LOST, UNMARKED
+from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, UNMARKED
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdpki import Credential
 from keel.mesh.etcdpki.chain import check_credential
@@ -27,12 +38,14 @@ from keel.outcome import Waiting
 from keel.ports.local_etcd import DataIdentity, DataState
 
 RESTORED = (
-    "put the newest disk back and `keel mesh etcd tend`; if there is none,"
-    " `keel mesh etcd recover --replace`"
+    "if you have the newer disk, boot from it and run `keel mesh etcd tend`. Otherwise run"
+    " `keel mesh etcd recover --replace` to copy the data from the other members"
 )
 
 
 class StartView(Struct, frozen=True, kw_only=True):
+    """The facts on which a start of etcd depends."""
+
     address: IPv6Address
     address_present: bool
     cluster: Cluster
@@ -43,17 +56,17 @@ class StartView(Struct, frozen=True, kw_only=True):
     marker: Marker | None
     identity: DataIdentity | None = None
     clone_check: Waiting | None = None  # why this machine may be a copy
-    leaders: tuple[IPv6Address, ...] = ()  # members whose etcd ever had a leader
-    awaited: bool = False  # their cluster is the record's, and lists this member as never started
-    served: bool = False  # the cluster lists this member as started, so it had data
-    foreign: str | None = None  # what somebody else's settings change about the start
+    leaders: tuple[IPv6Address, ...] = ()  # the members whose etcd ever had a leader
+    awaited: bool = False  # the running cluster is the record's, and this member never started
+    served: bool = False  # the cluster lists this member as started, so the member had data
+    foreign: str | None = None  # a harmful change to etcd's unit or environment
     disk_age: int = 0
-    remembered_age: int | None = None  # the highest disk age that a peer remembers
-    removed: bool = False  # from the mesh
+    remembered_age: int | None = None  # the highest disk age that another member remembers
+    removed: bool = False  # this node was removed from the mesh
 
 
 class Allowed(Struct, frozen=True, kw_only=True):
-    """Start in `state`. A `marker` has to be on disk before that."""
+    """etcd may start in `state`. If `marker` is set, it must be written to disk first."""
 
     state: RecordState
     marker: Marker | None
@@ -61,99 +74,107 @@ class Allowed(Struct, frozen=True, kw_only=True):
 
 
 def judge_start(view: StartView, now: datetime) -> Allowed:
+    """Return how etcd may start, or raise Refused."""
     if view.cluster.stage is Stage.IDLE:
         raise Refused(
             "start-no-cluster",
-            "this node is in no cluster, so keel starts no etcd here",
-            "nothing, unless etcd is wanted beside keel: it needs a unit of its own then",
+            "cannot start etcd: this node is not in an etcd cluster",
+            "run `systemctl stop etcd`. keel starts etcd when this node is added to the cluster. An"
+            " etcd that keel does not manage needs a separate systemd unit",
         )
     if view.removed:
         raise Refused(
             "start-removed",
-            "this node was removed from the mesh, and its etcd from the cluster",
-            "`keel mesh leave` here moves its keys and state aside; then join with a new invite",
+            "cannot start etcd: this node was removed from the mesh",
+            "run `keel mesh leave`, which moves this node's keys and state aside. Then the node can"
+            " join again with a new invite",
         )
     if view.foreign is not None:
         raise Refused(
             "start-settings-foreign",
-            f"etcd.service would start etcd with {view.foreign}",
-            "`systemctl cat etcd` shows where it stands; take it out, then"
-            " `systemctl daemon-reload`: etcd is started again by itself",
+            f"cannot start etcd: etcd.service would run etcd with {view.foreign}",
+            "run `systemctl cat etcd` to find the change. Undo the change, then run"
+            " `systemctl daemon-reload`. systemd retries a failed start automatically",
         )
     if not view.address_present:
         raise Refused(
             "start-no-address",
-            f"{view.address} is not on this machine",
-            "run `keel mesh up` and see what it says; etcd is started again by itself",
+            f"cannot start etcd: this node's mesh address {view.address} is not available",
+            "run `keel mesh up` to bring up the WireGuard interface. systemd retries a failed start"
+            " automatically",
         )
-    try:  # etcd would start with a bad certificate, and every peer would refuse it
+    try:  # etcd would start with an invalid certificate, but every other member would reject it
         check_credential(
             view.own, view.roots, kind=CertificateKind.MEMBER, now=now, address=view.address
         )
     except PkiRejected as error:
         raise Refused(
             "start-chain",
-            f"this member's certificate: {error.summary()}",
-            "run `keel mesh etcd tend`, which renews it; a wrong clock looks like this as well",
+            f"cannot start etcd: this node's member certificate is not valid ({error.summary()})",
+            "check the clock with `timedatectl`. If the clock is correct, run `keel mesh etcd tend`"
+            " to renew the certificate",
         ) from error
     if (wait := view.clone_check) is not None:
-        raise Refused("start-clone-check", wait.why, wait.remedy)
+        raise Refused("start-clone-check", f"cannot start etcd: {wait.why}", wait.remedy)
     if view.remembered_age is not None and view.remembered_age > view.disk_age:
         raise Refused(
             "start-restored",
-            "peers remember a later state of this disk: it was restored or copied",
+            "cannot start etcd: this disk was restored or copied. The other members remember a"
+            " later state of the disk",
             RESTORED,
         )
-    ours = matches(view.marker, view.cluster)
-    if view.data is DataState.PRESENT or (view.data is DataState.NO_LOG and not ours):
-        return _over_data(view)
-    return _over_nothing(view)
+    is_marked = matches(view.marker, view.cluster)
+    if view.data is DataState.PRESENT or (view.data is DataState.NO_LOG and not is_marked):
+        return _start_with_data(view)
+    return _start_without_data(view)
 
 
-def _over_data(view: StartView) -> Allowed:
+def _start_with_data(view: StartView) -> Allowed:
     if view.marker is None:
         raise Refused(
-            "start-data-unmarked", "there is etcd data here that keel did not begin", UNMARKED
+            "start-data-unmarked",
+            "cannot start etcd: /var/lib/keel-etcd has data but no marker.json, so keel cannot"
+            " verify that the data belongs to this member",
+            UNMARKED,
         )
     if not matches(view.marker, view.cluster):
         raise Refused(
             "start-data-foreign",
-            f"the etcd data here belongs to formation {view.marker.formation},"
-            f" attempt {view.marker.attempt}",
-            "run `keel mesh etcd tend`; it moves data of a formation that was given up aside",
+            "cannot start etcd: the data in /var/lib/keel-etcd belongs to another cluster, or to"
+            " another attempt to join this cluster. Its marker.json names formation"
+            f" {view.marker.formation}, attempt {view.marker.attempt}",
+            "run `keel mesh etcd tend`. That command moves abandoned data aside, and otherwise"
+            " shows what to do",
         )
     if why := data_identity.why_foreign(view.identity, view.cluster):
-        raise Refused("start-data-replaced", why, data_identity.REPLACED)
-    # etcd ignores the initial state when it has data
-    return Allowed(state=RecordState.EXISTING, marker=None, why="its own data of this formation")
+        raise Refused("start-data-replaced", f"cannot start etcd: {why}", data_identity.REPLACED)
+    # etcd ignores the initial cluster state when it has data.
+    return Allowed(state=RecordState.EXISTING, marker=None, why="the data belongs to this member")
 
 
-def _over_nothing(view: StartView) -> Allowed:
+def _start_without_data(view: StartView) -> Allowed:
     record = view.record
     if view.cluster.stage is Stage.FORMED:
-        raise Refused(
-            "start-data-missing", "the cluster was formed, and its data is gone", DATA_LOST
-        )
+        raise Refused("start-data-missing", f"cannot start etcd: {DATA_MISSING}", DATA_LOST)
     if record is None:
         raise Refused(
             "start-no-record",
-            "there is no cluster record of this formation",
-            "run `keel mesh etcd tend`; the signer signs it again",
+            "cannot start etcd: this node has no valid cluster record, which lists etcd's members",
+            "run `keel mesh etcd tend` on the signer, which sends the record again",
         )
     if view.served:
-        raise Refused(
-            "start-data-missing", "this member served before, and its data is gone", DATA_LOST
-        )
+        raise Refused("start-data-missing", f"cannot start etcd: {DATA_MISSING}", DATA_LOST)
     if record.state is RecordState.NEW and view.leaders and not view.awaited:
-        peers = ", ".join(address.compressed for address in view.leaders)
+        running = ", ".join(address.compressed for address in view.leaders)
         raise Refused(
             "start-cluster-exists",
-            f"the cluster was started already, as {peers} says, and does not wait for this member",
-            "nothing: the signer's timer signs the record to join it; `keel mesh etcd tend` there",
+            f"cannot start etcd: a cluster has already started on {running}, and this node's"
+            " cluster record is not sufficient to join it",
+            "run `keel mesh etcd tend` on the signer, which sends a current record",
         )
     state = RecordState.EXISTING if view.leaders else record.state
     return Allowed(
         state=state,
         marker=None if matches(view.marker, view.cluster) else marker_for(view.cluster),
-        why="a bootstrap" if state is RecordState.NEW else "a new member of the cluster",
+        why=f"this node {'bootstraps' if state is RecordState.NEW else 'joins'} the cluster",
     )

@@ -1,4 +1,4 @@
-"""Asks this node's own etcd for its status, and says what etcdctl needs to reach it."""
+"""Queries the status of this node's etcd, and provides the settings with which etcdctl connects."""
 
 from ipaddress import IPv6Address
 
@@ -17,18 +17,22 @@ from keel.types import LOCALHOST, EtcdMemberId
 
 STATUS_SECONDS = 5.0
 LIST_SECONDS = 6.0
-"""The member list takes two more round trips; a member that is cut off never gets it."""
+"""Reading the member list takes two more round trips, and fails on a member without a quorum."""
 
 
 class LocalStatus(Struct, frozen=True, kw_only=True):
-    """`status` is None when etcd is silent, or refuses keel because auth is on (`barred`)."""
+    """The result of a query to this node's etcd.
+
+    `status` is None if etcd does not respond, or if it rejects keel. `barred` means that etcd
+    rejects keel because authentication is enabled.
+    """
 
     status: EtcdStatus | None = None
     barred: bool = False
 
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
-    """With `listing`, the status includes the member list, read linearizably."""
+    """Query this node's etcd. With `listing`, also read the member list through the leader."""
     if not numbered.newest_complete(host, "leaf"):
         return LocalStatus()
     etcd = host.etcd_at(LOCALHOST)
@@ -45,7 +49,7 @@ def status(host: Host) -> EtcdStatus | None:
 
 
 def health(host: Host) -> EtcdHealth | None:
-    """The status as the signer is told it. A corrupt member reports no leader: it cannot serve."""
+    """Return the status for other members. A corrupt member cannot serve, so it names no leader."""
     local = status(host)
     if local is None:
         return None
@@ -60,7 +64,7 @@ def health(host: Host) -> EtcdHealth | None:
 
 
 def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
-    """The IDs of corrupt members: by etcd's alarms, or by hashes where an alarm names nobody."""
+    """Return the IDs of corrupt members. Compare hashes if one of etcd's alarms names no member."""
     named = corrupt_members(local.errors)
     if NAMELESS not in named:
         return named
@@ -79,7 +83,7 @@ def sees_leader(host: Host) -> bool:
 
 
 def had_leader(host: Host, address: IPv6Address) -> bool:
-    """Whether the etcd at this node's `address` ever had a leader; False if it is silent."""
+    """Whether the etcd at this node's `address` ever had a leader. False if it does not respond."""
     if sees_leader(host):
         return True
     try:
@@ -89,13 +93,15 @@ def had_leader(host: Host, address: IPv6Address) -> bool:
 
 
 def etcdctl_environment(host: Host) -> dict[str, str]:
+    """Return the environment variables with which etcdctl connects to this node's etcd."""
     store.require(host)
     leaves = files.load_leaves(host)
     if leaves is None:
         raise Refused(
             "no-certificate",
             "this node has no certificate for etcd yet",
-            "`keel mesh etcd tend` issues it, or says what it waits for; then run this again",
+            "run `keel mesh etcd tend`, which gets the certificate or shows what it is waiting for."
+            " Then run this command again",
         )
     credential = str(host.paths.client_credential(leaves.number))  # certificate and key in one file
     return {
