@@ -17,7 +17,7 @@ Every failure raises Refused. Most refusals can be sent back to the other node, 
 "the receiver" instead of "this node".
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from ipaddress import IPv6Address
@@ -30,7 +30,7 @@ from keel import codec
 from keel.errors import BadSignature, BadValue, PkiRejected, Refused
 from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant
-from keel.mesh.etcdmsg.signedrecords import Enrolment, Revocation
+from keel.mesh.etcdmsg.signedrecords import KIND_ENROLMENT, KIND_REVOCATION, Enrolment, Revocation
 from keel.mesh.etcdpki import bundle, certs, chain, crls
 from keel.mesh.etcdstate import Cluster, RecordState, Stage
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, RECORD_LIFE
@@ -48,6 +48,31 @@ ASK_AGAIN = (
     " node that sent the message"
 )
 SEE_STATUS = "compare the output of `keel mesh etcd status` on the signer and on the other member"
+
+
+class Rules(Struct, frozen=True):
+    """The rules under which a signed message of one kind is refused."""
+
+    malformed: str
+    signature: str
+    other_mesh: str
+
+
+RULES: Mapping[str, Rules] = {
+    KIND_CLUSTER: Rules("record-malformed", "record-signature", "record-other-mesh"),
+    HOLDER: Rules("holder-malformed", "holder-signature", "holder-other-mesh"),
+    RESET: Rules("reset-malformed", "reset-signature", "reset-other-mesh"),
+    KIND_ENROLMENT: Rules("enrolment-malformed", "enrolment-signature", "enrolment-other-mesh"),
+    KIND_REVOCATION: Rules("revocation-malformed", "revocation-signature", "revocation-other-mesh"),
+}
+SUBJECTS: Mapping[str, str] = {
+    KIND_CLUSTER: "the cluster record",
+    HOLDER: "the statement that names the signer",
+    RESET: "the record of the reset",
+    KIND_ENROLMENT: "the certificate request",
+    KIND_REVOCATION: "the revocation request",
+}
+"""What a refusal calls a message of each kind."""
 
 
 class CheckedGrant(Struct, frozen=True, kw_only=True):
@@ -177,16 +202,18 @@ def open_request(cls: type[M], kind: str, raw: bytes, mesh: MeshId) -> M:
     envelope = _decode(kind, raw)
     signers = dsse.signers(envelope)
     if len(signers) != 1:
-        raise _refusal(kind, "malformed", f"one member signs a message of {kind}")
+        raise _malformed(kind, f"expected the signature of one member, found {len(signers)}")
     try:
         body = dsse.open_as(cls, envelope, kind, signers[0])
-    except (BadSignature, BadValue) as error:
-        fault = "signature" if isinstance(error, BadSignature) else "malformed"
-        raise _refusal(kind, fault, error.summary()) from error
-    if (body.by if isinstance(body, Revocation) else body.ed25519) != signers[0]:
-        raise _refusal(kind, "signature", f"the {kind} names another signer")
+    except BadSignature as error:
+        raise _bad_signature(kind, error.summary()) from error
+    except BadValue as error:
+        raise _malformed(kind, error.summary()) from error
+    author = body.by if isinstance(body, Revocation) else body.ed25519
+    if author != signers[0]:
+        raise _bad_signature(kind, "the signature is not from the member that the request names")
     if body.mesh != mesh:
-        raise _refusal(kind, "other-mesh", f"the {kind} is for another mesh")
+        raise _other_mesh(kind, ASK_AGAIN)
     return body
 
 
@@ -194,9 +221,9 @@ def _decode(kind: str, raw: bytes) -> dsse.Envelope:
     try:
         envelope = dsse.decode(raw, max_bytes=MAX_RECORD_BYTES)
     except BadValue as error:
-        raise _refusal(kind, "malformed", error.summary()) from error
+        raise _malformed(kind, error.summary()) from error
     if dsse.kind_of(envelope) != kind:
-        raise _refusal(kind, "malformed", f"not a message of {kind}")
+        raise _malformed(kind, "the envelope contains another kind of message")
     return envelope
 
 
@@ -301,18 +328,18 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
     envelope = _decode(kind, raw)
     root = next((root for root in roots if is_signed_by(envelope, root)), None)
     if root is None:
-        raise _refusal(
+        raise _bad_signature(
             kind,
-            "signature",
-            f"no root that this node trusts signed the message of {kind}",
-            "compare the root's fingerprint in `keel mesh etcd status` here and at the signer",
+            "the signature is not from a trusted root",
+            "compare the root's fingerprint in `keel mesh etcd status` on the signer and on the"
+            " other member",
         )
     try:
         body = codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
     except BadValue as error:
-        raise _refusal(kind, "malformed", error.summary()) from error
+        raise _malformed(kind, error.summary()) from error
     if body.mesh != certs.mesh_of(root):
-        raise _refusal(kind, "other-mesh", "it is signed for another mesh", SEE_STATUS)
+        raise _other_mesh(kind, SEE_STATUS)
     signed_by = Generation(number=certs.generation_of(root), root=certs.fingerprint(root))
     match body:
         case SignerRecord() if signed_by not in body.generations:
@@ -330,5 +357,13 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
     return body
 
 
-def _refusal(kind: str, fault: str, text: str, remedy: str = ASK_AGAIN) -> Refused:
-    return Refused(f"{'record' if kind == KIND_CLUSTER else kind}-{fault}", text, remedy)
+def _malformed(kind: str, problem: str) -> Refused:
+    return Refused(RULES[kind].malformed, f"{SUBJECTS[kind]} is malformed: {problem}", ASK_AGAIN)
+
+
+def _bad_signature(kind: str, problem: str, remedy: str = ASK_AGAIN) -> Refused:
+    return Refused(RULES[kind].signature, f"cannot verify {SUBJECTS[kind]}: {problem}", remedy)
+
+
+def _other_mesh(kind: str, remedy: str) -> Refused:
+    return Refused(RULES[kind].other_mesh, f"{SUBJECTS[kind]} is for another mesh", remedy)
