@@ -10,7 +10,7 @@ from keel.mesh.etcd.errors import NAMELESS, Cause, cause_of, corrupt_members
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
-from keel.mesh.node import store
+from keel.mesh.node import self_record, spec_file, store
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.types import LOCALHOST, EtcdMemberId
@@ -96,6 +96,14 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
     """Return the environment variables with which etcdctl connects to this node's etcd."""
     store.require(host)
     leaves = files.load_leaves(host)
+    if leaves is None and not self_record.is_capable(host, spec_file.load(host)):
+        raise Refused(
+            "no-certificate",
+            "this node cannot run etcd, so it has no certificate for etcdctl",
+            "run this command on a member that runs etcd. To use etcd from this node, run"
+            " `keel mesh etcd credentials NAME --out DIR` on such a member, and copy the directory"
+            " to this node",
+        )
     if leaves is None:
         raise Refused(
             "no-certificate",
