@@ -196,11 +196,18 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
     if record.state is RecordState.NEW:
         leaders = peers.leaders([member for member in record.members if member != view.address])
         awaited = is_awaited(host.etcd_at, leaders, record, view.address)
-        return replace(view, leaders=leaders, awaited=awaited)
+        # Only a refusal needs the names, and loading the roster would delay a bootstrap.
+        names = _member_names(host) if leaders and not awaited else {}
+        return replace(view, leaders=leaders, awaited=awaited, names=names)
     # etcd would panic at every start on a member that has served and has lost its data.
     if started_before(host, view.cluster):
         return replace(view, served=served_before(host.etcd_at, record, view.address))
     return view
+
+
+def _member_names(host: Host) -> dict[IPv6Address, str]:
+    node = store.load(host)
+    return {} if node is None else {member.address: member.display for member in node.view.members}
 
 
 def _settings_hash(host: Host) -> str:

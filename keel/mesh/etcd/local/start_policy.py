@@ -20,11 +20,12 @@ The operator reads a refusal in etcd's journal. So each refusal says that etcd c
 the reason, and names the next command. systemd retries a refused start every five seconds.
 """
 
+from collections.abc import Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
 
 from cryptography import x509
-from msgspec import Struct
+from msgspec import Struct, field
 
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.local import data_identity
@@ -63,6 +64,7 @@ class StartView(Struct, frozen=True, kw_only=True):
     disk_age: int = 0
     remembered_age: int | None = None  # the highest disk age that another member remembers
     removed: bool = False  # this node was removed from the mesh
+    names: Mapping[IPv6Address, str] = field(default_factory=dict)  # the names of `leaders`
 
 
 class Allowed(Struct, frozen=True, kw_only=True):
@@ -165,7 +167,7 @@ def _start_without_data(view: StartView) -> Allowed:
     if view.served:
         raise Refused("start-data-missing", f"cannot start etcd: {DATA_MISSING}", DATA_LOST)
     if record.state is RecordState.NEW and view.leaders and not view.awaited:
-        running = ", ".join(address.compressed for address in view.leaders)
+        running = ", ".join(sorted(view.names.get(peer, peer.compressed) for peer in view.leaders))
         raise Refused(
             "start-cluster-exists",
             f"cannot start etcd: a cluster has already started on {running}, and this node's"
