@@ -3,10 +3,13 @@
 from collections.abc import Sequence
 
 from keel.cli import render
-from keel.cli.command_types import Report, argument, changes, changes_text, report
+from keel.cli.command_types import Report, argument, changes, report
 from keel.errors import Refused, UsageError
 from keel.mesh.etcd.cluster import add_learners
 from keel.mesh.etcd.form import form as form_flow, preflight
+from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.outcome import Done, Plan
 from keel.ports import Host
@@ -58,20 +61,46 @@ def form(
         return report("keel.form/1", change, changed=[change])
     if dry_run:
         return _preview(*form_flow.preview(host, without=without))
+    existed = files.load_cluster(host).stage is Stage.FORMED
     outcome = form_flow.form(host, without=without)
-    shows = "run `keel mesh etcd status` to see the state of the cluster"
-    hint = shows if isinstance(outcome, Done) else outcome.remedy
-    changed = outcome.changed if isinstance(outcome, Done) else ()
+    if isinstance(outcome, Done):
+        changed = outcome.changed
+        text = _existing_cluster_text(changed) if existed else _new_cluster_text(host)
+        hint = "run `keel mesh etcd status` to see the state of the cluster"
+    else:
+        changed = ()
+        text = "Not finished: at least one member did not get its certificate."
+        hint = outcome.remedy
     waiting = outcome.value.waiting
     return report(
         "keel.form/1",
-        changes_text(changed) if isinstance(outcome, Done) else "not done yet",
+        text,
         changed=changed,
         missing=outcome.missing,
         waiting=render.waiting_rows(waiting),
         notes=(*outcome.missing, *(wait.text for wait in waiting), f"hint: {hint}"),
         exit=outcome.exit,
     )
+
+
+def _existing_cluster_text(changed: Sequence[str]) -> str:
+    if not changed:
+        return "Nothing to do: the etcd cluster already exists."
+    items = (f"  - {change}" for change in changed)
+    return "\n".join(("The etcd cluster already exists. This command made these changes:", *items))
+
+
+def _new_cluster_text(host: Host) -> str:
+    """Say how far the bootstrap has come. The flow has already logged each of its steps."""
+    state = State(host)
+    record = savereceived.current_record(state)
+    if record is None or state.cluster.stage is Stage.IDLE:
+        return "The members have their certificates. The etcd timer will start the cluster."
+    members = (member for member in state.node.view.members if member.address in record.members)
+    names = ", ".join(sorted(member.display for member in members))
+    if state.cluster.stage is Stage.FORMED:
+        return f"Formed the etcd cluster on {names}. This node is the signer."
+    return f"The etcd cluster is starting on {names}. This node is the signer."
 
 
 def _preview(plan: Plan | Refused, checks: Sequence[preflight.Check]) -> Report:
