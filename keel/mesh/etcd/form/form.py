@@ -254,7 +254,7 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
     node = state.node
     authority = state.authority
     complete = files.load_crl(host) is not None and signer.is_published(host, node)
-    root = certs.fingerprint(authority.certificate) if authority and complete else None
+    root = certs.fingerprint(authority.certificate) if authority else None
     reservation = reservationfile.load(host)
     unexpired = reservationfile.in_force(host)
     provisional = reservation is not None and reservation.by == node.key
@@ -273,9 +273,10 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         address=node.address,
         capable=self_record.is_capable(host, state.spec),
         change_pending=store.change_is_pending(host),
-        root=root,
+        root=root if complete else None,
+        root_incomplete=root is not None and not complete and provisional and not shared,
         trusts_a_root=bool(state.roots),
-        established=root is not None and (shared or not provisional),
+        established=root is not None and complete and (shared or not provisional),
         granted=state.intermediate is not None,
         formations=frozenset(attempt.formation for attempt in log.formations),
         begun=stage is not Stage.IDLE or current_attempt(log, host.clock.now()) is not None,

@@ -37,7 +37,7 @@ NEVER = datetime.max.replace(tzinfo=UTC)
 UNDER_WAY = Waiting(
     what="the bootstrap of the cluster",
     waiting_for="the first three members",
-    why="the bootstrap was already in progress. Run `keel mesh etcd status` to see its state",
+    why="the cluster exists once these members have started etcd and elected a leader",
 )
 
 
@@ -82,6 +82,7 @@ class FormView(Struct, frozen=True, kw_only=True):
     begun: bool  # a bootstrap has begun
     formed: bool
     peers: tuple[Peer, ...]
+    root_incomplete: bool = False  # a provisional root is only partly created or partly moved aside
     listed: frozenset[IPv6Address] = frozenset()  # etcd's members
     queued: frozenset[SigningKey] = frozenset()  # the members that are queued as learners
     without: frozenset[SigningKey] = frozenset()
@@ -96,6 +97,9 @@ def decide(view: FormView) -> Plan:
     in_cluster = any(answer.stage is not Stage.IDLE for _, answer in answers)
     if view.lost and (view.formed or view.begun or in_cluster):
         raise view.lost  # without a cluster, this command can create a new root instead
+    if view.root_incomplete and not view.formed:
+        # This comes before the other checks, which would keep an interrupted move from finishing.
+        _refuse_rivals(view, answers)
     _check_this_node(view)
     _check_silent(view)
     _check_peers(view, answers)
@@ -167,6 +171,12 @@ def _queue(peers: Iterable[Peer]) -> Plan:
 
 def _until_added(peer: Peer) -> Waiting:
     what = f"the addition of {peer.name} to etcd"
+    if _has_served(peer):
+        why = (
+            f"{peer.name} has data from an earlier membership."
+            f" Run `keel mesh etcd recover --replace` on {peer.name}"
+        )
+        return Waiting(what=what, waiting_for="the operator", why=why)
     why = "members after the first three join as learners, one at a time"
     return Waiting(what=what, waiting_for="the cluster", why=why)
 
@@ -243,16 +253,21 @@ def silent(view: FormView) -> list[Peer]:
     return [peer for peer in needed if peer.answer is None and peer.key not in view.without]
 
 
-def _check_peers(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> None:
-    # This check comes first. The checks below would report the other node's cluster as unknown.
-    rivals = _names(peer for peer, reply in answers if reply.root not in (None, view.root))
-    if rivals and view.root is not None and not (view.established or view.formed):
+def _refuse_rivals(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> None:
+    """Refuse if a member trusts another root. The command then moves its provisional root aside."""
+    if rivals := _names(peer for peer, reply in answers if reply.root not in (None, view.root)):
         raise Refused(
             "form-lost",
             f"another node has already created an etcd root, which is trusted on {rivals}",
             "run `keel mesh etcd tend` to get a certificate from the signer. After a dry run, first"
             " run `keel mesh etcd form` once, which moves this node's unused root aside",
         )
+
+
+def _check_peers(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> None:
+    # This check comes first. The checks below would report the other node's cluster as unknown.
+    if view.root is not None and not (view.established or view.formed):
+        _refuse_rivals(view, answers)
     if busy := _names(peer for peer, reply in answers if reply.window_open and is_capable(peer)):
         raise _change_pending(busy)
     if elsewhere := _names(
