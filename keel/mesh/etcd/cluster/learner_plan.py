@@ -20,6 +20,7 @@ from keel.types import EtcdMemberId, SigningKey
 
 NEVER_STARTED = timedelta(hours=1)
 SILENT = timedelta(hours=24)
+NOTE_RESPONSE_EVERY = timedelta(minutes=10)  # Limits how often a pass rewrites the log.
 VOTER_DOWN = "etcd adds no member while a voter is down"
 ONE_AT_A_TIME = "etcd takes one learner at a time"
 
@@ -82,7 +83,7 @@ def _plan_addition(view: ScaleView) -> AddLearner | Waiting:
 
 
 def silent_learner(view: ScaleView, now: datetime) -> ClusterMember | None:
-    """The learner, if it started, is silent a day after it was added, and keeps others waiting."""
+    """Return the learner if it has not responded for a day while another node is waiting (L5)."""
     learner = view.learner
     if learner is None or not learner.started or not view.line or learner.health:
         return None
@@ -107,7 +108,11 @@ def queue_of(queue: Queue, reasons: Mapping[SigningKey, str], now: datetime) -> 
 
 
 def update_log(log: LearnerLog, members: Sequence[ClusterMember], now: datetime) -> LearnerLog:
-    """Update the log by etcd's list: note when a learner appeared, and forget voters' old IDs."""
+    """Update the log from etcd's list, and forget the old IDs of nodes that are voters again.
+
+    The learner's `since` is the time at which the learner appeared in the list. Once the learner
+    has started, `since` is the time of its last response.
+    """
     voters = {m.key for m in members if not m.learner and m.started}
     former = tuple(m for m in log.former if m.key not in voters)
     learner = next((m for m in members if m.learner), None)
@@ -116,8 +121,12 @@ def update_log(log: LearnerLog, members: Sequence[ClusterMember], now: datetime)
     pending = log.open
     if pending is None or pending.address != learner.address:
         pending = PendingLearner(address=learner.address, since=now, key=learner.key)
-    # a clock that ran ahead gives no learner more than its hour
-    return replace(log, open=replace(pending, since=min(pending.since, now)), former=former)
+    # A time in the future, from a clock that ran ahead, must not extend the learner's hour.
+    since = min(pending.since, now)
+    responds = learner.started and learner.health is not None
+    if responds and now - since >= NOTE_RESPONSE_EVERY:
+        since = now
+    return replace(log, open=replace(pending, since=since), former=former)
 
 
 def retire(log: LearnerLog, key: SigningKey, member_id: EtcdMemberId) -> LearnerLog:
