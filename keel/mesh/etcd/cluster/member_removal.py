@@ -151,12 +151,18 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
     return Enforced(holds=tuple(holds), waiting=tuple(waiting))
 
 
-def take_out_removed(state: State) -> StepResult:
-    """The tend's step: take members that were removed from the mesh out of etcd's list."""
+def take_out_removed(state: State, *, ask_others: bool = False) -> StepResult:
+    """Remove from etcd's list the members that were removed from the mesh. A step of the tend.
+
+    If this node's etcd gives no list, the cluster record decides whether the other members are
+    asked. That keeps an idle pass cheap, but the record may lack a member that was just added. With
+    `ask_others`, the other members are asked in any case.
+    """
     host, node = state.host, state.node
     notes: list[str] = []
     waiting: tuple[Waiting, ...] = ()
-    while _in_cluster(state) and _may_list_removed(host, node):  # each round shortens the list
+    # Each round shortens the list.
+    while _in_cluster(state) and _may_list_removed(host, node, ask_others=ask_others):
         answers = probe_capable(State(host, node))
         members = _read_members(host, node, answers)
         if isinstance(members, Waiting):
@@ -176,14 +182,14 @@ def take_out_removed(state: State) -> StepResult:
     return nothing("nobody who was removed is listed")
 
 
-def _may_list_removed(host: Host, node: Node) -> bool:
+def _may_list_removed(host: Host, node: Node, *, ask_others: bool) -> bool:
     gone = quorum_policy.removed_addresses(node.roster, node.view)
     if not gone:
         return False
     listed = member_list.read_list(host)
     if isinstance(listed, NoQuorum):
         record = savereceived.current_record(State(host))
-        return record is None or any(address in gone for address in record.members)
+        return ask_others or record is None or any(address in gone for address in record.members)
     return any(member.address in gone for member in listed.members)
 
 
@@ -222,11 +228,12 @@ def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiti
         return f"etcd: the cluster's members take {name} out of their list by themselves"
     host.console.waiting(f"taking {name} out of etcd's list of members")
     for _ in attempts(host.clock, SETTLE_SECONDS, pause=PAUSE_SECONDS):
-        if not (waiting := take_out_removed(State(host, node)).waiting):
+        waiting = take_out_removed(State(host, node), ask_others=True).waiting
+        if not waiting:
             was_listed = node.roster.founding.address_of(key) in recorded(State(host))
             return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
     what = quorum_policy.end_of(node.name_of(key))
-    return next((wait for wait in waiting if wait.what == what), waiting[0])
+    return next((wait for wait in waiting if wait.what == what), replace(waiting[0], what=what))
 
 
 def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
