@@ -7,7 +7,7 @@ from pathlib import Path
 from keel.cli import render
 from keel.cli.command_types import RESUME, Report, argument, changes, report
 from keel.errors import Exit, Refused
-from keel.mesh.etcd.cluster import upgrade as upgrade_flow
+from keel.mesh.etcd.cluster import non_member, upgrade as upgrade_flow
 from keel.mesh.etcd.cluster.version_policy import version_text
 from keel.mesh.node import store
 from keel.outcome import Plan, Waiting
@@ -39,7 +39,8 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
         if name.endswith(".deb") and not os.path.isfile(name):
             remedy = "check the path; the manual's page upgrade.md says where to get the packages"
             raise Refused("upgrade-no-file", f"there is no file {name}", remedy)
-    survey = upgrade_flow.survey_versions(host, node, wanted)
+    with non_member.explaining(host, "upgrade-no-member", "space-no-leader"):
+        survey = upgrade_flow.survey_versions(host, node, wanted)
     notes = () if survey.is_due or packages else (NO_UPDATE,)
     if dry_run:
         return _upgrade_plan(survey, upgrade_flow.plan(host, node, survey), notes)

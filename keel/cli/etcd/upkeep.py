@@ -3,26 +3,21 @@
 import shlex
 
 from keel.cli.command_types import Report, argument, changes, flag, reads, report
-from keel.errors import LockHeld
-from keel.mesh import etcdstate
+from keel.errors import LockHeld, Refused
 from keel.mesh.etcd.cluster import (
     defragmentation,
     leadership,
     member_place,
+    non_member,
     restart as restart_flow,
 )
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcdstate import files
 from keel.mesh.monitoring import notify
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import tend
 from keel.outcome import Waiting
 from keel.ports import Host
 
-_NO_ETCD = (
-    "no etcd of keel's runs on this node yet",
-    "hint: `keel mesh etcd status` says what is missing",
-)
 _NO_CHANNEL = (
     "hint: monitor.channels in the spec is empty; real alerts still reach the journal:"
     " `journalctl -u 'keel-*' -g '^alert:'`",
@@ -33,10 +28,19 @@ _NO_CHANNEL = (
 def env(host: Host) -> Report:
     """Prints shell exports for etcdctl: endpoint, certificate, key and trusted root. The files are
     root's alone. As in: eval "$(keel mesh etcd env)"; etcdctl get k"""
-    variables = local_status.etcdctl_environment(host)
-    runs = files.load_cluster(host).stage is not etcdstate.Stage.IDLE
+    try:
+        variables = local_status.etcdctl_environment(host)
+    except Refused as error:
+        # The etcd timer issues no certificate on a node that cannot run etcd.
+        if error.rule == "no-certificate" and (unable := non_member.why_unable(host)):
+            raise Refused(error.rule, *unable) from error
+        raise
+    notes: tuple[str, ...] = ()
+    if outside := non_member.why_outside(host):
+        summary, remedy = outside
+        notes = (summary, f"hint: {remedy}")
     text = "\n".join(f"export {name}={shlex.quote(value)}" for name, value in variables.items())
-    return report("keel.env/1", text, env=variables, notes=() if runs else _NO_ETCD)
+    return report("keel.env/1", text, env=variables, notes=notes)
 
 
 @changes("keel mesh etcd restart")
@@ -44,7 +48,7 @@ def restart(host: Host) -> Report:
     """Restarts this member's etcd and waits until it serves. Each other voter is asked first, and
     says no while its own etcd does not serve or restarts: so never two are down at once. One that
     does not serve is restarted without a question."""
-    with store.between_passes(host):
+    with non_member.explaining(host, "start-"), store.between_passes(host):
         waiting = restart_flow.restart(host, store.require(host))
     if waiting is not None:
         raise restart_flow.not_now(waiting)
@@ -71,7 +75,8 @@ def alert(host: Host, *, test: bool) -> Report:
 def leader(host: Host, *, name: str) -> Report:
     """Before you restart or take out the machine whose etcd leads: clients then wait for no
     election. `keel mesh etcd status` names the leader."""
-    changed = leadership.move(host, store.require(host), name)
+    with non_member.explaining(host, "leader-none"):
+        changed = leadership.move(host, store.require(host), name)
     text = f"{name} leads" if changed else "already so"
     return report("keel.leader/1", text, leader=name, changed=changed)
 
@@ -82,7 +87,8 @@ def defrag(host: Host) -> Report:
     is not healthy. Where one had reached its quota, old revisions are compacted first, and the
     alarm is taken back at the end. The tend does it as well when half of a large database is
     free."""
-    before, after = defragmentation.defragment(host, spec_file.load(host), store.require(host))
+    with non_member.explaining(host, "space-no-leader"):
+        before, after = defragmentation.defragment(host, spec_file.load(host), store.require(host))
     text = f"etcd's databases have {after / 2**20:.1f} MB now, and had {before / 2**20:.1f} MB"
     return report("keel.defrag/1", text, before_bytes=before, after_bytes=after)
 

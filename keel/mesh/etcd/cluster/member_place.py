@@ -12,7 +12,7 @@ from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol
-from keel.mesh.etcd.cluster import add_learners
+from keel.mesh.etcd.cluster import add_learners, non_member
 from keel.mesh.etcd.local import machine_check, status as local_status
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
@@ -84,12 +84,8 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
     """Ask the signer for a new place and store its record; the tend then starts etcd."""
     with store.between_passes(host):  # a tend would repeat the request meanwhile
         removed.refuse_removed(host, node)
-        if not self_record.is_capable(host, spec):
-            raise Refused(
-                "replace-not-capable",
-                "this node can't run etcd",
-                "install keel-overlay-etcd and set installation.mode: cloud_advanced in the spec",
-            )
+        if not self_record.is_capable(host, spec) and (unable := non_member.why_unable(host)):
+            raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
             raise Refused("replace-on-copy", wait.why, wait.remedy)  # it would evict the original
         add_learners.refuse_replacing(host, serves=local_status.serves(host))

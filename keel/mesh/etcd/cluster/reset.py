@@ -17,7 +17,7 @@ from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
-from keel.mesh.etcd.cluster import member_list, reset_record
+from keel.mesh.etcd.cluster import member_list, non_member, reset_record
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
@@ -34,6 +34,7 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, StepResult, done
 from keel.ports import Deadline, Host
+from keel.ports.local_etcd import DataState
 from keel.types import LOCALHOST, FormationId
 from keel.unit_names import ETCD_UNIT
 
@@ -69,11 +70,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     commit_confirm.refuse_pending(host)  # this node accepts no cluster record meanwhile
     record = savereceived.current_record(State(host))
     if record is None:
-        raise Refused(
-            "reset-no-cluster",
-            "this node was in no etcd cluster",
-            "type it on a member of the cluster: `keel mesh etcd status` names them",
-        )
+        raise _no_cluster(host)
     gone = {find(node.view, name) for name in dead}
     host.console.waiting("asking the members how they are")
     answers = probe_capable(State(host, node))
@@ -93,6 +90,15 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     sign = (True, "sign-record", "the signer", "it ends the old cluster for whoever returns")
     add = ((m != me, "add-learner", m.display, "when it answers; by the tend") for m in listed)
     return Survey(states=states, logs=logs, plan=Plan.of(SAVE, sign, SWITCH, *add))
+
+
+def _no_cluster(host: Host) -> Refused:
+    summary, remedy = non_member.why_outside(host) or (
+        "this node has no record of an etcd cluster",
+        "run this command on another member of the cluster. `keel mesh etcd status` lists the"
+        " members",
+    )
+    return Refused("reset-no-cluster", summary, remedy)
 
 
 def _refuse_answers(
@@ -193,6 +199,9 @@ def save_only(host: Host) -> tuple[Path, SnapshotNote]:
             "etcd has a leader: the cluster lives",
             "`keel mesh etcd backup now` takes a snapshot of it",
         )
+    is_idle = files.load_cluster(host).stage is Stage.IDLE
+    if is_idle and host.overlay.data_state() is DataState.ABSENT:
+        raise _no_cluster(host)
     host.begin(SAVE)
     with store.between_passes(host):
         was_active = _stop(host)
