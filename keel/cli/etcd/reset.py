@@ -1,4 +1,4 @@
-"""`keel mesh etcd reset`."""
+"""The command `keel mesh etcd reset`."""
 
 from collections.abc import Sequence
 
@@ -14,18 +14,35 @@ from keel.record_types import replace
 
 @changes(
     "keel mesh etcd reset --dead b --dead c",
-    argument("--dead", "NAME", "a member gone for good; repeatable", action="append", default=[]),
-    flag("--only-snapshot", "only save this member's data as a snapshot, for a new mesh"),
+    argument(
+        "--dead",
+        "NAME",
+        "declare this member permanently lost; repeat the option for each such member",
+        action="append",
+        default=[],
+    ),
+    flag("--only-snapshot", "do not reset; only save this member's data, to restore in a new mesh"),
 )
 def reset(
     host: Host, *, dead: Sequence[str] = (), only_snapshot: bool = False, dry_run: bool
 ) -> Report:
-    """Makes a new cluster of the survivor with the newest log, without losing a write that was
-    acknowledged and is on its disk. The other survivors, and whoever returns later, come in as
-    learners; their old data is moved aside. --dry-run compares what the members hold. Refused while
-    any member has a leader. Run again after any interruption it goes on."""
+    """Create a new etcd cluster from this member's data, after most voters are permanently lost.
+
+    Use this command only if the missing voters cannot be started again. etcd recovers without a
+    reset once most of its voters are running.
+
+    Run the command with --dry-run first. That compares the surviving members, and names the member
+    with the newest data. Then run it on that member only, with --dead for each member that does not
+    respond. The signer must be reachable, and no member may have a leader.
+
+    The new cluster keeps every acknowledged write that is on this member's disk. The other members
+    join the new cluster automatically, also if they return later. Their old data is moved aside,
+    not deleted.
+
+    If the command is interrupted, run it again.
+    """
     if only_snapshot and dead:
-        raise UsageError("--only-snapshot asks nobody else")
+        raise UsageError("--only-snapshot cannot be combined with --dead")
     if only_snapshot:
         file, note = reset_flow.save_only(replace(host, dry_run=dry_run))
         return report("keel.snapshot/1", str(file), path=str(file), keys=note.keys)
@@ -33,20 +50,25 @@ def reset(
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))
     cluster = reset_flow.reset(host, node, dead)
-    keys = "all" if cluster.keys is None else cluster.keys
+    keys = (
+        ""
+        if cluster.keys is None
+        else f" with {cluster.keys} key{'' if cluster.keys == 1 else 's'}"
+    )
     return report(
         "keel.reset/1",
-        f"etcd serves again, with {keys} keys and this member alone",
+        f"Reset the cluster. etcd is serving again{keys}, and this node is its only member.\n"
+        "The other members join as learners when they are reachable.",
         keys=cluster.keys,
         notes=(
-            "the others come in as learners, each when it answers: `keel mesh etcd status`. Invite"
-            " new machines in place of those that are gone",
+            "hint: run `keel mesh etcd status` to follow the progress, and `keel mesh invite` to"
+            " replace the lost machines",
         ),
     )
 
 
 def _survey(survey: reset_flow.Survey) -> Report:
-    """Each member's Raft log, then the plan of the reset or its refusal."""
+    """Report each member's Raft log, followed by the plan of the reset or by its refusal."""
     names = ("name", "state", "term", "index", "revision", "records", "written")
     rows = []
     for member, state in survey.states.items():

@@ -1,4 +1,4 @@
-"""`keel mesh etcd upgrade`."""
+"""The command `keel mesh etcd upgrade`."""
 
 import os
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.types import parse_version
 
-NO_UPDATE = "apt's package indexes list no newer etcd; `apt-get update` refreshes them"
+NO_UPDATE = "hint: apt offers no newer etcd. Run `apt-get update` to refresh its package indexes"
 
 
 @changes(
@@ -22,26 +22,33 @@ NO_UPDATE = "apt's package indexes list no newer etcd; `apt-get update` refreshe
     argument(
         "packages",
         "PACKAGE",
-        "what apt is to install: a name with =VERSION, or ./FILE.deb; else the newest of "
-        "etcd-server and etcd-client that apt offers",
+        "install this package, given as NAME=VERSION or ./FILE.deb (default: the newest etcd-server"
+        " and etcd-client that apt offers)",
         nargs="*",
     ),
 )
 def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
-    """Installs a newer version or a newer Debian revision of etcd. Run it on one member after the
-    other; --dry-run shows what each member runs. It takes a snapshot, installs the packages with
-    apt, and restarts etcd once all other voters agree. The leader goes last, and transfers the
-    leadership first. A version that cannot run beside the other members' versions is refused."""
+    """Upgrade etcd on this member while the other members keep serving.
+
+    Run this command on one member at a time, and on the leader last. --dry-run shows each member's
+    version, and which member is the leader. Every member of etcd must be a healthy voter.
+
+    The command takes a snapshot, installs the packages with apt, and restarts etcd once the other
+    voters agree. It refuses a version that cannot run beside the other members' versions.
+
+    The exit status is 4 if the packages are installed, but the new etcd is not serving yet. In that
+    case, run the command again.
+    """
     node = store.require(host)
-    # apt runs in another working directory
+    # apt runs in another working directory, so it needs absolute paths.
     wanted = [str(Path(name).absolute()) if name.endswith(".deb") else name for name in packages]
     for name in wanted:
         if name.endswith(".deb") and not os.path.isfile(name):
-            remedy = "check the path; the manual's page upgrade.md says where to get the packages"
-            raise Refused("upgrade-no-file", f"there is no file {name}", remedy)
+            remedy = "check the path. docs/upgrade.md says where to download the packages"
+            raise Refused("upgrade-no-file", f"cannot find the package file {name}", remedy)
     with non_member.explaining(host, "upgrade-no-member", "space-no-leader"):
         survey = upgrade_flow.survey_versions(host, node, wanted)
-    notes = () if survey.is_due or packages else (NO_UPDATE,)
+    notes: tuple[str, ...] = () if survey.is_due or packages else (NO_UPDATE,)
     if dry_run:
         return _upgrade_plan(survey, upgrade_flow.plan(host, node, survey), notes)
     with store.between_passes(host):
@@ -49,17 +56,22 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     if isinstance(result, Waiting):
         return report(
             "keel.upgrade/1",
-            f"etcd {survey.gets} is installed, and not started yet: {result.text}",
+            f"etcd {survey.gets} is installed, but the upgrade is not complete: {result.text}.",
             runs=None,
             runs_package=None,
             waiting=result.text,
             notes=(f"hint: {RESUME}",),
             exit=Exit.INCOMPLETE,
         )
-    after = f"; next: {', '.join(survey.next)}" if survey.next else ""
+    if survey.is_due:
+        text = f"Upgraded etcd on this member to {result}."
+    else:
+        text = f"Nothing to do: this member already runs etcd {result}."
+    if survey.next:
+        notes += (f"hint: run the same command on {', then on '.join(survey.next)}",)
     return report(
         "keel.upgrade/1",
-        f"this member runs etcd {result}{after}",
+        text,
         runs=_upstream(result),
         runs_package=result,
         next=survey.next,
@@ -68,10 +80,12 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
 
 
 def _upgrade_plan(survey: upgrade_flow.Upgrade, plan: Plan, notes: tuple[str, ...]) -> Report:
-    """Each member's versions, then the plan."""
-    members, rows = [], []
+    """Report each member's versions, followed by the plan."""
+    members = []
+    rows = []
     for member in survey.members:
-        runs, installed = survey.running[member.name], survey.installed.get(member.name, "")
+        runs = survey.running[member.name]
+        installed = survey.installed.get(member.name, "")
         rows.append((member.name, runs, installed, "yes" if member.leads else "no"))
         members.append(
             {
@@ -89,5 +103,5 @@ def _upgrade_plan(survey: upgrade_flow.Upgrade, plan: Plan, notes: tuple[str, ..
 
 
 def _upstream(version: str) -> str | None:
-    """A package's version without Debian's revision."""
+    """Return a package's version without Debian's revision."""
     return version_text(parse_version(version)) or None

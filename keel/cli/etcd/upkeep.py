@@ -1,4 +1,4 @@
-"""`keel mesh etcd env|restart|alert|leader|defrag|recover`."""
+"""The small commands of `keel mesh etcd`: env, restart, alert, leader, defrag and recover."""
 
 import shlex
 
@@ -19,15 +19,20 @@ from keel.outcome import Waiting
 from keel.ports import Host
 
 _NO_CHANNEL = (
-    "hint: monitor.channels in the spec is empty; real alerts still reach the journal:"
-    " `journalctl -u 'keel-*' -g '^alert:'`",
+    "hint: add a channel to monitor.channels in /etc/keel/spec.yaml. Without a channel, alerts go"
+    " only to the journal (`journalctl -u 'keel-*' -g '^alert:'`)",
 )
 
 
 @reads("keel mesh etcd env")
 def env(host: Host) -> Report:
-    """Prints shell exports for etcdctl: endpoint, certificate, key and trusted root. The files are
-    root's alone. As in: eval "$(keel mesh etcd env)"; etcdctl get k"""
+    """Print the shell variables that let etcdctl connect to this node's etcd.
+
+    The variables name the endpoint, the client certificate, its key and the root certificate. Only
+    root can read these files.
+
+    To use the variables, run: eval "$(keel mesh etcd env)"; etcdctl get KEY
+    """
     try:
         variables = local_status.etcdctl_environment(host)
     except Refused as error:
@@ -45,71 +50,113 @@ def env(host: Host) -> Report:
 
 @changes("keel mesh etcd restart")
 def restart(host: Host) -> Report:
-    """Restarts this member's etcd and waits until it serves. Each other voter is asked first, and
-    says no while its own etcd does not serve or restarts: so never two are down at once. One that
-    does not serve is restarted without a question."""
+    """Restart etcd on this member, and wait until it serves again.
+
+    The command first checks with the other voters, so that two voters are never down at the same
+    time. It refuses the restart while another voter is down or is being restarted.
+
+    If this member is a learner, or its etcd is down or has no leader, etcd is restarted without
+    that check.
+    """
     with non_member.explaining(host, "start-"), store.between_passes(host):
         waiting = restart_flow.restart(host, store.require(host))
     if waiting is not None:
         raise restart_flow.not_now(waiting)
-    return report("keel.restart/1", "etcd was restarted and serves", restarted=True)
+    return report("keel.restart/1", "Restarted etcd. This member is serving again.", restarted=True)
 
 
-@changes("keel mesh etcd alert --test", flag("--test", "send a test alert to each channel"))
+@changes("keel mesh etcd alert --test", flag("--test", "send a test alert to each channel instead"))
 def alert(host: Host, *, test: bool) -> Report:
-    """Each channel of the spec is told of a warning once, reminded daily, and told when it is over.
-    The tend starts this by itself (keel-mesh-alert.service)."""
+    """Send pending alerts to the channels that monitor.channels in the spec lists.
+
+    Each channel is notified when a warning begins, once a day while it lasts, and when it ends.
+    keel runs this command automatically (keel-mesh-alert.service). Run it with --test to check your
+    channels.
+
+    The exit status is 4 if a channel did not accept an alert.
+    """
     outcome = notify.deliver(host, spec_file.load(host), is_trial=test)
-    nobody = test and not outcome.value
+    has_no_channel = test and not outcome.value
+    sent = "a test alert" if test else "the pending alerts"
     return report(
         "keel.told/1",
-        "\n".join(f"told {name}" for name in outcome.value) or "nobody was told anything",
+        "\n".join(f"Sent {sent} to {name}." for name in outcome.value) or "No alert was sent.",
         told=outcome.value,
         missing=outcome.missing,
-        notes=outcome.missing or (_NO_CHANNEL if nobody else ()),
+        notes=outcome.missing or (_NO_CHANNEL if has_no_channel else ()),
         exit=outcome.exit,
     )
 
 
-@changes("keel mesh etcd leader b", argument("name", "NAME", "a voter that serves"))
+@changes("keel mesh etcd leader b", argument("name", "NAME", "the voter to make the leader"))
 def leader(host: Host, *, name: str) -> Report:
-    """Before you restart or take out the machine whose etcd leads: clients then wait for no
-    election. `keel mesh etcd status` names the leader."""
+    """Transfer the leadership of etcd to another voter.
+
+    Do this before you remove or disconnect the current leader, so that clients do not have to wait
+    for an election. A clean reboot or shutdown transfers the leadership automatically.
+
+    `keel mesh etcd status` shows which member is the leader.
+    """
     with non_member.explaining(host, "leader-none"):
         changed = leadership.move(host, store.require(host), name)
-    text = f"{name} leads" if changed else "already so"
+    if changed:
+        text = f"Transferred the leadership of etcd to {name}."
+    else:
+        text = f"Nothing to do: {name} is already the leader of etcd."
     return report("keel.leader/1", text, leader=name, changed=changed)
 
 
 @changes("keel mesh etcd defrag")
 def defrag(host: Host) -> Report:
-    """Defragments the database of one member after the other, the leader's last; refused while one
-    is not healthy. Where one had reached its quota, old revisions are compacted first, and the
-    alarm is taken back at the end. The tend does it as well when half of a large database is
-    free."""
+    """Defragment etcd's database on every member, to free disk space.
+
+    The members are defragmented one at a time, the leader last. A member does not respond while it
+    is being defragmented. Every member of etcd must be a healthy voter.
+
+    If a database has reached its quota, the command first discards old revisions of the keys. It
+    clears the quota alarm at the end, so that etcd accepts writes again.
+
+    keel also defragments a member automatically when at least half of its database, and at least
+    64 MB, is free.
+    """
     with non_member.explaining(host, "space-no-leader"):
         before, after = defragmentation.defragment(host, spec_file.load(host), store.require(host))
-    text = f"etcd's databases have {after / 2**20:.1f} MB now, and had {before / 2**20:.1f} MB"
+    text = (
+        f"Defragmented every member. The databases total {after / 2**20:.1f} MB"
+        f" (before: {before / 2**20:.1f} MB)."
+    )
     return report("keel.defrag/1", text, before_bytes=before, after_bytes=after)
 
 
 @changes(
     "keel mesh etcd recover --replace --dry-run",
-    flag("--replace", "give up this member's data and its member ID", required=True),
+    flag("--replace", "abandon this member's data and its etcd member ID", required=True),
 )
 def recover(host: Host, **_: bool) -> Report:
-    """Asks the signer to take this member's old ID out and to add it again as a learner, moves what
-    is left of its data aside, and starts etcd again. Refused while the others are no quorum without
-    it. Run it again after any interruption."""
+    """Add this member to etcd again after its data was lost, corrupted or restored from a backup.
+
+    The member is removed from etcd, and added again as a learner (a member that does not vote). Its
+    old data is moved aside, not deleted. It copies the data from the other members, and then
+    becomes a voter automatically.
+
+    The signer must be reachable, and the other voters must be a quorum. The command is refused
+    while this member's etcd is serving.
+
+    If the command is interrupted, run it again.
+    """
     outcome = member_place.recover(host, spec_file.load(host), store.require(host))
     if isinstance(outcome, Waiting):
-        lines = [f"{outcome.text}; the timer goes on"]
+        lines = ["Requested the replacement. The etcd timer completes it automatically."]
+        lines.append(f"Pending: {outcome.text}")
     else:
-        lines = [outcome.value]
+        lines = [
+            "Added this member to etcd again as a learner. It becomes a voter automatically once it"
+            " has copied the data."
+        ]
         try:
             steps = tend.tend(host, wait_seconds=store.PASS_SECONDS)
-            lines += [f"{step.name}: {step.text}" for step in steps if step.waiting]
+            lines += [f"Pending: {step.waiting[0].text}" for step in steps if step.waiting]
         except LockHeld:
-            lines.append(tend.ALREADY_RUNNING)
+            lines.append("The etcd timer is running, and continues the replacement.")
     text = "\n".join(lines)
     return report("keel.recover/1", text, text=text)

@@ -1,1 +1,1 @@
-"""etcd's members: bootstrap, learners, removal, restart, reset, upgrade."""
+"""The members of the etcd cluster: bootstrap, learners, removal, restart, reset and upgrade."""

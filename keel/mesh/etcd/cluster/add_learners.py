@@ -1,4 +1,16 @@
-"""The signer adds and promotes learners, and replaces members that lost their data."""
+"""The signer adds and promotes learners, and replaces members that have lost their data.
+
+keel.mesh.etcd.cluster.learner_plan makes the decisions. This module orders their effects.
+
+Invariants:
+(G1) The tend makes one change, and then observes the cluster again. An interrupted pass therefore
+     leaves a state from which the next pass continues.
+(G2) The lock is never held while etcd changes its list.
+(G3) A node's member ID is logged as retired before etcd is asked to remove that ID.
+(G4) A learner is promoted only after it has passed the check twice, a second apart.
+(G5) A voter is replaced only if its etcd is not serving, the other healthy voters are a quorum, and
+     no difference is found in their data. The old ID is removed before the new ID is added.
+"""
 
 import contextlib
 from collections.abc import Sequence
@@ -23,6 +35,7 @@ from keel.mesh.etcd.cluster.quorum_policy import (
     ClusterMember,
     QuorumImpact,
     impact_of,
+    removal_of,
     unhealthy_voters,
 )
 from keel.mesh.etcd.errors import NAMELESS
@@ -44,11 +57,12 @@ from keel.record_types import replace
 from keel.types import EtcdMemberId, SigningKey
 
 SCALING = "the cluster's growth"
-MAX_STEPS = 8  # far more than one pass needs
-RECHECK_SECONDS = 1.0  # between the two checks of a learner: a few of raft's round trips
+MAX_STEPS = 8  # Far more than one pass needs.
+RECHECK_SECONDS = 1.0  # The pause between the two checks of a learner, a few Raft round trips.
 STARTS_SOON = timedelta(minutes=10)
-"""For this long after adding a learner, the tend runs every few seconds."""
-NEXT_TEND = "the signer's next pass sees to it"
+"""The tend runs every few seconds for this long after a learner was added or last responded."""
+NEXT_TEND = "the signer's etcd timer has not added the node yet"
+NO_CLUSTER = "the etcd cluster has not started yet"
 
 
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):
@@ -58,7 +72,7 @@ class ClusterSnapshot(Struct, frozen=True, kw_only=True):
 
 
 def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
-    """Probe the members, read etcd's list, and update the learner log by it."""
+    """Probe the members, read etcd's list, and update the learner log from that list."""
     host, node = state.host, state.node
     answers = probe_capable(state)
     etcd = member_list.read_list(host, member_list.endpoints(answers))
@@ -68,7 +82,7 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
     listed = member_list.addresses(etcd.members)
     queued = []
     if any(m.capable and m.address not in listed for m in node.view.members):
-        ready = bootstrap.candidates(State(host, node), answers)  # a grant may be revoked by now
+        ready = bootstrap.candidates(State(host, node), answers)  # A grant may have been revoked.
         queued = [candidate for candidate in ready if candidate.member.address not in listed]
     log = _update_log(host, members)
     view = ScaleView(members=members, line=learner_plan.in_order(queued, log), log=log)
@@ -85,10 +99,11 @@ def _update_log(host: Host, members: Sequence[ClusterMember]) -> LearnerLog:
 
 
 def add_and_promote(state: State) -> StepResult:
-    """The tend's step: one change at a time, each on a new snapshot, until one has to wait."""
-    host, record = state.host, state.raw_record
+    """Add and promote learners until a change must wait (G1). A step of the tend."""
+    host = state.host
+    record = state.raw_record
     if state.bootstrap_log.formed is None:
-        return nothing("there is no cluster yet")
+        return nothing(NO_CLUSTER)
     if state.clock_is_off:
         return waits(until_clock(SCALING))
     if store.change_is_pending(host):
@@ -109,17 +124,18 @@ def add_and_promote(state: State) -> StepResult:
     is_open = not isinstance(change, Waiting | None) or _learner_advances(view, host.clock.now())
     waiting = _save_queue(state, view, result if isinstance(result, Waiting) else None)
     if notes:
-        is_open |= files.load_record(host) != record  # another round writes etcd's settings by it
+        # After a new record, another round must write etcd's settings.
+        is_open |= files.load_record(host) != record
         return replace(done("; ".join(notes), is_open=is_open), waiting=waiting)
     if waiting:
         return waits(*waiting, is_open=is_open)
-    return nothing("everybody who can be is in the cluster")
+    return nothing("no node is waiting to be added to etcd")
 
 
 def _plan_change(
     host: Host, node: Node, snapshot: ClusterSnapshot
 ) -> tuple[ScaleView, Change | None]:
-    """The next change. A node is asked for its version of etcd just before it would be added."""
+    """Plan the next change. A node's version of etcd is checked just before the node is added."""
     view = snapshot.view
     while isinstance(change := learner_plan.plan_change(view, host.clock.now()), AddLearner):
         new = next(member for member in node.view.members if member.key == change.node.member.key)
@@ -133,31 +149,34 @@ def _plan_change(
 def _version_obstacle(
     host: Host, node: Node, new: Member, snapshot: ClusterSnapshot
 ) -> Waiting | None:
-    what = f"{new.display} as a learner"
+    what = learner_plan.addition_of(new.display)
     try:
         newcomer.refuse_version(host, node, new, snapshot.etcd)
     except Refused as error:
-        why = f"{error.summary()}; {error.remedy()}"
+        why = f"{error.summary()}. To fix this, {error.remedy()}"
         return Waiting(what=what, waiting_for="the operator", why=why)
     except (PeerError, EtcdError) as error:
-        why = f"the versions of etcd could not be compared: {error.summary()}"
-        return Waiting(what=what, waiting_for="the next pass", why=why)
+        why = f"the check of etcd's version failed ({member_list.with_names(host, error)})"
+        return Waiting(what=what, waiting_for=member_list.NEXT_ATTEMPT, why=why)
     return None
 
 
 def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
     """Send cluster records, disarm obsolete alarms, and report a learner that blocks the queue."""
     told = cluster_record.spread(state, snapshot.etcd.members, snapshot.answers)
-    notes = [f"told {', '.join(told)}"] if told else []
+    notes = [f"sent the cluster record to {', '.join(told)}"] if told else []
     for gone in member_list.disarm_gone(state.host, snapshot.etcd):
-        why = "all voters have the same" if gone == NAMELESS else f"member {id_text(gone)} is gone"
-        notes.append(f"took back the alarm that data is corrupt: {why}")
+        if gone == NAMELESS:
+            notes.append("disarmed the corruption alarm because all voters have the same data")
+        else:
+            notes.append(f"disarmed the corruption alarm of the former member {id_text(gone)}")
     if silent := learner_plan.silent_learner(snapshot.view, state.host.clock.now()):
         raise Refused(
             "learner-silent",
-            f"the learner {silent.name} is silent a day after it was added, and others wait",
-            f"start {silent.name} again; if it is lost, on the signer:"
-            f" `keel mesh etcd form --replace-learner {silent.name}`",
+            f"the learner {silent.name} has not responded for a day, and blocks the addition of"
+            f" {', '.join(node.name for node in snapshot.view.line)}",
+            f"start {silent.name} and its etcd. If {silent.name} is permanently lost, run"
+            f" `keel mesh etcd form --replace-learner {silent.name}` on {state.node.name}",
         )
     return notes
 
@@ -165,11 +184,11 @@ def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
 def _execute(
     host: Host, node: Node, change: Change | None, snapshot: ClusterSnapshot
 ) -> str | Waiting | None:
-    """Returns a sentence on what was done, or what the change waits for."""
+    """Make the change. Return what was done, or what the change is waiting for."""
     match change:
         case AddLearner(node=new):
             added = _add(host, new.member.address, new.name, snapshot)
-            return added if isinstance(added, Waiting) else f"{new.name} is a learner now"
+            return added if isinstance(added, Waiting) else f"added {new.name} as a learner"
         case Promote():
             return _promote(host, node, change.member)
         case TakeOut():
@@ -186,9 +205,9 @@ def _learner_advances(view: ScaleView, now: datetime) -> bool:
 
 
 def queue_position(host: Host, key: SigningKey) -> PlaceAnswer:
-    """A node's position in the learner queue as of the last tend."""
+    """Return a node's position in the learner queue, as the last pass saved it."""
     if files.load_bootstrap_log(host).formed is None:
-        return PlaceAnswer(cluster=False, of=0, why="there is no cluster yet")
+        return PlaceAnswer(cluster=False, of=0, why=NO_CLUSTER)
     queue = [entry for entry in files.load_queue(host).entries if entry.what is Wanted.LEARNER]
     for number, entry in enumerate(queue, 1):
         if entry.subject == key:
@@ -197,12 +216,12 @@ def queue_position(host: Host, key: SigningKey) -> PlaceAnswer:
 
 
 def refuse_replacing(host: Host, *, serves: bool) -> None:
-    """The checks that both the member and the signer make before a replacement."""
+    """Make the checks that both the member and the signer need before a replacement."""
     if serves:
         raise Refused(
             "replace-serves",
-            "this member's etcd serves; there is nothing to replace",
-            "look at `keel mesh etcd status`",
+            "the member does not need to be replaced: its etcd is serving",
+            "run `keel mesh etcd status` to check the member",
         )
     commit_confirm.refuse_pending(host, "replace-window")
 
@@ -215,13 +234,13 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     snapshot = _require_snapshot(host, node)
     old = _check_replacement(host, snapshot, asker)
     _refuse_disagreement(host, snapshot, asker)
-    with contextlib.suppress(PeerError, EtcdError):  # an unknown version must not block a repair
+    with contextlib.suppress(PeerError, EtcdError):  # An unknown version must not block a repair.
         newcomer.refuse_version(host, node, asker, snapshot.etcd)
     name = asker.display
     plan = Plan.of(
-        (True, "remove-member", name, "its data is lost, so is its old ID"),
-        (True, "add-learner", name, "it starts over with the others' data"),
-        (True, "send-record", name, "it may start a new member"),
+        (True, "remove-member", name, f"remove the old member ID of {name} from etcd"),
+        (True, "add-learner", name, f"add {name} to etcd again as a learner"),
+        (True, "send-record", name, f"send {name} a cluster record that lets its etcd start"),
     )
     answer = ReplaceAnswer(steps=plan.steps, newest_of_you=self_record.newest_of(node, asker.key))
     if dry_run:
@@ -232,12 +251,12 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     with store.locked(host):
         log = files.load_learner_log(host)
         if learner_plan.former_id(log, asker.key) is None:
-            # It was removed by hand, or a pass that still saw it vote forgot its old ID. Any ID
-            # tells it to give up its data.
+            # The member was removed by hand, or a pass still saw it as a voter and forgot its old
+            # ID. Any ID in the record makes the member move its data aside.
             any_id = EtcdMemberId(int.from_bytes(host.random.bytes(8)))
             host.save(host.paths.learner_log, learner_plan.retire(log, asker.key, any_id))
         raw = cluster_record.sign(host, node, members, learner=asker.key)
-    units.kick_tend(host)  # which promotes it
+    units.kick_tend(host)  # The tend promotes the learner.
     return replace(answer, record=raw)
 
 
@@ -250,13 +269,14 @@ def _readd(
         result = _take_out(host, old, snapshot)
         if isinstance(result, Waiting):
             return result
-        if old.learner:  # or the new one would inherit its time, and go as one that never started
+        if old.learner:
+            # The new learner must not inherit the old learner's time, or it would be removed early.
             _update_log(host, [member for member in snapshot.view.members if member is not old])
     return snapshot.etcd.members if is_fresh else _add(host, asker.address, asker.display, snapshot)
 
 
 def replace_learner(host: Host, node: Node, name: str) -> str:
-    """`keel mesh etcd form --replace-learner`: take out a silent learner that blocks the queue."""
+    """`keel mesh etcd form --replace-learner`: remove an offline learner that blocks the queue."""
     removed.refuse_removed(host, node)
     signing.require_authority(host)
     snapshot = _require_snapshot(host, node)
@@ -264,42 +284,43 @@ def replace_learner(host: Host, node: Node, name: str) -> str:
     if learner is None or learner.name != name:
         raise Refused(
             "replace-learner-unknown",
-            f"{name} is not a learner of the cluster",
-            "look at `keel mesh etcd status`; only a learner is replaced by this",
+            f"cannot replace {name}: {name} is not a learner",
+            "run `keel mesh etcd status` to see which member is a learner",
         )
     if learner.health:
         raise Refused(
             "replace-learner-answers",
-            f"{name} answers; it is brought in by itself",
-            "nothing: the signer's timer promotes it once it has caught up",
+            f"cannot replace the learner {name}: its etcd responds",
+            f"wait for the etcd timer, which promotes {name} once {name} has caught up",
         )
     if not snapshot.view.line:
         raise Refused(
             "replace-learner-nobody-waits",
-            f"nobody waits for the place of {name}",
-            "leave it: a learner that is off costs nothing",
+            f"cannot replace the learner {name}: no other node is waiting to be added",
+            f"keep {name} as a learner. An offline learner does not count for the quorum",
         )
+    successor = snapshot.view.line[0].name
     host.begin(
-        (True, "remove-member", name, "it is silent, and others wait"),
-        (True, "add-learner", snapshot.view.line[0].name, "it is next in line; by the tend"),
+        (True, "remove-member", name, f"remove the learner {name} from etcd"),
+        (True, "add-learner", successor, f"let the etcd timer add {successor} as a learner"),
     )
     result = _take_out(host, learner, snapshot)
     if isinstance(result, Waiting):
         return result.text
-    return f"{name} was taken out; the next in line is added by the tend"
+    return f"Removed the learner {name} from etcd. The etcd timer adds the next node in the queue."
 
 
 def _add(
     host: Host, address: IPv6Address, name: str, snapshot: ClusterSnapshot
 ) -> member_list.Members | Waiting:
-    down, what = unhealthy_voters(snapshot.view.members, but=address), f"{name} as a learner"
-    if down:
+    what = learner_plan.addition_of(name)
+    if down := unhealthy_voters(snapshot.view.members, but=address):
         return Waiting(what=what, waiting_for=down, why=learner_plan.VOTER_DOWN)
     return member_list.add(host, address, member_list.endpoints(snapshot.answers), what)
 
 
 def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
-    """Promote the learner if it passes the check a second time."""
+    """Promote the learner if it passes the check a second time (G4)."""
     host.clock.sleep(RECHECK_SECONDS)
     snapshot = take_snapshot(State(host, node))
     if isinstance(snapshot, Waiting):
@@ -308,22 +329,23 @@ def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
     progress = learner_promotion.check(learner, snapshot.view.members)
     if isinstance(progress, Waiting):
         return progress
-    others, what = member_list.endpoints(snapshot.answers), f"the promotion of {learner.name}"
+    others = member_list.endpoints(snapshot.answers)
+    what = f"the promotion of {learner.name}"
     result = member_list.promote(host, learner.id, others, what)
     if isinstance(result, Waiting):
         return result
-    return f"{learner.name} is a voter now ({progress}, twice)"
+    return f"promoted {learner.name} to a voter ({progress})"
 
 
 def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> str | Waiting:
-    """The ID is logged as retired first; the node comes back under a new one."""
+    """Remove a member from etcd's list (G3). The node rejoins later with a new ID."""
     if member.key is not None:
         with store.locked(host):
             log = learner_plan.retire(files.load_learner_log(host), member.key, member.id)
             host.save(host.paths.learner_log, log)
-    others, what = member_list.endpoints(snapshot.answers), f"the removal of {member.name}"
-    result = member_list.remove(host, member.id, others, what)
-    return result if isinstance(result, Waiting) else f"{member.name} was taken out"
+    others = member_list.endpoints(snapshot.answers)
+    result = member_list.remove(host, member.id, others, removal_of(member.name))
+    return result if isinstance(result, Waiting) else f"removed {member.name} from etcd"
 
 
 def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:
@@ -332,15 +354,15 @@ def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:
         if files.load_bootstrap_log(host).formed is None:
             raise Refused(
                 "replace-no-cluster",
-                "no cluster was formed yet, so there is no place in one to replace",
-                "look at `keel mesh etcd status`",
+                f"there is no member to replace: {NO_CLUSTER}",
+                "run `keel mesh etcd status` to see what the cluster is waiting for",
             )
-        raise _no_quorum(snapshot.waiting_for)
+        raise _no_quorum(f"the signer cannot reach the leader of etcd ({snapshot.why})")
     return snapshot
 
 
 def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple[Waiting, ...]:
-    """Save why each queued node waits, for `place`. Returns the blocker and all that wait on it."""
+    """Save why each node in the queue is waiting, for `queue_position`. Return all waits."""
     first = blocker.text if blocker else NEXT_TEND
     able = [node for node in view.line if node.member.key not in view.held_back]
     reasons = {node.member.key: learner_plan.ONE_AT_A_TIME for node in view.line}
@@ -355,7 +377,7 @@ def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple
     behind = (
         Waiting(what=what, waiting_for=blocker.waiting_for, why=reasons[node.member.key])
         for node in able
-        if (what := f"{node.name} as a learner") != blocker.what
+        if (what := learner_plan.addition_of(node.name)) != blocker.what
     )
     return (blocker, *behind, *(wait for wait in view.held_back.values() if wait != blocker))
 
@@ -363,34 +385,41 @@ def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple
 def _check_replacement(
     host: Host, snapshot: ClusterSnapshot, asker: Member
 ) -> ClusterMember | None:
-    """Refuse a replacement that is unsafe now. Returns the asker's entry in etcd's list, if any."""
+    """Refuse an unsafe replacement (G5). Return the asker's entry in etcd's list, if any."""
     view = snapshot.view
     old = next((m for m in view.members if m.address == asker.address), None)
     other = next((m for m in view.members if m.learner and m is not old), None)
     if other is not None:
         raise Refused(
             "replace-learner-in-the-way",
-            f"{other.name} is being brought in, and etcd takes one learner at a time",
-            "run this again once it is a voter; `keel mesh etcd status` shows it",
+            f"cannot replace {asker.display}: {other.name} is a learner, and"
+            f" {learner_plan.ONE_AT_A_TIME}",
+            f"run this command again once `keel mesh etcd status` shows {other.name} as a voter",
         )
     if old is None:
         if live_grant(files.load_ledger(host), asker.key) is None:
             raise Refused(
                 "replace-not-listed",
-                "the cluster has no member at this node's address, and it holds no grant",
-                "nothing is to be replaced: `keel mesh etcd status` says what this node waits for",
+                f"there is nothing to replace: {asker.display} is not a member of etcd, and has no"
+                " valid certificate",
+                f"run `keel mesh etcd status` on {asker.display} to see what it is waiting for",
             )
         return None
     if old.healthy:
         refuse_replacing(host, serves=True)
     if impact_of(view.members, old.address) is not QuorumImpact.OPEN:
-        raise _no_quorum(unhealthy_voters(view.members, but=old.address) or old.name)
+        down = unhealthy_voters(view.members, but=old.address)
+        cause = f"the other voters are not a quorum without {old.name}"
+        raise _no_quorum(f"{cause} (down: {down})" if down else cause)
     return old
 
 
 def _refuse_disagreement(host: Host, snapshot: ClusterSnapshot, asker: Member) -> None:
-    """The asker would copy the leader's data. If the other voters differ, that may be the wrong
-    data, and the asker's own may be what decides."""
+    """Refuse a replacement while the other voters have different data.
+
+    The asker would copy the leader's data, which may be the corrupt copy. The asker's own data may
+    be needed to decide which voter is right.
+    """
     voters = (m for m in snapshot.view.members if m.healthy and not m.learner)
     names = {voter.address: voter.name for voter in voters if voter.address != asker.address}
     if pair := data_hash.find_disagreement(host, names):
@@ -398,14 +427,15 @@ def _refuse_disagreement(host: Host, snapshot: ClusterSnapshot, asker: Member) -
         raise Refused(
             "replace-voters-differ",
             f"{one} and {other} have different data, so {asker.display} might copy corrupt data",
-            f"run `keel mesh etcd compare {other}` on {one} to see which is wrong; docs/trouble.md"
-            " has the next steps under replace-voters-differ",
+            f"run `keel mesh etcd compare {other}` on {one} to see which data is wrong. See"
+            " replace-voters-differ in docs/trouble.md for the next steps",
         )
 
 
-def _no_quorum(missing: str) -> Refused:
+def _no_quorum(cause: str) -> Refused:
     return Refused(
         "replace-no-quorum",
-        f"without this member the others are no quorum; missing: {missing}",
-        "bring those back first, then run this again",
+        f"cannot replace the member: {cause}",
+        "start the voters that are down, then run this command again. `keel mesh etcd status` lists"
+        " the voters",
     )

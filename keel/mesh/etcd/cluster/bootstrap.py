@@ -1,7 +1,13 @@
-"""The signer's side of a bootstrap: at an admission, at its confirmation, and in the tend.
+"""The signer's part of a bootstrap: at an admission, at its confirmation, and in the tend.
 
-The bootstrap log is on disk before a record that follows from it is sent. Until the joiner has
-confirmed its join, nobody else gets the record.
+keel.mesh.etcd.cluster.bootstrap_plan makes the decisions. This module orders their effects.
+
+Invariants:
+(F1) The members are probed before the lock is taken. The decision is made and logged under the
+     lock, so two processes cannot both begin an attempt.
+(F2) Every record has a new epoch. The log with that epoch is on disk before the record is signed.
+(F3) Until the joiner has confirmed its join, no other member gets a record of its attempt.
+(F4) The tend stores a record on the signer before it sends the record to other members.
 """
 
 from collections.abc import Iterable, Mapping
@@ -44,16 +50,16 @@ GIVE_UP = "give-up"
 
 
 def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
-    """The etcd part of an admission: the grant and, for the third member, the first record."""
+    """Return the etcd part of an admission: the grant and, for the third member, the record."""
     if claim.enrolment is None:
         return EtcdPart(state=EtcdHint.NONE)
     state = State(host, node)
     if state.authority is None:
         if (signer := signer_member(state)) is not None:
-            note = f"{signer.display} is the signer"
+            note = f"the certificate for etcd comes from the signer, {signer.display}"
             return EtcdPart(state=EtcdHint.WAITING, holder=signer.key, note=note)
         if signer_of(state) is None and lost(state) is None:
-            return EtcdPart(state=EtcdHint.NONE, note="this mesh has no etcd root yet")
+            return EtcdPart(state=EtcdHint.NONE, note="the mesh has no root certificate for etcd")
         return EtcdPart(state=EtcdHint.NONE, note=why_no_signer(state))
     formed = state.bootstrap_log.formed is not None
     answers = {} if formed else probe_capable(State(host, node))
@@ -66,7 +72,7 @@ def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
 
 
 def confirm_join(host: Host, key: SigningKey) -> None:
-    """A joiner has confirmed its join: the tend may start the attempt reserved for it."""
+    """Log that a joiner has confirmed its join, so that the tend may start its attempt."""
     if State(host).authority is not None:
         with store.locked(host):
             host.save(
@@ -84,7 +90,7 @@ def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
 def _not_begun(
     host: Host, log: BootstrapLog, removed: frozenset[SigningKey]
 ) -> BootstrapAttempt | None:
-    """The confirmed attempt of which this node has no record yet."""
+    """Return the confirmed attempt, if this node has no record of that attempt yet."""
     attempt = bootstraps.under_way(log, removed)
     if attempt is None:
         return None
@@ -93,7 +99,10 @@ def _not_begun(
 
 
 def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
-    """The tend's step: begin, continue or give up a bootstrap. `start_own` starts etcd here."""
+    """Begin, continue or abandon a bootstrap. A step of the tend.
+
+    `start_own` starts this node's etcd.
+    """
     host, node = state.host, state.node
     if state.bootstrap_log.formed is not None:
         return _result(())
@@ -106,14 +115,14 @@ def bootstrap(state: State, start_own: Meanwhile) -> StepResult:
         new = None if log.formed else _not_begun(host, log, frozenset(node.view.removed))
         record = None if new is None else _record_for(host, node, new)
     if record is not None:
-        # A probe would only cost a round trip. The first election is quick only with all three
-        # running, so this node starts while the record travels.
+        # A probe would only add a round trip. The first election is quick only if all three members
+        # are running, so this node starts etcd while the record is being sent.
         return _result(_announce(host, node, record, others(node), start_own))
     return _result(()) if log.formed else _advance(host, node)
 
 
 def _advance(host: Host, node: Node) -> StepResult:
-    """Probe the members, and do what the planner decides."""
+    """Probe the members, and carry out the planner's decision."""
     answers = probe_capable(State(host, node))
     leader = bool(member_list.with_leader(host, node, answers))
     record = None
@@ -131,7 +140,7 @@ def _advance(host: Host, node: Node) -> StepResult:
             log = files.load_bootstrap_log(host)
             log = bootstraps.note_given_up(log, decision.formation, node.key)
             host.save(host.paths.bootstrap_log, log)
-        return done("gave up a formation that could have no leader any more", is_open=True)
+        return done("abandoned a bootstrap whose other members were removed", is_open=True)
     told: tuple[str, ...] = ()
     if record is not None:
         epoch = savereceived.parse_record(record).epoch
@@ -144,13 +153,15 @@ def _advance(host: Host, node: Node) -> StepResult:
 
 def _result(names: tuple[str, ...]) -> StepResult:
     if names:
-        return done(f"told {', '.join(sorted(names))}", is_open=True)
+        return done(f"sent the cluster record to {', '.join(sorted(names))}", is_open=True)
     return nothing("no bootstrap is due")
 
 
 def candidates(state: State, answers: Answers) -> list[Candidate]:
-    """The members that may be brought into a cluster, the earliest granted first. One whose data
-    has served needs `keel mesh etcd recover --replace` instead."""
+    """Return the members that may be added to a cluster, in the order of their first grants.
+
+    A member whose etcd has served before is left out: it needs `keel mesh etcd recover --replace`.
+    """
     node, ledger = state.node, state.ledger
     stages = {member.key: answer.stage for member, answer in answers.items()}
     stages[node.key] = state.cluster.stage
@@ -192,8 +203,11 @@ def _view(
 
 
 def _update_log(host: Host, node: Node) -> BootstrapLog:
-    """Note in the log that members of the roster have confirmed their joins, and that an attempt
-    is the cluster once this node's etcd has had a leader in it."""
+    """Bring the log up to date with the roster and with this node's etcd.
+
+    A member of the roster has confirmed its join. An attempt becomes the cluster once this node's
+    etcd has had a leader in that attempt.
+    """
     state = State(host)
     log = bootstraps.confirm(state.bootstrap_log, *(member.key for member in node.view.members))
     if log != state.bootstrap_log:
@@ -205,7 +219,7 @@ def _update_log(host: Host, node: Node) -> BootstrapLog:
 
 
 def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
-    """Log the record's cluster as formed, also where a restored log names an earlier one."""
+    """Log the record's cluster as formed, even if a restored log names an earlier cluster."""
     log = files.load_bootstrap_log(host)
     if log.formed:
         known = any(attempt.formation == record.formation for attempt in log.formations)
@@ -227,7 +241,8 @@ def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
 
 
 def _reserve(host: Host, view: BootstrapView, start: StartBootstrap) -> BootstrapLog:
-    formation, nonce = FormationId(host.random.bytes(8).hex()), host.nonce()
+    formation = FormationId(host.random.bytes(8).hex())
+    nonce = host.nonce()
     log = bootstrap_plan.reserve(
         view, start, formation=formation, nonce=nonce, now=host.clock.now()
     )
@@ -242,13 +257,13 @@ def _bootstrap_at_admission(host: Host, node: Node, view: BootstrapView) -> Etcd
             if view.joiner in attempt.members:
                 record = sign(host, node, RecordState.NEW, formation=attempt.formation)
                 return EtcdPart(state=EtcdHint.FORMS, cluster_record=record)
-            note = "others were granted earlier and form first"
+            note = "three earlier members start the etcd cluster first"
         case Waiting():
-            note = f"{decision.what}: {decision.why}"
+            note = decision.text
         case NoBootstrap():
             note = decision.why
         case AbandonBootstrap():
-            note = "an earlier formation has to be given up first"
+            note = "the signer must first abandon an earlier bootstrap"
     return EtcdPart(state=EtcdHint.RUNNING if view.log.formed else EtcdHint.WAITING, note=note)
 
 
@@ -261,7 +276,10 @@ def sign(
     members: tuple[IPv6Address, ...] | None = None,
     replaces: EtcdMemberId | None = None,
 ) -> bytes:
-    """Sign a record under the next epoch; by default of the formed cluster's first members."""
+    """Sign a cluster record with the next epoch (F2). The caller holds the lock.
+
+    By default the record names the formed cluster and its first members.
+    """
     log = replace(files.load_bootstrap_log(host), epoch=files.load_bootstrap_log(host).epoch + 1)
     attempt = bootstraps.attempt_of(log, formation or log.formed)
     host.save(host.paths.bootstrap_log, log)
@@ -284,13 +302,14 @@ def sign(
 
 
 def _record_for(host: Host, node: Node, attempt: BootstrapAttempt) -> bytes:
-    """An unexpired record of the attempt, signed now if need be, and stored on the signer first."""
+    """Store and return an unexpired record of the attempt. Sign a new record if necessary."""
     state = State(host)
-    record, raw = savereceived.current_record(state), state.raw_record
+    record = savereceived.current_record(state)
+    raw = state.raw_record
     valid = record and record.formation == attempt.formation and record.expires > host.clock.now()
     if raw is None or not valid:
         raw = sign(host, node, RecordState.NEW, formation=attempt.formation)
-    # also an unchanged one: a kill may have come between the record and the stage that names it
+    # An unchanged record is stored too: keel may have been killed before it wrote the stage.
     savereceived.store_record(host, node, raw)
     return raw
 
@@ -298,7 +317,7 @@ def _record_for(host: Host, node: Node, attempt: BootstrapAttempt) -> bytes:
 def send(
     host: Host, node: Node, records: Mapping[Member, TakeRecord], meanwhile: Meanwhile | None = None
 ) -> tuple[str, ...]:
-    """Returns the names of the members that accepted their record."""
+    """Send each member its record, and return the names of the members that accepted."""
     replies = rpc.call_all(host, node, records, CLUSTER, TakeRecordAnswer, meanwhile=meanwhile)
     return tuple(member.display for member in rpc.bodies(replies))
 
@@ -306,7 +325,10 @@ def send(
 def _announce(
     host: Host, node: Node, record: bytes, to: Iterable[Member], meanwhile: Meanwhile | None = None
 ) -> tuple[str, ...]:
-    """Send a record to those of `to` that it lists, with the roster records that introduce them."""
+    """Send a record to the members in `to` that the record lists.
+
+    The message includes the roster records of all listed members, which a receiver may lack.
+    """
     listed = savereceived.parse_record(record).members
     introductions: list[bytes] = []
     for member in node.view.members:

@@ -1,7 +1,19 @@
-"""Decides whether the signer starts, awaits or gives up a bootstrap. Pure.
+"""Decides whether the signer starts a bootstrap, waits for one, or abandons one. Pure.
 
-At most one attempt may ever be able to elect a leader. So a new one begins only when the last one
-expired unconfirmed, or was given up by each of its members that is still in the mesh.
+The worst outcome would be a second, empty cluster that looks healthy. Each attempt to bootstrap has
+its own ID, which the state and the messages call `formation`.
+
+Invariants:
+(B1) At most one attempt can ever elect a leader. A new attempt begins only if the previous attempt
+     expired unconfirmed, or if each of its members that is still in the mesh has abandoned it.
+(B2) An attempt has three members: the signer, and the two responding candidates that got their
+     certificates first. A node that is being admitted counts as the last, and as responding.
+(B3) No attempt begins once the log names a formed cluster, or while any member's etcd has a leader.
+(B4) The signer abandons an attempt only if the attempt's other two members were removed from the
+     mesh, so that the attempt can never have a quorum.
+(B5) A log that lacks an attempt which the signer's own etcd started is an old copy. No attempt
+     begins from such a log, because the missing cluster may be running.
+(B6) No attempt begins while the signer has a pending network change, or has no certificate itself.
 """
 
 from datetime import datetime
@@ -19,24 +31,24 @@ BOOTSTRAP = "the bootstrap of the cluster"
 
 
 class Candidate(Struct, frozen=True, kw_only=True):
-    """A capable member with a valid grant that is in no cluster."""
+    """A member that can run etcd, has a valid grant, and is not in a cluster."""
 
     name: str
     member: BootstrapMember
-    answers: bool  # it answered this pass's probe
+    answers: bool  # Whether the member responded to the probe of this pass.
 
 
 class BootstrapView(Struct, frozen=True, kw_only=True):
     mesh: MeshId
     signer: BootstrapMember
     log: bootstraps.BootstrapLog
-    candidates: tuple[Candidate, ...]  # the earliest granted first
-    joiner: BootstrapMember | None = None  # being admitted right now; counts as granted last
-    signer_ready: bool = True  # it has its own grant
-    sees_leader: bool = False  # any member's etcd does
+    candidates: tuple[Candidate, ...]  # In the order of their first grants.
+    joiner: BootstrapMember | None = None  # The node that is being admitted.
+    signer_ready: bool = True  # Whether the signer has its own grant.
+    sees_leader: bool = False  # Whether any member's etcd has a leader.
     change_pending: bool = False
     removed: frozenset[SigningKey] = frozenset()
-    started_here: frozenset[FormationId] = frozenset()  # by cluster.json and the data marker
+    started_here: frozenset[FormationId] = frozenset()  # From cluster.json and the data marker.
 
 
 class StartBootstrap(Struct, frozen=True, kw_only=True):
@@ -44,7 +56,7 @@ class StartBootstrap(Struct, frozen=True, kw_only=True):
 
 
 class AbandonBootstrap(Struct, frozen=True, kw_only=True):
-    """All members of this attempt but the signer were removed from the mesh."""
+    """The signer is the only member of this attempt that is still in the mesh."""
 
     formation: FormationId
 
@@ -58,23 +70,23 @@ Decision = StartBootstrap | AbandonBootstrap | Waiting | NoBootstrap
 
 def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
     if view.log.formed is not None:
-        return NoBootstrap(why="the cluster is there")
+        return NoBootstrap(why="the etcd cluster already exists")
     if view.sees_leader:
-        return NoBootstrap(why="a leader was seen")
+        return NoBootstrap(why="a member's etcd already has a leader")
     forgotten = view.started_here - {logged.formation for logged in view.log.formations}
-    if forgotten:  # the cluster that the log forgot may be alive
+    if forgotten:  # (B5)
         return _waiting(
             "the other members",
-            f"formation.json is an older copy: it lacks formation {', '.join(sorted(forgotten))},"
-            " which was started here; whoever is in that cluster tells of it",
+            "the signer's formation.json is an old copy, and lacks a cluster that may be running"
+            f" (formation {', '.join(sorted(forgotten))})",
         )
     attempt = bootstraps.current_attempt(view.log, now)
     if attempt is not None and not bootstraps.is_given_up(attempt, view.removed):
         return _go_on_with(attempt, view)
     if view.change_pending:
-        return _waiting("its network change", "a change to the network is not confirmed yet")
+        return _waiting("the signer", "the signer has a pending network change")
     if not view.signer_ready:
-        return _waiting("the signer's own grant", "the signer carries the cluster as well")
+        return _waiting("the signer's own certificate", "the signer is one of the first members")
     return _choose(view)
 
 
@@ -86,7 +98,10 @@ def reserve(
     nonce: Nonce,
     now: datetime,
 ) -> bootstraps.BootstrapLog:
-    """The log with a new attempt, which stays unconfirmed until its joiner has confirmed."""
+    """Return the log with a new attempt.
+
+    An attempt that includes the joiner stays unconfirmed until the joiner confirms its join.
+    """
     keys = {member.key for member in start.members}
     joiner = view.joiner.key if view.joiner is not None and view.joiner.key in keys else None
     new = new_attempt(view.mesh, formation, nonce, start.members, now=now)
@@ -118,8 +133,8 @@ def new_attempt(
 def _go_on_with(attempt: bootstraps.BootstrapAttempt, view: BootstrapView) -> Decision:
     if not attempt.confirmed:
         return _waiting(
-            f"formation {attempt.formation}",
-            "a bootstrap is reserved for one who has not confirmed its join yet",
+            "a joining node",
+            "the third member has not confirmed its join yet",
             since=attempt.reserved,
         )
     left = bootstraps.still_members(attempt, view.removed)
@@ -127,33 +142,34 @@ def _go_on_with(attempt: bootstraps.BootstrapAttempt, view: BootstrapView) -> De
         names = {node.member.key: node.name for node in view.candidates if not node.answers}
         silent = ", ".join(names[node.key] for node in left if node.key in names)
         return _waiting(
-            silent or f"a leader of formation {attempt.formation}",
-            "its members were told to start; two of three elect a leader",
+            silent or "the election of a leader",
+            "etcd must be running on two of the first three members",
             since=attempt.reserved,
         )
-    if view.signer not in left:  # the signer has changed since
+    if view.signer not in left:  # The signer has moved since the attempt began.
         return _waiting(
             "the operator",
-            "no leader can come of it any more: `keel mesh leave` on the member that is left of it",
+            "two of the first three members were removed, so etcd cannot elect a leader. Run"
+            " `keel mesh leave` on the remaining one",
             since=attempt.reserved,
         )
     return AbandonBootstrap(formation=attempt.formation)
 
 
 def _choose(view: BootstrapView) -> Decision:
-    """The signer and the two earliest granted candidates that answer."""
+    """Choose the members of a new attempt (B2)."""
     ready = [*view.candidates]
     if view.joiner is not None:
         ready = [node for node in ready if node.member.key != view.joiner.key]
-        ready.append(Candidate(name="the one who joins", member=view.joiner, answers=True))
+        ready.append(Candidate(name="the joining node", member=view.joiner, answers=True))
     if 1 + len(ready) < BOOTSTRAP_SIZE:
         return NoBootstrap(
-            why=f"{1 + len(ready)} of {BOOTSTRAP_SIZE} members are ready for a cluster"
+            why=f"{1 + len(ready)} of {BOOTSTRAP_SIZE} members are ready to start etcd"
         )
     chosen = [node for node in ready if node.answers][: BOOTSTRAP_SIZE - 1]
     if 1 + len(chosen) < BOOTSTRAP_SIZE:
         silent = ", ".join(node.name for node in ready if not node.answers)
-        return _waiting(silent, "a bootstrap takes those who answer now")
+        return _waiting(silent, "three members must be reachable to start etcd")
     return StartBootstrap(members=(view.signer, *(node.member for node in chosen)))
 
 

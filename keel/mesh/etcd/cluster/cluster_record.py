@@ -1,7 +1,13 @@
-"""Signs a cluster record whenever etcd's member list changes, and sends it to who lacks it.
+"""Signs a cluster record when etcd's member list changes, and sends it to the members that lack it.
 
-Members that have started share one record. A learner that has not gets its own, with the ID that it
-replaces.
+Members that have started share one record. A learner that has not started gets a separate record,
+which names the member ID that the learner replaces.
+
+Invariants:
+(D1) A member that etcd lists as started, but that has lost its state, gets no record. A record
+     would make that member start etcd with an empty data directory.
+(D2) A member that has requested a replacement is not sent its learner's record. The member fetches
+     the record, which also ends its request.
 """
 
 from keel.mesh.etcd.ca import signing
@@ -20,13 +26,16 @@ from keel.types import SigningKey
 
 
 def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
-    """Returns the names of the members that got a record. Signs none that nobody lacks."""
+    """Send the records that are due, and return the names of the members that accepted one.
+
+    Nothing is signed while all members have started and have the current record.
+    """
     host, node = state.host, state.node
     has_started = {member.address: bool(member.client_urls) for member in listed}
     started = {
         member: answer
         for member, answer in answers.items()
-        # an idle one has lost its state: a record would start it over an empty directory
+        # An idle member has lost its state (D1).
         if has_started.get(member.address) and answer.stage is not Stage.IDLE
     }
     record = savereceived.current_record(state)
@@ -42,14 +51,14 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
             for member, answer in answers.items()
             if has_started.get(member.address) is False
             and answer.epoch <= epoch
-            and not answer.replacing  # it fetches its record, and ends its request with that
+            and not answer.replacing  # (D2)
         }
     messages = {member: TakeRecord(record=raw) for member, raw in records.items()}
     return bootstrap.send(host, node, messages) if messages else ()
 
 
 def sign(host: Host, node: Node, listed: Members, *, learner: SigningKey | None = None) -> bytes:
-    """Hold the lock."""
+    """Sign a record of etcd's list, for `learner` if given. The caller holds the lock."""
     log = files.load_learner_log(host)
     replaces = None if learner is None else learner_plan.former_id(log, learner)
     members = member_list.addresses(listed)
@@ -57,9 +66,13 @@ def sign(host: Host, node: Node, listed: Members, *, learner: SigningKey | None 
 
 
 def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[bytes, list[Member]]:
-    """The record for the members that have started, signed again if need be, and who lacks it."""
+    """Return the record for the members that have started, and the members that lack it.
+
+    A new record is signed if necessary.
+    """
     host, node = state.host, state.node
-    record, raw = savereceived.current_record(state), state.raw_record
+    record = savereceived.current_record(state)
+    raw = state.raw_record
     lacking = list(answers)
     if record and raw and not _is_outdated(state, record, listed):
         expired = record.expires <= host.clock.now()
@@ -70,7 +83,8 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
             if member in lost
             or (answer.epoch < record.epoch and not (expired and answer.sees_leader))
         ]
-        # Who lost a later record, its own as a learner, would refuse this one as not newer.
+        # A member may have lost a later record, which it got as a learner. That member still knows
+        # the later epoch, and would reject this record.
         stale = expired or (lost and record.epoch < state.bootstrap_log.epoch)
         if not lacking or (record.state is RecordState.EXISTING and not stale):
             return raw, lacking
@@ -78,7 +92,7 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
     if node.address in member_list.addresses(listed):
         savereceived.store_record(host, node, raw)
     else:
-        host.files.write(host.paths.etcd_record, raw)  # or the next pass would sign again
+        host.files.write(host.paths.etcd_record, raw)  # Otherwise the next pass would sign again.
     return raw, lacking
 
 

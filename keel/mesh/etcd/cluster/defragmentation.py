@@ -1,7 +1,14 @@
-"""Defragments etcd's databases: all by `keel mesh etcd defrag`, this node's own in the tend.
+"""Defragments etcd's databases: all for `keel mesh etcd defrag`, or this node's own in the tend.
 
-A database never shrinks by itself, and its free pages count towards the quota. A member answers
-nobody meanwhile, so they take turns, the leader last, and only while all are healthy voters.
+A database never shrinks without a defragmentation, and its free pages count towards the quota. A
+member does not respond while it is being defragmented.
+
+Invariants:
+(E1) The command starts only if every member is a healthy voter. It defragments one member at a
+     time, the leader last, and waits for each member to catch up.
+(E2) The tend defragments only with the consent of the other voters, as for a restart.
+(E3) A member is not defragmented if its disk is known to lack room for a copy of the database.
+(E4) The quota alarm is disarmed only after every database is below the quota.
 """
 
 import contextlib
@@ -25,10 +32,9 @@ from keel.spec.model import Spec
 from keel.types import LOCALHOST
 
 WORTH_BYTES = 64 << 20
-"""The tend defragments once this much is free, and at least half of the database."""
-DEFRAGMENT_SECONDS = 300.0  # 250 MB take some seconds, on a slow disk far more
+"""The tend defragments a database once this much of it, and at least half of it, is free."""
+DEFRAGMENT_SECONDS = 300.0  # 250 MB take a few seconds, but far longer on a slow disk.
 CATCH_UP_SECONDS = 60.0
-BRING_BACK = "bring it back first: `keel mesh etcd status` says what it lacks"
 
 
 class Database(Struct, frozen=True, kw_only=True):
@@ -42,7 +48,7 @@ class Database(Struct, frozen=True, kw_only=True):
 
     @property
     def usage(self) -> str:
-        return f"{self.status.db_used_bytes >> 20} of {self.size >> 20} MB are in use"
+        return f"{self.status.db_used_bytes >> 20} of {self.size >> 20} MB in use"
 
     @property
     def leads(self) -> bool:
@@ -50,34 +56,41 @@ class Database(Struct, frozen=True, kw_only=True):
 
 
 def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
-    """Defragment every member, and disarm a quota alarm once there is room. Returns the total size
-    of the databases before and after."""
+    """Defragment every member, and disarm a quota alarm once there is room.
+
+    Return the total size of the databases before and after.
+    """
     before = require_healthy(host, node)
     _refuse_small_disks(host, node, before)
     leader = before[-1].address
     alarms = {alarm_in(error) for db in before for error in db.status.errors}
     full = sorted(member for member, alarm in filter(None, alarms) if alarm is Alarm.FULL)
     host.begin(
-        (bool(full), "compact", "old revisions", "a database is at its quota"),
-        *((True, "defragment", db.name, db.usage) for db in before),
-        (bool(full), "disarm", "the alarm", "there is room again"),
+        (bool(full), "compact", "old revisions", "compact old revisions, because etcd is full"),
+        *(
+            (True, "defragment", db.name, f"defragment the database of {db.name} ({db.usage})")
+            for db in before
+        ),
+        (bool(full), "disarm", "the alarm", "disarm etcd's quota alarm"),
     )
-    if full:  # else left to etcd's hourly compaction: it makes lagging watchers start over
-        host.console.waiting("compacting old revisions")
+    # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
+    if full:
+        host.console.waiting("Compacting old revisions")
         etcd = host.etcd_at(leader)
         etcd.compact(etcd.count_keys().revision, timeout_seconds=120.0)
-    for db in before:
-        host.console.waiting(f"defragmenting the database of {db.name}")
-        _defragment(host, db.address, leader)
-        host.console.say(f"{db.name} is done")
+    for count, db in enumerate(before):
+        host.console.waiting(f"Defragmenting {db.name}: {count} of {len(before)} members done")
+        _defragment(host, db.address, leader, db.name)
+        host.console.say(f"Defragmented the database of {db.name}.")
     after = require_healthy(host, node)
     largest = max(after, key=lambda db: db.size)
     if full and largest.size >= spec.etcd.quota_mb << 20:
         raise Refused(
             "space-still-full",
-            f"the database of {largest.name} has {largest.size >> 20} MB all the same",
-            "delete unused keys, or raise etcd.quota_mb in every member's spec; then run this"
-            " again",
+            f"the database of {largest.name} still has {largest.size >> 20} MB after the"
+            f" defragmentation, and the quota is {spec.etcd.quota_mb} MB",
+            "delete unused keys, or raise etcd.quota_mb in the spec of every member and run"
+            " `keel spec apply` there. Then run this command again",
         )
     for member in full:
         host.etcd_at(leader).disarm(member, Alarm.FULL)
@@ -85,18 +98,24 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
 
 
 def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:
-    """The tend's step: defragment this member if that is worth it and the other voters agree."""
+    """Defragment this member if that frees enough space (E2). A step of the tend."""
     if own is None or not own.leader or own.learner or not _is_fragmented(own):
-        return nothing("little of this member's database is free")
+        return nothing("no defragmentation is due")
     if own.leader == own.member_id:
         others = [db for db in _databases(host, node) if not db.leads]
         if any(_is_fragmented(db.status) for db in others):
-            return nothing("it leads, and others are first")
-    _refuse_small_disk("this member", own, host.machine.free_bytes(host.paths.etcd_data.parent))
-    waiting = restart.in_turn(host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST))
+            return nothing("this member is the leader, and is defragmented after the others")
+    _refuse_small_disk(node.name, own, host.machine.free_bytes(host.paths.etcd_data.parent))
+    waiting = restart.in_turn(
+        host,
+        node,
+        lambda: _defragment(host, LOCALHOST, LOCALHOST, node.name),
+        what="the defragmentation of this member",
+    )
     if waiting is not None:
         return waits(waiting)
-    return done(f"gave {(own.db_size_bytes - own.db_used_bytes) >> 20} MB back to the disk")
+    freed = own.db_size_bytes - own.db_used_bytes
+    return done(f"defragmented this member's database, which freed {freed >> 20} MB")
 
 
 def _is_fragmented(status: EtcdStatus) -> bool:
@@ -105,13 +124,13 @@ def _is_fragmented(status: EtcdStatus) -> bool:
 
 
 def require_healthy(host: Host, node: Node) -> tuple[Database, ...]:
-    """Every member's database, the leader's last; Refused unless all are voters that serve."""
+    """Return every member's database, the leader's last. Refused unless all are healthy voters."""
     databases = _databases(host, node)
     if (learner := next((db.name for db in databases if db.status.learner), None)) is not None:
         raise Refused(
             "space-learner",
-            f"{learner} copies the cluster's data just now",
-            "run this again once it is a voter: `keel mesh etcd status`",
+            f"every member of etcd must be a voter, but {learner} is still a learner",
+            f"run this command again once `keel mesh etcd status` shows {learner} as a voter",
         )
     return databases
 
@@ -119,7 +138,11 @@ def require_healthy(host: Host, node: Node) -> tuple[Database, ...]:
 def _databases(host: Host, node: Node) -> tuple[Database, ...]:
     listed = member_list.read_list(host, [peer.address for peer in capable_others(node)])
     if isinstance(listed, member_list.NoQuorum):
-        raise Refused("space-no-leader", f"etcd has no leader: {listed.why}", BRING_BACK)
+        raise Refused(
+            "space-no-leader",
+            f"cannot reach the leader of etcd: {listed.why}",
+            "run `keel mesh etcd status` to see which voters are down, and start them",
+        )
     databases = []
     for member in listed.members:
         address = member.address or LOCALHOST
@@ -130,14 +153,17 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
         except EtcdError:
             status = None
         if status is None or not status.leader:
-            remedy = f"{BRING_BACK}; if it is gone for good, `keel mesh remove {name}`"
-            raise Refused("space-unhealthy", f"the etcd of {name} does not serve", remedy)
+            summary = f"every member of etcd must be healthy, but etcd on {name} is not serving"
+            remedy = "run `keel mesh etcd status` to see why"
+            if live is not None and live.key != node.key:
+                remedy += f". If {name} is permanently lost, run `keel mesh remove {name}`"
+            raise Refused("space-unhealthy", summary, remedy)
         databases.append(Database(name=name, address=address, status=status))
     return tuple(sorted(databases, key=lambda db: (db.leads, db.name)))
 
 
 def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -> None:
-    """A member whose keel does not answer is not checked."""
+    """Check each member's disk (E3). A member whose keel does not respond is not checked."""
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     free = {member.address: report.free_bytes for member, report in reports.items()}
     free[node.address] = host.machine.free_bytes(host.paths.etcd_data.parent)
@@ -147,22 +173,24 @@ def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -
 
 
 def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
-    """If the disk fills up during a defragmentation, etcd dies with its next write."""
+    """Refuse a disk that would fill up: etcd would then exit at its next write."""
     needed = status.db_used_bytes * 11 // 10
     if free < needed:
         raise Refused(
             "space-small-disk",
-            f"defragmenting takes {max(1, needed >> 20)} MB of disk on {name}, and {free >> 20} MB"
-            " are free",
-            "free some there, then run this again",
+            f"cannot defragment {name}: that needs {max(1, needed >> 20)} MB of disk space, and only"
+            f" {free >> 20} MB are free",
+            f"free disk space for /var/lib/keel-etcd on {name}, then run `keel mesh etcd defrag`",
         )
 
 
-def _defragment(host: Host, address: IPv6Address, leader: IPv6Address) -> None:
+def _defragment(host: Host, address: IPv6Address, leader: IPv6Address, name: str) -> None:
+    """Defragment the member at `address`, and wait until it has caught up with `leader`."""
     host.etcd_at(address).defragment(timeout_seconds=DEFRAGMENT_SECONDS)
     for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=0.5):
         with contextlib.suppress(EtcdError):
-            status, leading = host.etcd_at(address).status(), host.etcd_at(leader).status()
+            status = host.etcd_at(address).status()
+            leading = host.etcd_at(leader).status()
             if status.leader and leading.raft_index - status.applied_index <= MAX_LAG:
                 return
-    raise DeadlinePassed("the defragmentation", "the member to catch up")
+    raise DeadlinePassed("the defragmentation", f"{name} to catch up")

@@ -1,7 +1,18 @@
-"""The disk's age (`lived` on disk and on the wire): a count of its hours and of etcd's starts.
+"""The disk age: a count of a disk's hours in use and of etcd's starts.
 
-Peers remember the count, so a disk that was restored or copied shows a lower one than they do.
-With the count, the tend notes the machine and etcd's member ID, which the start guard compares too.
+A member whose disk was restored has forgotten writes that it acknowledged, and must not vote. The
+other members remember each member's count, so a restored or copied disk shows a lower count than
+they do. The start guard makes that comparison. The state and the messages call the count `lived`.
+
+Invariants:
+(A1) The tend only raises the count: by one after a start of etcd, and by one each hour.
+(A2) The count rises only while etcd is running, so the guard has already compared it. etcd must
+     also have a leader, unless this node has a clone that must fall behind.
+(A3) The count is on disk before it is published. Otherwise a crash could leave the other members
+     with a higher count, and the disk would look restored.
+(A4) A remembered count is accepted only from a self record that this node has signed.
+(A5) The guard's query also refuses the start if a reset has replaced this node's cluster. If no
+     member responds in time, neither check is made.
 """
 
 from __future__ import annotations
@@ -30,7 +41,10 @@ PAUSE_SECONDS = 2.0
 
 
 def count_disk_age(state: State) -> StepResult:
-    """The tend's step. It counts only while etcd serves, that is, after the guard has compared."""
+    """Raise and publish the count if that is due. A step of the tend.
+
+    The step also saves the machine's identity and etcd's member ID, which the guard compares too.
+    """
     host, node = state.host, state.node
     start = loaded.invocation if (loaded := start_guard.loaded_settings(host)) else ""
     # A copy that takes over after this machine has stopped must show a lower count.
@@ -41,28 +55,28 @@ def count_disk_age(state: State) -> StepResult:
     counted = _counted_lately(host, start) and not outruns_copy
     lacks_id = state.cluster.stage is Stage.FORMED and state.cluster.member_id is None
     if counted and _is_published(host, node) and not lacks_id:
-        return nothing("counted within the hour")
+        return nothing("the disk age was counted less than an hour ago")
     status = local_status.status(host)
     if status is None or not (status.leader or outruns_copy):
-        return nothing("etcd has no leader here")
+        return nothing("the disk age is not counted while this node's etcd is not serving")
     with store.locked(host):
         _note_member_id(host, status)
         age = files.load_disk_age(host)
         if not counted:
             age = replace(age, counter=age.counter + 1, machine=machine_check.identify(host))
             files.save_disk_age(host, age)
-            # `start` as read above: a start since then has yet to be counted
+            # `start` was read above, so a start of etcd since then is counted by the next pass.
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.save_hint(host, host.paths.disk_age_counted, stamp)
         node = self_record.refresh(host, state.spec, store.require(host), lived=age.counter)
     if not _is_published(host, node):
-        text = f"counted {age.counter}; told once the others were asked what is new"
+        text = f"the disk age is {age.counter}, and is published after this node's next sync"
         return done(text, is_open=True)
-    return nothing(f"counted {age.counter}")
+    return nothing(f"the disk age is {age.counter}")
 
 
 def _note_member_id(host: Host, status: EtcdStatus) -> None:
-    """Hold the lock. etcd chooses the ID of a member that is added, so keel cannot compute it."""
+    """Save this node's member ID, which etcd chose when it added the node. Needs the lock."""
     cluster = files.load_cluster(host)
     is_own = cluster.stage is Stage.FORMED and status.cluster_id == cluster.cluster_id
     if is_own and cluster.member_id is None:
@@ -70,15 +84,19 @@ def _note_member_id(host: Host, status: EtcdStatus) -> None:
 
 
 def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
-    """The guard's PeerChecks.remembered_age. Refused if a reset replaced this node's cluster."""
+    """Return the highest disk age that other members remember of this node (A4, A5).
+
+    Return None if no member responds. This is the start guard's `PeerChecks.remembered_age`.
+    """
     node = store.require(host)
     peers = others(node)
     deadline = Deadline.after(host.clock, ASK_SECONDS)
     while peers and not deadline.passed(host.clock):
-        probe, seconds = Probe(of_me=True), min(PROBE_SECONDS, deadline.remaining(host.clock))
+        probe = Probe(of_me=True)
+        seconds = min(PROBE_SECONDS, deadline.remaining(host.clock))
         answers = rpc.poll(host, node, peers, probe, PROBE, ProbeAnswer, timeout_seconds=seconds)
         if answers:
-            if host.files.exists(host.paths.catching_up):  # any member may know of a reset
+            if host.files.exists(host.paths.catching_up):  # Any member may know of a reset.
                 with contextlib.suppress(KeelError):
                     host.units.start(SYNC_UNIT)
             _refuse_ended(State(host), answers.values())
@@ -91,24 +109,25 @@ def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
 
 def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
     own = state.cluster
-    if reset_record.has_ended(state) or any(
+    peer_has_newer_cluster = any(
         peer.stage is Stage.FORMED and peer.formation != own.formation and peer.epoch > own.epoch
         for peer in answers
-    ):
+    )
+    if reset_record.has_ended(state) or peer_has_newer_cluster:
         raise Refused(
             "start-cluster-ended",
-            "the cluster was reset without this member, as others say",
-            "nothing: the next sync learns of the reset, and the timer brings this node in again",
+            "this node's etcd belongs to an old cluster, which a reset has replaced",
+            "wait a few minutes. keel adds this node to the new cluster automatically",
         )
 
 
 def _is_published(host: Host, node: Node) -> bool:
-    """Whether the self record has the count. A node that is catching up signs none."""
+    """Whether the self record has the count. A node that is catching up signs no record."""
     return node.me is None or node.published_age >= files.load_disk_age(host).counter
 
 
 def _counted_lately(host: Host, start: str) -> bool:
-    """Whether this start of etcd was counted, within the hour; /run forgets with the boot."""
+    """Whether this start of etcd was counted within the last hour. A reboot clears the stamp."""
     raw = host.files.read(host.paths.disk_age_counted) or b""
     stamp, _, counted = raw.decode(errors="replace").partition(" ")
     age = host.clock.monotonic() - float(stamp) if stamp.isdecimal() else -1.0

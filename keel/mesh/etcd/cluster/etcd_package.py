@@ -1,12 +1,13 @@
-"""Which version of Debian's etcd-server runs on this node, is installed, and is available.
+"""Tracks which version of Debian's etcd-server is running, installed and available on this node.
 
 etcd reports only its upstream version (3.5.16), and a security update changes only the package's
-revision (3.5.16-4+deb13u1). So a pass records the package's versions in /run. Status and the other
-members read that record, and run neither apt nor dpkg.
+revision (3.5.16-4+deb13u1). So a pass records the package's versions in /run. The status and the
+other members read that record, and run neither apt nor dpkg.
 
-(P1) The version that runs is the one that was installed when this start of etcd was first seen.
-     So `refresh` has to be called before a package is installed without a restart.
-(P2) apt is asked only after its indexes, its preferences or the installed packages have changed.
+Invariants:
+(P1) The running version is the version that was installed when this start of etcd was first seen.
+     So `refresh` must be called before a package is installed without a restart.
+(P2) apt is queried only after its indexes, its preferences or the installed packages have changed.
      keel never downloads an index.
 """
 
@@ -42,27 +43,27 @@ class Versions(Struct, frozen=True, kw_only=True):
 
 class PackageRecord(StateRecord, frozen=True, kw_only=True):
     versions: Versions
-    invocation_id: str  # of the start of etcd that `running` describes
-    apt_stamp: str  # empty if apt failed, so that the next pass asks again
+    invocation_id: str  # Identifies the start of etcd that `running` describes.
+    apt_stamp: str  # Empty if apt failed, so that the next pass queries apt again.
 
 
 class PackageAnswer(Struct, frozen=True, kw_only=True):
-    versions: Versions | None = None  # None before the first pass, or if etcd is not from a package
+    versions: Versions | None = None  # None before the first pass, or if etcd is not packaged.
 
 
 def check_for_update(state: State) -> StepResult:
-    """The tend's step. An update is no failure of the step: status reports it as a warning."""
+    """Check for an update of etcd. A step of the tend; the status reports what it finds."""
     record = refresh(state.host) if state.cluster.stage is Stage.FORMED else None
     if record is None:
-        return nothing(f"no etcd of the package {SERVER} runs here")
+        return nothing(f"this node runs no cluster member from the package {SERVER}")
     if not record.apt_stamp:
-        return nothing(f"cannot check for updates: `apt-cache policy {SERVER}` fails")
+        return nothing(f"cannot check for updates: `apt-cache policy {SERVER}` failed")
     installed, available = record.versions.installed, record.versions.available
-    return nothing(f"{SERVER} {installed} is installed, apt offers {available or 'no update'}")
+    return nothing(f"{SERVER} {installed} is installed, and apt offers {available or 'no update'}")
 
 
 def refresh(host: Host) -> PackageRecord | None:
-    """Bring the record up to date. Hold the tend's lock."""
+    """Bring the record up to date. The caller holds the tend's lock."""
     before = _load(host)
     record = _observe(host, before)
     if record is not None and record != before:
@@ -71,25 +72,25 @@ def refresh(host: Host) -> PackageRecord | None:
 
 
 def current(host: Host) -> Versions | None:
-    """The versions as they are now; writes nothing. None if the package is not installed."""
+    """Return the current versions without saving them. None if the package is not installed."""
     record = _observe(host, _load(host))
     return record.versions if record else None
 
 
 def recorded(host: Host, unit: UnitState) -> Versions | None:
-    """The versions as the last pass saw them. None if etcd was restarted after that pass."""
+    """Return the versions that the last pass saw. None if etcd was restarted after that pass."""
     record = _load(host)
     return record.versions if record and record.invocation_id == unit.invocation_id else None
 
 
 def answer(request: Request) -> PackageAnswer:
-    """Handle `package`."""
+    """Handle the message `package`: report the versions that the last pass saw."""
     record = _load(request.host)
     return PackageAnswer(versions=record.versions if record else None)
 
 
 def ask(host: Host, node: Node, members: Iterable[Member]) -> dict[str, Versions]:
-    """The versions by member name. A member with an older keel is left out."""
+    """Return the versions by member name. A member with keel 0.2 or older is left out."""
     asked = [member for member in members if member.speaks(PACKAGE)]
     answers = rpc.poll(host, node, asked, Ask(), PACKAGE, PackageAnswer)
     return {member.display: reply.versions for member, reply in answers.items() if reply.versions}
@@ -100,7 +101,8 @@ def _load(host: Host) -> PackageRecord | None:
 
 
 def _observe(host: Host, before: PackageRecord | None) -> PackageRecord | None:
-    # In this order: apt installs first and restarts then, so a new start never gets an old version.
+    # The order matters. apt installs a package before it restarts etcd, so a new start that is read
+    # first is never paired with an old version.
     invocation_id = host.units.state(ETCD_UNIT).invocation_id
     stamp = host.machine.apt_stamp()
     if before is not None and before.apt_stamp == stamp:  # (P2)
@@ -109,7 +111,8 @@ def _observe(host: Host, before: PackageRecord | None) -> PackageRecord | None:
         try:
             available = _newer_candidate(host, installed)
         except (ProcFailed, DeadlinePassed):
-            available, stamp = None, ""
+            available = None
+            stamp = ""
     else:
         return None
     running = installed

@@ -1,7 +1,12 @@
-"""Decides the signer's next change to etcd's members: add, promote or take out a learner. Pure.
+"""Decides the signer's next change to etcd's members: add, promote or remove a learner. Pure.
 
-A learner that never starts is taken out after an hour, and queues again at the end. One that has
-started is never taken out but by the operator, however slow or silent it is.
+Invariants:
+(L1) There is at most one learner. The other nodes wait in a queue, in the order of their grants.
+(L2) A learner is added only if its node responded in this pass, and every voter is healthy.
+(L3) A learner is promoted only if it passes keel.mesh.etcd.cluster.learner_promotion.
+(L4) A learner that has not started after an hour is removed, and goes to the end of the queue.
+(L5) A learner that has started is never removed by this plan, however slow it is. If it has not
+     responded for a day while another node is waiting, it is reported to the operator.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -21,13 +26,16 @@ from keel.types import EtcdMemberId, SigningKey
 NEVER_STARTED = timedelta(hours=1)
 SILENT = timedelta(hours=24)
 NOTE_RESPONSE_EVERY = timedelta(minutes=10)  # Limits how often a pass rewrites the log.
-VOTER_DOWN = "etcd adds no member while a voter is down"
-ONE_AT_A_TIME = "etcd takes one learner at a time"
+VOTER_DOWN = "etcd cannot add a member while a voter is down"
+ONE_AT_A_TIME = "etcd accepts only one learner at a time"
 
 
 class ScaleView(Struct, frozen=True, kw_only=True):
-    """`line`: the nodes that wait to become learners, the next first. `held_back`: why some of them
-    cannot be added; the nodes behind them pass."""
+    """etcd's members, and the nodes that are waiting to become learners.
+
+    `line` is the queue, with the next node first. `held_back` says why a node in the queue cannot
+    be added. Such a node does not block the nodes behind it.
+    """
 
     members: tuple[ClusterMember, ...]
     line: tuple[Candidate, ...]
@@ -55,7 +63,7 @@ Change = AddLearner | Promote | TakeOut | Waiting
 
 
 def plan_change(view: ScaleView, now: datetime) -> Change | None:
-    """None when every node that can be in the cluster is a voter."""
+    """Return the next change, or None if there is no learner and the queue is empty."""
     learner = view.learner
     if learner is None:
         return _plan_addition(view) if view.line else None
@@ -63,10 +71,16 @@ def plan_change(view: ScaleView, now: datetime) -> Change | None:
         since = view.log.open.since if view.log.open else now
         if now - since >= NEVER_STARTED:
             return TakeOut(member=learner)
-        what, why = f"{learner.name} as a learner", "its etcd has not started yet"
+        what = addition_of(learner.name)
+        why = f"etcd has not started on {learner.name} yet"
         return Waiting(what=what, waiting_for=learner.name, why=why, since=since)
     verdict = learner_promotion.check(learner, view.members)
     return verdict if isinstance(verdict, Waiting) else Promote(member=learner)
+
+
+def addition_of(name: str) -> str:
+    """Return the `what` of a wait for this node to become a learner."""
+    return f"the addition of {name} to etcd"
 
 
 def _plan_addition(view: ScaleView) -> AddLearner | Waiting:
@@ -75,10 +89,13 @@ def _plan_addition(view: ScaleView) -> AddLearner | Waiting:
     if chosen is None and view.held_back:
         return next(iter(view.held_back.values()))
     if chosen is None:
-        why = "a place goes to those who answer now"
-        return Waiting(what="a learner", waiting_for=", ".join(n.name for n in view.line), why=why)
+        return Waiting(
+            what="the addition of a learner",
+            waiting_for=", ".join(node.name for node in view.line),
+            why="no node in the queue responds",
+        )
     if down := unhealthy_voters(view.members):
-        return Waiting(what=f"{chosen.name} as a learner", waiting_for=down, why=VOTER_DOWN)
+        return Waiting(what=addition_of(chosen.name), waiting_for=down, why=VOTER_DOWN)
     return AddLearner(node=chosen)
 
 
@@ -91,13 +108,13 @@ def silent_learner(view: ScaleView, now: datetime) -> ClusterMember | None:
 
 
 def in_order(ready: Iterable[Candidate], log: LearnerLog) -> tuple[Candidate, ...]:
-    """Move the nodes that were taken out to the end of the queue."""
+    """Move the nodes that were removed from etcd to the end of the queue (L4)."""
     rank = {retired.key: number for number, retired in enumerate(log.former, 1)}
     return tuple(sorted(ready, key=lambda node: rank.get(node.member.key, 0)))
 
 
 def queue_of(queue: Queue, reasons: Mapping[SigningKey, str], now: datetime) -> Queue:
-    """The queue with one learner entry for each of `reasons`, keeping the old entries' times."""
+    """Return the queue with a learner entry for each of `reasons`. Old entries keep their times."""
     since = {entry.subject: entry.since for entry in queue.entries if entry.what is Wanted.LEARNER}
     others = [entry for entry in queue.entries if entry.what is not Wanted.LEARNER]
     line = [
@@ -130,7 +147,7 @@ def update_log(log: LearnerLog, members: Sequence[ClusterMember], now: datetime)
 
 
 def retire(log: LearnerLog, key: SigningKey, member_id: EtcdMemberId) -> LearnerLog:
-    """Note that a node loses its member ID, so that its data under that ID is never used again."""
+    """Log that a node loses its member ID, so that the data of that ID is never used again."""
     kept = tuple(entry for entry in log.former if entry.key != key)
     return replace(log, former=(*kept, RetiredMember(key=key, id=member_id)))
 

@@ -1,17 +1,25 @@
-"""Reads etcd's member list, and makes every change to it.
+"""Reads etcd's member list, and makes every change to that list.
 
-A change returns the new list, or why `what` has to wait. It goes to this node's etcd or else to the
-first of `others` that serves.
+A change returns the new list, or a Waiting that says why `what` could not be done yet.
+
+Invariants:
+(C1) A change first reads the list linearizably. A change that is already made is not requested.
+(C2) A change may have been made although its response was lost. So the list is read again, and only
+     the list decides whether the change succeeded.
+(C3) A change goes to this node's etcd, or else to the first of `others` that serves. A promotion
+     goes to the leader, because a follower would hide the reason for a refusal.
+(C4) A member is identified by its ID or by the address in its peer URL, never by the URL's text.
 """
 
 import contextlib
+import re
 from collections.abc import Callable, Iterable
 from enum import StrEnum
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError
+from keel.errors import EtcdError, KeelError
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import learner_plan, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
@@ -23,16 +31,19 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
+from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
 from keel.types import LOCALHOST, EtcdMemberId
 
-MOST_ASKED = 2  # how many voters `best_known` tries when this node's etcd has no list
+MOST_ASKED = 2  # How many voters `best_known` tries when this node's etcd gives no list.
+NEXT_ATTEMPT = "the next attempt"
+ADDRESS = re.compile(r"(?<= )[0-9a-f]*:[0-9a-f:]+[0-9a-f]")  # An IPv6 address outside a URL.
 REFUSALS = {
-    Cause.UNHEALTHY: "etcd waits until every voter has been connected for five seconds",
-    Cause.NOT_IN_SYNC: "etcd itself says that it has not caught up",
+    Cause.UNHEALTHY: "etcd requires every voter to have been connected for five seconds",
+    Cause.NOT_IN_SYNC: "etcd reports that the learner has not caught up",
     Cause.TOO_MANY_LEARNERS: learner_plan.ONE_AT_A_TIME,
 }
 
@@ -42,16 +53,19 @@ Health = dict[IPv6Address, EtcdHealth | None]
 
 
 class Source(StrEnum):
-    """Where a list comes from, the best first."""
+    """The source of a member list. The most reliable source comes first."""
 
     ETCD = "etcd"
-    STALE = "stale"  # this member's own copy, for lack of a leader
-    RECORD = "record"  # the cluster record, which does not tell learners from voters
+    STALE = "stale"  # This member's own copy, used when there is no leader.
+    RECORD = "record"  # The cluster record, which does not distinguish learners from voters.
     NONE = "none"
 
 
 class MemberList(Struct, frozen=True, kw_only=True):
-    """`at`: the etcd that was asked. `leader` and `corrupt` are member IDs; an unknown ID is 0."""
+    """etcd's members, as the etcd at the address `at` listed them.
+
+    `leader` and `corrupt` are member IDs. An unknown ID is 0.
+    """
 
     members: Members = ()
     source: Source = Source.NONE
@@ -65,26 +79,28 @@ class MemberList(Struct, frozen=True, kw_only=True):
 
 
 class NoQuorum(Struct, frozen=True, kw_only=True):
-    """No etcd that could be asked has a leader."""
+    """No reachable etcd gave a list. `why` describes the last etcd that was queried."""
 
     why: str
 
 
 def read_list(host: Host, others: Etcds = ()) -> MemberList | NoQuorum:
-    """Read the list linearizably, here or from the first of `others` that serves."""
+    """Read the list linearizably, from this node or from the first of `others` that serves."""
     return _read(host, (LOCALHOST, *others))
 
 
 def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
-    """The best list available, even without a quorum. `own` is this node's status; `voters` are
-    other members known to serve."""
+    """Return the best list that is available, even without a quorum.
+
+    `own` is the status of this node's etcd. `voters` are other members that are known to serve.
+    """
     if own is not None and own.members is not None:
         return _from_status(own, own.members, LOCALHOST)
     listed = _read(host, list(voters)[:MOST_ASKED])
     if isinstance(listed, MemberList):
         return listed
     if own is not None:
-        with contextlib.suppress(EtcdError):  # a learner refuses, as does an etcd that is stopping
+        with contextlib.suppress(EtcdError):  # A learner refuses, and so does a stopping etcd.
             copy = host.etcd_at(LOCALHOST).listed(timeout_seconds=local_status.LIST_SECONDS)
             return MemberList(members=copy, source=Source.STALE)
     record = savereceived.current_record(State(host))
@@ -97,17 +113,33 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
 
 
 def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:
-    why = "no etcd was asked"
+    failure: EtcdError | str = "no member's etcd is known to be serving"
     for at in etcds:
         try:
             status = host.etcd_at(at).look(timeout_seconds=local_status.LIST_SECONDS)
         except EtcdError as error:
-            why = local_plan.BARRED.why if cause_of(error) is Cause.BARRED else error.summary()
+            failure = local_plan.BARRED.why if cause_of(error) is Cause.BARRED else error
             continue
         if status.members is not None:
             return _from_status(status, status.members, at)
-        why = "it is a learner" if status.learner else "it has no leader"
-    return NoQuorum(why=why)
+        failure = (
+            f"etcd on {at} is only a learner" if status.learner else f"etcd on {at} has no leader"
+        )
+    return NoQuorum(why=with_names(host, failure))
+
+
+def with_names(host: Host, failure: KeelError | str) -> str:
+    """Return the text of a failure, with the name of each member in place of its address.
+
+    This node appears by name too, because the text may be sent to another member.
+    """
+    text = failure if isinstance(failure, str) else failure.summary()
+    node = store.load(host) if ADDRESS.search(text) else None
+    if node is None:
+        return text
+    names = {member.address.compressed: member.display for member in node.view.members}
+    names[LOCALHOST.compressed] = node.name
+    return ADDRESS.sub(lambda found: names.get(found[0], found[0]), text)
 
 
 def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList:
@@ -128,7 +160,6 @@ def promote(host: Host, member_id: int, others: Etcds, what: str) -> Members | W
     def votes(members: Members) -> bool:
         return any(m.id == member_id and not m.learner for m in members)
 
-    # a follower would hide the reason for a refusal
     return _change(host, others, lambda api: api.promote(member_id), votes, what, at_leader=True)
 
 
@@ -140,12 +171,12 @@ def remove(host: Host, member_id: int, others: Etcds, what: str) -> Members | Wa
 
 
 def endpoints(answers: Answers) -> tuple[IPv6Address, ...]:
-    """The other members' etcds that have a leader."""
+    """Return the addresses of the other members whose etcd has a leader."""
     return tuple(member.address for member, answer in answers.items() if answer.sees_leader)
 
 
 def with_leader(host: Host, node: Node, answers: Answers) -> list[Member]:
-    """The members whose etcd has a leader, this node included."""
+    """Return the members whose etcd has a leader, including this node."""
     health = health_of(host, node, answers)
     return [m for m in node.view.members if (etcd := health.get(m.address)) and etcd.leader]
 
@@ -161,14 +192,15 @@ def identify(node: Node, listed: Iterable[EtcdMember], health: Health) -> tuple[
 
     def identified(member: EtcdMember) -> ClusterMember:
         address = member.address or IPv6Address(0)
-        live, reported = node.view.by_address(address), health.get(address)
+        live = node.view.by_address(address)
+        reported = health.get(address)
         name = node.name_of(removed[address]) if address in removed else member.name
         return ClusterMember(
             id=EtcdMemberId(member.id),
             name=live.display if live else name or id_text(EtcdMemberId(member.id)),
             address=address,
             learner=member.learner,
-            # a node cannot speak for an ID that etcd lists at another address
+            # A node's report counts only for the ID that etcd lists at that node's address.
             health=reported if reported and member.id in (0, reported.member_id) else None,
             removed=address in removed,
             key=live.key if live else None,
@@ -179,14 +211,17 @@ def identify(node: Node, listed: Iterable[EtcdMember], health: Health) -> tuple[
 
 
 def disarm_gone(host: Host, listed: MemberList) -> tuple[int, ...]:
-    """Disarm the corruption alarms of former members, which would block all writes, and return
-    their IDs. An alarm that names nobody is disarmed once all voters have the same data."""
+    """Disarm the corruption alarms of former members, and return their IDs.
+
+    Such an alarm would block all writes. An alarm that names no member is disarmed once all voters
+    have the same data.
+    """
     gone = sorted(listed.corrupt - {member.id for member in listed.members})
     if NAMELESS in gone and not data_hash.agree(data_hash.fetch_hashes(host, listed.members)):
         gone.remove(NAMELESS)
     disarmed = []
     for former in gone:
-        with contextlib.suppress(EtcdError):  # the next pass tries again
+        with contextlib.suppress(EtcdError):  # The next pass tries again.
             host.etcd_at(listed.at).disarm(former)
             disarmed.append(former)
     return tuple(disarmed)
@@ -197,7 +232,7 @@ def by_address(members: Members, address: IPv6Address) -> EtcdMember | None:
 
 
 def addresses(members: Members) -> tuple[IPv6Address, ...]:
-    """Sorted, as a cluster record lists them."""
+    """Return the members' addresses, sorted as in a cluster record."""
     return tuple(sorted(m.address for m in members if m.address is not None))
 
 
@@ -210,18 +245,18 @@ def _change(
     *,
     at_leader: bool = False,
 ) -> Members | Waiting:
-    """Only the list tells whether a change was made: its answer may have been lost."""
+    """Request a change, and check the result in the list (C1, C2)."""
     before = read_list(host, others)
     if isinstance(before, NoQuorum):
         return _later(what, before.why)
     if is_done(before.members):
         return before.members
-    why = "the list does not show it"
+    why = "etcd's member list does not show the change yet"
     try:
         request(host.etcd_at(before.leader_at if at_leader else before.at))
     except EtcdError as error:
-        why = REFUSALS.get(cause_of(error)) or error.summary()
-    # a member that removed itself has to ask the others
+        why = REFUSALS.get(cause_of(error)) or with_names(host, error)
+    # A member that has removed itself must query the other members.
     after = _read(host, dict.fromkeys((LOCALHOST, before.at, *addresses(before.members))))
     if isinstance(after, NoQuorum):
         return _later(what, after.why)
@@ -229,4 +264,4 @@ def _change(
 
 
 def _later(what: str, why: str) -> Waiting:
-    return Waiting(what=what, waiting_for="the next pass", why=why)
+    return Waiting(what=what, waiting_for=NEXT_ATTEMPT, why=why)

@@ -1,8 +1,16 @@
-"""A member's side of getting a place in the cluster: its position in the learner queue, and `keel
-mesh etcd recover --replace` when its data is lost, corrupt or restored.
+"""A node's requests to the signer about its membership in etcd.
 
-The request for a replacement is on disk before the signer acts on it: without it, no record makes a
-member give up data that has served. The tend repeats it until the signer's record has come.
+A node outside the cluster asks for its position in the learner queue. A member whose data is lost,
+corrupt or restored asks for a replacement (`keel mesh etcd recover --replace`).
+
+Invariants:
+(M1) The request for a replacement is on disk before the signer acts on it. Without that request, no
+     record makes a member move aside data that has served.
+(M2) The request is saved only after the signer has accepted a dry run, so a refusal of the command
+     leaves no request behind.
+(M3) The tend repeats the request until the signer's record is stored, or etcd is serving again.
+(M4) A machine that is known to be a copy cannot request a replacement, which would remove the
+     original from etcd.
 """
 
 from datetime import timedelta
@@ -28,27 +36,35 @@ from keel.types import SigningKey
 from keel.unit_names import ETCD_UNIT
 
 PLACE = "place"
-A_PLACE = "a place in the cluster"
+A_PLACE = "this node's admission to etcd"
 REPLACE = "replace"
-REPLACE_SECONDS = 90.0  # the signer probes every member, then removes and adds one
-NEW_PLACE = "a new place in the cluster"
+REPLACE_SECONDS = 90.0  # The signer probes every member, then removes and adds one.
+NEW_PLACE = "the replacement of this member"
 
 OWN_STEPS = (
-    Step(action="set-data-aside", subject="/var/lib/keel-etcd/data", why="it is of the old place"),
-    Step(action="start-etcd", subject=ETCD_UNIT, why="as a learner, promoted once in sync"),
+    Step(
+        action="set-data-aside",
+        subject="/var/lib/keel-etcd/data",
+        why="move any old data in /var/lib/keel-etcd/data aside",
+    ),
+    Step(
+        action="start-etcd",
+        subject=ETCD_UNIT,
+        why="start etcd as a learner, which becomes a voter once it has caught up",
+    ),
 )
 
 
 def ask_position(state: State) -> StepResult:
-    """The tend's step on a granted node outside the cluster: ask the signer why it waits."""
+    """Ask the signer why this node is not in the cluster yet. A step of the tend."""
     host, node = state.host, state.node
     signer = signer_member(state)
     idle = state.cluster.stage is Stage.IDLE
     if not idle or state.intermediate is None or signer is None:
         enrol.forget_request(state, Wanted.LEARNER, node.key)
-        return nothing("this node waits for no place")
+        return nothing("this node is not in the queue of learners")
     if signer.key == node.key:
-        return nothing("the signer keeps the line")
+        return nothing("this node is the signer, and manages the queue of learners")
     try:
         reply = rpc.call(host, node, signer, PLACE, AskPlace(), PlaceAnswer).body
     except PeerError as error:
@@ -56,15 +72,16 @@ def ask_position(state: State) -> StepResult:
     else:
         if not reply.cluster:
             enrol.forget_request(State(host), Wanted.LEARNER, node.key)
-            return nothing("there is no cluster yet")
-        position = f"place {reply.place} of {reply.of} in the line: " if reply.place else ""
-        why = f"{position}{reply.why}"
+            return nothing(add_learners.NO_CLUSTER)
+        why = reply.why
+        if reply.place:
+            why = f"this node is number {reply.place} of {reply.of} in the queue, and {why}"
     _enqueue(host, Wanted.LEARNER, node.key, why)
     return waits(Waiting(what=A_PLACE, waiting_for=signer.display, why=why))
 
 
 def queue_wait(host: Host, key: SigningKey, signer: str) -> Waiting | None:
-    """The signer's last answer to ask_position, for status."""
+    """Return the signer's last response to `ask_position`, for the status."""
     entry = etcdstate.entry_of(files.load_queue(host), Wanted.LEARNER, key)
     if entry is None:
         return None
@@ -81,35 +98,35 @@ def _enqueue(host: Host, what: Wanted, key: SigningKey, why: str) -> None:
 
 
 def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
-    """Ask the signer for a new place and store its record; the tend then starts etcd."""
-    with store.between_passes(host):  # a tend would repeat the request meanwhile
+    """Request a replacement, and store the signer's record. The tend then starts etcd."""
+    with store.between_passes(host):  # A concurrent tend would repeat the request.
         removed.refuse_removed(host, node)
         if not self_record.is_capable(host, spec) and (unable := non_member.why_unable(host)):
             raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
-            raise Refused("replace-on-copy", wait.why, wait.remedy)  # it would evict the original
+            raise Refused("replace-on-copy", wait.why, wait.remedy)  # (M4)
         add_learners.refuse_replacing(host, serves=local_status.serves(host))
         clock_check.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
-            answer = _ask_signer(host, node, dry_run=True)  # a refusal must leave no request behind
+            answer = _ask_signer(host, node, dry_run=True)  # (M2)
             host.begin(Plan(steps=(*answer.steps, *OWN_STEPS)))
             daily.before_change(host)
-            _enqueue(host, Wanted.REPLACE, node.key, "asked for here")
+            _enqueue(host, Wanted.REPLACE, node.key, "the operator requested the replacement")
         return _fetch_record(host, node)
 
 
 def resume_replacement(state: State) -> StepResult:
-    """The tend's step: continue a replacement that was requested here."""
+    """Continue a replacement that the operator requested on this node. A step of the tend."""
     host, node = state.host, state.node
     request = etcdstate.entry_of(state.queue, Wanted.REPLACE, node.key)
     if request is None:
-        return nothing("no new place was asked for")
+        return nothing("no replacement was requested")
     if local_status.serves(host):
-        # the signer may still be acting on a command that was interrupted here
+        # The signer may still be acting on a command that was interrupted on this node.
         if host.clock.now() < request.since + timedelta(seconds=REPLACE_SECONDS):
-            return nothing("the signer may be giving this member a new place just now")
+            return nothing("the signer may still be replacing this member")
         enrol.forget_request(State(host), Wanted.REPLACE, node.key)
-        return done("this member's etcd serves again; no new place is needed")
+        return done("canceled the replacement because this member's etcd is serving again")
     try:
         outcome = _fetch_record(host, node)
     except PeerError as error:
@@ -124,23 +141,24 @@ def resume_replacement(state: State) -> StepResult:
 def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
     answer = _ask_signer(host, node, dry_run=False)
     if answer.record is None:
-        why = answer.why or "its next pass goes on with it"
+        why = answer.why or "the signer has not sent a cluster record yet"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with store.locked(host):
-        # catch up with the disk age that peers remember, or the guard would call this disk restored
+        # Adopt the disk age that other members remember, or the guard would reject this disk.
         age = files.load_disk_age(host)
         remembered = max(self_record.disk_age_in(node, answer.newest_of_you), node.published_age)
         if remembered > age.counter:
-            host.save(host.paths.etcd_cluster, files.load_cluster(host))  # missed beside a count
+            # A disk age without cluster.json would look as if that file had been lost.
+            host.save(host.paths.etcd_cluster, files.load_cluster(host))
             files.save_disk_age(host, replace(age, counter=remembered))
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)
         files.save_queue(host, etcdstate.dequeue(queue, Wanted.REPLACE, node.key))
-    return Done(value="this member has a new place; its etcd starts there as a learner")
+    return Done(value="the signer added this member to etcd again as a learner")
 
 
 def _ask_signer(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
-    """Ask the signer, which may be this node; its refusals become this command's own."""
+    """Send the request to the signer, which may be this node. Raise its refusals as Refused."""
     state = State(host, node)
     if (lost := lost_refusal(state)) is not None:
         raise lost
@@ -148,12 +166,12 @@ def _ask_signer(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
     if signer is None:
         raise Refused(
             "replace-no-holder",
-            "no signer of the etcd root is known here",
-            "run `keel mesh sync`, then this again",
+            "cannot replace this member: this node does not know which member is the signer",
+            "run `keel mesh sync`, then run this command again",
         )
     if signer.key == node.key:
         return add_learners.replace_member(host, node, signer, dry_run=dry_run)
-    host.console.waiting(f"asking {signer.display} for {NEW_PLACE}")
+    host.console.waiting(f"Asking the signer {signer.display} to replace this member")
     question = AskReplace(dry_run=dry_run)
     try:
         return rpc.call(

@@ -1,8 +1,16 @@
-"""What a removal from the mesh does in etcd: the checks before it, and `member remove` after it.
+"""etcd's part of a removal from the mesh: the checks before, and the change of the list after.
 
-etcd comes last, once the removal counts and the WireGuard peer is gone; any member's tend finishes
-it. With just two voters etcd comes first, while both can still agree. A local block leaves etcd's
-list alone.
+Invariants:
+(R1) The quorum is checked before anything changes, by keel.mesh.etcd.cluster.quorum_policy. If no
+     etcd gives a list, the check assumes the least favorable list that fits what this node knows.
+(R2) A member leaves etcd's list last, after its removal is in the roster and its WireGuard peer is
+     gone. A revocation would not cut the member off, because it closes no open connection.
+(R3) One of two voters leaves etcd's list first, while both voters can still agree.
+(R4) A local block, or a vote that has no majority yet, never changes etcd's list.
+(R5) Any member of etcd completes a removal that is in the roster. It removes one member at a time,
+     and reads the list again after each.
+(R6) Two removals on opposite sides of a partition must not end the cluster together. So a removal
+     without a quorum is refused while an unreachable member with precedence could make the other.
 """
 
 from collections.abc import Sequence
@@ -40,13 +48,13 @@ from keel.record_types import replace
 from keel.types import Capability, EtcdMemberId, SigningKey
 from keel.unit_names import ETCD_UNIT
 
-SETTLE_SECONDS = 20.0  # how long a removal waits for etcd, which may have to elect another leader
+SETTLE_SECONDS = 20.0  # How long a removal waits for etcd, which may have to elect a new leader.
 PAUSE_SECONDS = 2.0
-SOON = timedelta(minutes=10)  # for this long after a removal, the tend retries every few seconds
+SOON = timedelta(minutes=10)  # For this long after a removal, the tend retries every few seconds.
 
 
 class Enforced(Struct, frozen=True, kw_only=True):
-    """Sentences on the parts of a removal that are in force, and the parts that wait."""
+    """The parts of a removal that are in force, as text, and the parts that are still waiting."""
 
     holds: tuple[str, ...] = ()
     waiting: tuple[Waiting, ...] = ()
@@ -61,9 +69,13 @@ def check_removal(
     command: str,
     means: Means = Means.REMOVAL,
 ) -> tuple[str, ...]:
-    """Refuse a removal that endangers the quorum; else save a snapshot and return warnings. One of
-    two voters is out of etcd's list on return. `command`: as typed, without override options."""
-    state, override = State(host, node), override or Override()
+    """Refuse a removal that endangers the quorum. Otherwise take a snapshot, and return warnings.
+
+    One of two voters has left etcd's list when this function returns (R3). `command` is the
+    operator's command without the override options.
+    """
+    state = State(host, node)
+    override = override or Override()
     if means is Means.BLOCK and not _in_cluster(state):
         return ()
     if not (_was_capable(node, subject.key) or subject.address in recorded(state)):
@@ -71,13 +83,15 @@ def check_removal(
     members = _members_before(host, node, subject)
     impact = quorum_policy.impact_of(members, subject.address)
     if impact is QuorumImpact.ONE_VOTER and means is not Means.REMOVAL:
-        impact = QuorumImpact.ENDS_CLUSTER  # a vote or a block cuts the peer before etcd is told
+        # A vote or a block drops the WireGuard peer before etcd's list can change.
+        impact = QuorumImpact.ENDS_CLUSTER
     voters_seem_down = impact in (QuorumImpact.NO_QUORUM, QuorumImpact.ENDS_CLUSTER)
     if voters_seem_down and override == Override() and local_status.ask_local(host).barred:
         raise Refused(
             "removal-etcd-auth",
-            f"etcd's users are enabled, and it refuses keel: {subject.display} cannot be taken out",
-            f"{DISABLE_USERS}, then the same command again; nothing has changed",
+            f"cannot remove {subject.display}: etcd rejects keel because user authentication is"
+            " enabled. Nothing was changed",
+            f"run {DISABLE_USERS}, then run this command again",
         )
     quorum_policy.refuse(impact, members, subject.address, override, command=command)
     if means is Means.BLOCK and impact is QuorumImpact.OPEN:
@@ -92,8 +106,11 @@ def check_removal(
 
 
 def leave_last_of_two(host: Host, node: Node) -> None:
-    """Take this leaving node out of etcd if another removal has made it one of two voters since
-    check_removal. `node` is from before the leave; the others answer no probe by now."""
+    """Remove this leaving node from etcd if it has become one of two voters since the check (R3).
+
+    That happens if another removal ran at the same time. `node` is the state from before the leave.
+    The other members do not respond to this node's probes any more.
+    """
     me = node.me
     members = _read_members(host, node, {}) if _in_cluster(State(host)) else ()
     if me is None or isinstance(members, Waiting):
@@ -106,8 +123,11 @@ def leave_last_of_two(host: Host, node: Node) -> None:
 def _refuse_concurrent(
     host: Host, node: Node, members: Sequence[ClusterMember], subject: Member
 ) -> None:
-    """Two removals on either side of a partition could end the cluster together. So the member
-    nearest to the founder may go ahead, and any other only while it reaches the nearer ones."""
+    """Refuse a removal that could end the cluster together with a removal elsewhere (R6).
+
+    A member that is nearer to the founder has precedence. So the nearest member may always proceed,
+    and any other member only while it can reach the nearer ones.
+    """
     me = node.me
     if me is None or subject.key == me.key:
         return
@@ -125,24 +145,31 @@ def _refuse_concurrent(
         if peer not in reachable:
             raise Refused(
                 "removal-beside-another",
-                f"{peer.display} cannot be asked, and may remove {name} meanwhile: without both,"
-                " etcd could never have a leader again",
-                f"bring {peer.display} back; or see to it that nobody removes a member there, then"
-                " type the same command with `--end-cluster` besides",
+                f"cannot remove {subject.display}: {peer.display} is unreachable, and could remove"
+                f" {name} at the same time. Without both, etcd could never elect a leader again",
+                f"bring {peer.display} online. If you are sure that no member is being removed on"
+                f" {peer.display}, run this command again and add `--end-cluster`",
             )
 
 
 def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforced:
-    """Take a removed member out of etcd and revoke it. Never raises: the tend does what waits."""
+    """Remove a removed member from etcd, and revoke its certificates.
+
+    This function raises no KeelError. The tend completes any part that has to wait.
+    """
     if key not in node.view.removed or not _was_capable(node, key):
         return Enforced()
     holds: list[str] = []
     waiting: list[Waiting] = []
-    for part in (_take_out, _revoke):
+    parts = (
+        (_take_out, quorum_policy.removal_of(name)),
+        (_revoke, f"the revocation of the certificates of {name}"),
+    )
+    for part, what in parts:
         try:
             result = part(host, node, key, name)
         except KeelError as error:
-            result = Waiting(what=f"{name} in etcd", waiting_for="the timer", why=error.summary())
+            result = Waiting(what=what, waiting_for="the etcd timer", why=error.summary())
         if isinstance(result, Waiting):
             waiting.append(result)
         else:
@@ -170,16 +197,17 @@ def take_out_removed(state: State, *, ask_others: bool = False) -> StepResult:
         due, waiting = quorum_policy.plan(members)
         if not due:
             break
-        first, what = due[0], quorum_policy.end_of(due[0].name)
+        first = due[0]
+        what = quorum_policy.removal_of(first.name)
         result = member_list.remove(host, first.id, endpoints(answers), what)
         if isinstance(result, Waiting):
             return waits(result, *waiting, is_open=True)
-        notes.append(f"{first.name} was removed from the mesh")
+        notes.append(f"removed {first.name} from etcd")
     if waiting:
         return waits(*waiting, is_open=_removed_lately(host, node))
     if notes:
         return done("; ".join(notes), is_open=True)
-    return nothing("nobody who was removed is listed")
+    return nothing("no removed member is known to be in etcd's list")
 
 
 def _may_list_removed(host: Host, node: Node, *, ask_others: bool) -> bool:
@@ -194,13 +222,15 @@ def _may_list_removed(host: Host, node: Node, *, ask_others: bool) -> bool:
 
 
 def refuse_unlisted(host: Host, node: Node) -> None:
-    """Raise the reason if this node's stopped etcd needs a new place: its data is gone, or etcd's
-    list no longer has it."""
+    """Raise Refused if this node's etcd is stopped, and the member has to be replaced.
+
+    That is the case if the member's data is missing, or if etcd's list does not contain the member.
+    """
     state = State(host, node)
     cluster = state.cluster
     if host.units.state(ETCD_UNIT).active == "active":
         return
-    if cluster.stage is Stage.STARTING:  # the guard refuses too, but only the journal shows that
+    if cluster.stage is Stage.STARTING:  # The guard refuses too, but only in the journal.
         record = savereceived.current_record(state)
         if (
             record is not None
@@ -210,7 +240,7 @@ def refuse_unlisted(host: Host, node: Node) -> None:
             and not savereceived.wants_replacement(host, node.key)
             and start_guard.served_before(host.etcd_at, record, node.address)
         ):
-            why = "this member served before, and its data is gone"
+            why = "this member's etcd has served before, but its data is missing"
             raise Refused("etcd-data-missing", why, local_plan.DATA_LOST)
     elif cluster.stage is Stage.FORMED:
         listed = member_list.read_list(host, endpoints(probe_capable(State(host, node))))
@@ -218,21 +248,21 @@ def refuse_unlisted(host: Host, node: Node) -> None:
             return
         raise Refused(
             "etcd-member-removed",
-            "etcd's list has this member no more, so its etcd would end at once",
-            "`keel mesh etcd recover --replace` gives it a new place in the cluster",
+            "etcd cannot start on this node, which was removed from etcd's member list",
+            "run `keel mesh etcd recover --replace` to add this node to the cluster again",
         )
 
 
 def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
     if not _in_cluster(State(host)):
-        return f"etcd: the cluster's members take {name} out of their list by themselves"
-    host.console.waiting(f"taking {name} out of etcd's list of members")
+        return f"this node runs no etcd. If {name} is in etcd, the other members remove it"
+    host.console.waiting(f"Removing {name} from etcd")
     for _ in attempts(host.clock, SETTLE_SECONDS, pause=PAUSE_SECONDS):
         waiting = take_out_removed(State(host, node), ask_others=True).waiting
         if not waiting:
             was_listed = node.roster.founding.address_of(key) in recorded(State(host))
-            return f"etcd: {name} is {'out of' if was_listed else 'not in'} the list of members"
-    what = quorum_policy.end_of(node.name_of(key))
+            return f"{name} was removed from etcd" if was_listed else f"{name} is not in etcd"
+    what = quorum_policy.removal_of(node.name_of(key))
     return next((wait for wait in waiting if wait.what == what), replace(waiting[0], what=what))
 
 
@@ -240,44 +270,49 @@ def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting
     if State(host).authority is not None:
         with store.locked(host):
             number = revocation.revoke(host, node, key, Reason.CESSATION)
-        return f"etcd: CRL {number} revokes the certificates of {name}"
+        return f"revoked the etcd certificates of {name} (CRL {number})"
     try:
         answer = revocation.ask_signer(host, node, key)
     except PeerError as error:
-        return f"etcd: the signer revoked nothing: {error.text}"
+        return f"the signer did not revoke the etcd certificates of {name}: {error.text}"
     if isinstance(answer, Waiting):
         return answer
-    return f"etcd: the signer's CRL {answer} revokes the certificates of {name}"
+    return f"the signer revoked the etcd certificates of {name} (CRL {answer})"
 
 
 def _take_out_now(host: Host, members: Sequence[ClusterMember], subject: Member) -> None:
-    """Retries: a leader that removes itself gets "leader changed" before the list shows it."""
+    """Remove one of two voters from etcd's list (R3).
+
+    A leader that removes itself gets the error "leader changed" before the list shows the removal,
+    so the removal is retried.
+    """
     leaver = next(member for member in members if member.address == subject.address)
     others = [member.address for member in members if member.address != subject.address]
-    deadline, what = Deadline.after(host.clock, SETTLE_SECONDS), quorum_policy.end_of(leaver.name)
+    deadline = Deadline.after(host.clock, SETTLE_SECONDS)
+    what = quorum_policy.removal_of(leaver.name)
     while isinstance(result := member_list.remove(host, leaver.id, others, what), Waiting):
         if deadline.passed(host.clock):
             raise Refused(
                 "removal-not-taken-out",
-                f"etcd did not take {subject.display} out: {result.why}",
-                "look at `keel mesh etcd status`, then run this again: the mesh is as it was",
+                f"cannot remove {subject.display} from etcd: {result.why}",
+                "check `keel mesh etcd status`, then run this command again",
             )
-        host.console.waiting(f"taking {subject.display} out of etcd's list of members")
+        host.console.waiting(f"Removing {subject.display} from etcd")
         host.clock.sleep(PAUSE_SECONDS)
     host.console.say(
-        f"should {subject.display} stay in the mesh, because this is undone or cut off:"
-        f" `keel mesh etcd recover --replace` on {subject.display} brings it back into etcd"
+        f"Removed {subject.display} from etcd. If the removal from the mesh is undone or abandoned,"
+        f" run `keel mesh etcd recover --replace` on {subject.display} to add it to etcd again."
     )
 
 
 def _removed_lately(host: Host, node: Node) -> bool:
-    """Whether a removal was signed lately. Its time is its author's claim, even a future one."""
+    """Whether a removal was signed recently. Its author chose its time, which may be ahead."""
     signed: list[Removal | Vote] = [*node.roster.bodies(Removal), *node.roster.bodies(Vote)]
     return any(abs(host.clock.now() - body.time) < SOON for body in signed)
 
 
 def _was_capable(node: Node, key: SigningKey) -> bool:
-    """Whether any record ever said that this node can run etcd."""
+    """Whether any record has ever said that the node with this key can run etcd."""
     bodies = (node.roster.founding.genesis, *(e.body for e in node.roster.entries.values()))
     return any(
         body.ed25519 == key and body.capability is Capability.ETCD
@@ -300,32 +335,36 @@ def _read_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMemb
     if isinstance(listed, NoQuorum):
         gone = quorum_policy.removed_addresses(node.roster, node.view)
         names = [node.name_of(gone[at]) for at in recorded(State(host)) if at in gone]
-        what = quorum_policy.end_of(", ".join(names) or "a removed member")
+        what = quorum_policy.removal_of(", ".join(names) or "a removed member")
         return Waiting(what=what, waiting_for="the cluster's leader", why=listed.why)
     return member_list.identify(node, listed.members, member_list.health_of(host, node, answers))
 
 
 def _members_before(host: Host, node: Node, subject: Member) -> list[ClusterMember]:
-    """The best list available before `subject` goes; empty if this node knows of no cluster."""
+    """Return the best available list before the removal. It is empty if no cluster is known."""
     answers = probe_capable(State(host, node))
     members = _read_members(host, node, answers)
     if isinstance(members, Waiting):
         members = _guess_members(host, node, answers)
-    blocked = () if subject.key == node.key else node.blocked  # its blocks leave with it
+    # The blocks of a node that leaves do not affect the remaining members.
+    blocked = () if subject.key == node.key else node.blocked
     return [replace(member, cut=member.key is None or member.key in blocked) for member in members]
 
 
 def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMember, ...]:
-    """A cautious list for when no etcd gives one."""
+    """Return a cautious estimate of the list, for when no etcd gives a list (R1)."""
     if _in_cluster(State(host)):
         known = member_list.best_known(host, local_status.status(host), ())
-        members = member_list.identify(node, known.members, {})  # none is healthy without a leader
+        # No member is healthy without a leader.
+        members = member_list.identify(node, known.members, {})
         record = savereceived.current_record(State(host))
         if known.source is Source.RECORD and record and record.state is RecordState.EXISTING:
-            # One member may be a learner, and the record does not tell which. That is as bad as
-            # one more voter that is cut off.
-            nobody, nowhere = EtcdMemberId(0), IPv6Address(0)
-            members += (ClusterMember(id=nobody, name="", address=nowhere, learner=False),)
+            # One member may be a learner, and the record does not say which. That has the same
+            # effect on the quorum as an additional voter that is unreachable.
+            placeholder = ClusterMember(
+                id=EtcdMemberId(0), name="", address=IPv6Address(0), learner=False
+            )
+            members += (placeholder,)
         return members
     if not any(answer.stage is Stage.FORMED for answer in answers.values()):
         return ()

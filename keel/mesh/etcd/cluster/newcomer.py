@@ -1,7 +1,7 @@
-"""The signer checks a node's version of etcd before it adds the node as a learner.
+"""Checks a node's version of etcd before the signer adds the node as a learner.
 
-etcd adds any learner, also one that can never start. That learner would keep every other node out
-for an hour, because etcd takes one learner at a time.
+etcd adds any learner, even one that can never start. Such a learner would block all other nodes for
+an hour, because etcd accepts only one learner at a time.
 """
 
 import contextlib
@@ -17,18 +17,20 @@ from keel.ports import Host
 
 
 def refuse_version(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
-    """Refused if the etcd that is installed on `new` cannot join the cluster. PeerError or
-    EtcdError if `new` or the cluster does not tell its version."""
+    """Raise Refused if the etcd that is installed on `new` cannot join the cluster.
+
+    Raise PeerError or EtcdError if `new` or the cluster does not report its version.
+    """
     if new.key == node.key:
         installed = host.machine.etcd_version() or ""
     else:
         installed = rpc.call(host, node, new, REPORT, Measure(peers=()), Measured).body.etcd or ""
     running = {host.etcd_at(etcd.at).status(timeout_seconds=STATUS_SECONDS).version}
-    if installed in running:  # the usual case needs no request to the other voters
+    if installed in running:  # The usual case needs no request to the other voters.
         return
     for address in member_list.addresses(etcd.members):
         if address != new.address:
-            with contextlib.suppress(EtcdError):  # no learner is added while a voter is down
+            with contextlib.suppress(EtcdError):  # No learner is added while a voter is down.
                 running.add(host.etcd_at(address).status(timeout_seconds=STATUS_SECONDS).version)
     if not version_policy.can_join(installed, running):
         text, remedy = version_policy.mismatch(new.display, installed, running)

@@ -1,8 +1,17 @@
-"""Decides who may leave etcd's member list, and words the refusals and warnings. Pure.
+"""Decides which members may leave etcd's list, and words the refusals and warnings. Pure.
 
-A voter goes only while the other healthy voters are a quorum of the current list. Without a quorum
-the list cannot change. So the voters left in the mesh, up or down, have to remain a quorum of it,
-unless the operator ends the cluster.
+etcd's list cannot change without a quorum of that list. So a careless removal from the mesh can
+stop the cluster permanently.
+
+Invariants:
+(X1) `plan` removes only members that the roster has removed from the mesh.
+(X2) A voter may be removed only while the other healthy voters are a quorum of the current list.
+     (X4) and (X5) are the exceptions. A learner may always be removed.
+(X3) A removed member never counts towards that quorum: its WireGuard peer may go at any moment.
+(X4) One of two voters is removed only with the operator's consent, while both are healthy. If the
+     mesh has already removed that voter, `plan` tries for as long as the other voter has a leader.
+(X5) The operator may accept a loss of the quorum. The voters that stay in the mesh, running or not,
+     must then still be a quorum of the list, unless the operator also ends the cluster.
 """
 
 from collections.abc import Sequence
@@ -23,13 +32,13 @@ class ClusterMember(Struct, frozen=True, kw_only=True):
     """A member of etcd's list, with what the mesh knows about it."""
 
     id: EtcdMemberId
-    name: str  # empty for the extra voter that makes up for a possible learner
+    name: str  # Empty for the placeholder voter that stands in for a possible learner.
     address: IPv6Address
     learner: bool
-    health: EtcdHealth | None = None  # as its node reported in this pass
-    removed: bool = False  # from the mesh
-    cut: bool = False  # blocked by this node, or unknown to the mesh
-    key: SigningKey | None = None  # None unless it is a live node of the mesh
+    health: EtcdHealth | None = None  # As the member's node reported it in this pass.
+    removed: bool = False  # Removed from the mesh.
+    cut: bool = False  # Blocked by this node, or unknown to the mesh.
+    key: SigningKey | None = None  # None unless the member is a current member of the mesh.
     started: bool = True
 
     @property
@@ -38,13 +47,13 @@ class ClusterMember(Struct, frozen=True, kw_only=True):
 
 
 class QuorumImpact(StrEnum):
-    """What taking one member out of the cluster would mean."""
+    """The effect that the removal of one member would have on the quorum."""
 
     NOT_LISTED = "not-listed"
     OPEN = "open"
-    ONE_VOTER = "one-voter"  # two voters would become one
-    NO_QUORUM = "no-quorum"  # until voters that are down come back
-    ENDS_CLUSTER = "ends-cluster"  # no quorum ever again, whoever comes back
+    ONE_VOTER = "one-voter"  # One of two voters would remain.
+    NO_QUORUM = "no-quorum"  # There would be no quorum until the voters that are down return.
+    ENDS_CLUSTER = "ends-cluster"  # There would never be a quorum again.
 
 
 class Override(Struct, frozen=True, kw_only=True):
@@ -57,8 +66,8 @@ class Override(Struct, frozen=True, kw_only=True):
 
 LEAVE = "keel mesh leave"
 BRING_BACK = (
-    "bring the voters back that are off: `keel mesh status` names them, and etcd serves again then;"
-    " if they are gone for good, docs/trouble.md says what to do first"
+    "start the voters that are down, so that etcd serves again. `keel mesh status` lists them. If"
+    " they are permanently lost, read docs/trouble.md before you remove any member"
 )
 
 
@@ -79,13 +88,13 @@ def impact_of(members: Sequence[ClusterMember], subject: IPv6Address) -> QuorumI
 
 
 def indispensable(members: Sequence[ClusterMember], subject: IPv6Address) -> list[ClusterMember]:
-    """The voters whose removal would end the cluster once `subject` is gone."""
+    """Return the voters whose removal would end the cluster once `subject` is removed."""
     left = _remaining(members, subject)
     return left if len(left) <= quorum(members) else []
 
 
 def unhealthy_voters(members: Sequence[ClusterMember], *, but: IPv6Address | None = None) -> str:
-    """The names of the voters that are silent or have no leader."""
+    """Return the names of the voters that do not respond or have no leader."""
     return ", ".join(m.name for m in _voters(members) if not m.healthy and m.address != but)
 
 
@@ -99,77 +108,86 @@ def refuse(
 ) -> None:
     """Raise Refused for an impact that the operator has not accepted."""
     name = _names([m for m in members if m.address == subject])
+    cannot = "cannot leave the mesh" if command == LEAVE else f"cannot remove {name}"
     if impact is QuorumImpact.NO_QUORUM and not override.without_quorum:
         raise Refused(
             "removal-no-quorum",
-            f"without {name} the healthy voters are no quorum of the cluster, which would not"
-            " even agree to take it out",
+            f"{cannot}: etcd would have no quorum, because too few other voters are healthy",
             BRING_BACK + _override_hint(command, name, "--without-quorum"),
         )
     if impact is QuorumImpact.ENDS_CLUSTER and not override.end_cluster:
-        left, known = _remaining(members, subject), [m for m in _voters(members) if m.name]
-        doubt = "; one of them may be a learner" if len(left) >= quorum(known) else ""
+        left = _remaining(members, subject)
+        known = [m for m in _voters(members) if m.name]
+        doubt = " (one of them may be only a learner)" if len(left) >= quorum(known) else ""
+        remain = f"only {_names(left)} would remain{doubt}" if _names(left) else "none would remain"
         all_serve = all(m.healthy for m in _voters(members))
         raise Refused(
             "removal-ends-cluster",
-            f"without {name} etcd could never have a leader again, whoever comes back:"
-            f" {_names(left) or 'none'} would be left of {len(known)} voters, and {quorum(known)}"
-            f" have to agree{doubt}",
-            f"every voter serves: in a minute `{LEAVE}` on {name} takes it out of etcd first"
+            f"{cannot}: etcd could never elect a leader again. The quorum is {quorum(known)} of"
+            f" {len(known)} voters, and {remain}",
+            f"wait a minute, then run `{LEAVE}` on {name}. Every voter is healthy, so that command"
+            f" can remove {name} from etcd first"
             if all_serve
             else BRING_BACK + _override_hint(command, name, "--end-cluster"),
         )
     if impact is QuorumImpact.ONE_VOTER and not override.one_voter:
         raise Refused(
             "removal-one-voter",
-            f"{name} is one of two voters: a cluster of one would be left, without fault tolerance",
-            f"invite another member first; or `{command} --one-voter --confirm {name}`",
+            f"{cannot}: {name} is one of only two voters, so the other voter would have the only"
+            " copy of etcd's data",
+            "add another member first. To accept a single voter, run"
+            f" `{command} --one-voter --confirm {name}`",
         )
 
 
 def warnings(
     impact: QuorumImpact, members: Sequence[ClusterMember], subject: IPv6Address
 ) -> tuple[str, ...]:
+    """Return the warnings to print before a removal that was not refused."""
     left = _remaining(members, subject)
+    leaver = _at(members, subject)
+    if leaver is None or leaver.learner:
+        return ()
     if impact is QuorumImpact.ENDS_CLUSTER:
         return (
-            f"this ends the etcd cluster of {_names(_voters(members))}: it never takes a write"
-            f" again. Its data stays on {_names(left) or 'their disks'}; docs/trouble.md says how"
-            " to bring it back, under removal-ends-cluster",
+            f"warning: removing {leaver.name} ends the etcd cluster of {_names(_voters(members))},"
+            " which can never accept a write again. The data stays on"
+            f" {_names(left) or 'the disks of those members'}. To recover the data, see"
+            " removal-ends-cluster in docs/trouble.md",
         )
     if impact is QuorumImpact.NO_QUORUM:
         return (
-            f"etcd serves again, and takes it out, once {quorum(members)} of these are up:"
-            f" {_names(left)}",
+            f"warning: without {leaver.name}, etcd has no quorum and cannot change its member list"
+            f" until {quorum(members)} of these voters are running: {_names(left)}",
         )
-    leaver, count = _at(members, subject), len(_voters(members)) - 1
-    if leaver is None or leaver.learner or count > 2:
+    count = len(_voters(members)) - 1
+    if count > 2:
         return ()
-    return (
-        f"{count} voter{'s are' if count == 2 else ' is'} left: etcd has no fault tolerance,"
-        " and stops when one more fails",
-    )
+    voters = "2 voters" if count == 2 else "1 voter"
+    return (f"warning: without {leaver.name}, etcd has only {voters}, and stops if a voter fails",)
 
 
 def plan(members: Sequence[ClusterMember]) -> tuple[list[ClusterMember], tuple[Waiting, ...]]:
-    """The removed members that can be taken out now, in order, and what the rest wait for."""
-    voters, removed = _voters(members), [member for member in members if member.removed]
+    """Return the removed members that can leave etcd's list now, in order, and the other waits."""
+    voters = _voters(members)
+    removed = [member for member in members if member.removed]
     removed.sort(key=lambda member: (not member.learner, member.healthy, member.id))
-    # one of two voters is worth a try while there is a leader: it can only become harder
+    # With two voters, the removal is tried while there is still a leader (X4).
     needed = 1 if len(voters) == 2 else quorum(members)
     can_go = [m for m in removed if m.learner or len(_healthy_others(members, m)) >= needed]
     missing = _names([voter for voter in voters if not voter.healthy and not voter.removed])
     why = "too few other voters are healthy"
     waiting = tuple(
-        Waiting(what=end_of(member.name), waiting_for=missing or "a quorum", why=why)
+        Waiting(what=removal_of(member.name), waiting_for=missing or "a quorum", why=why)
         for member in removed
         if member not in can_go
     )
     return can_go, waiting
 
 
-def end_of(name: str) -> str:
-    return f"the end of {name}'s place in etcd"
+def removal_of(name: str) -> str:
+    """Return the `what` of a wait for this member to leave etcd's list."""
+    return f"the removal of {name} from etcd"
 
 
 def removed_addresses(roster: Roster, view: View) -> dict[IPv6Address, SigningKey]:
@@ -177,12 +195,12 @@ def removed_addresses(roster: Roster, view: View) -> dict[IPv6Address, SigningKe
 
 
 def _healthy_others(members: Sequence[ClusterMember], leaver: ClusterMember) -> list[ClusterMember]:
-    """The other healthy voters. A removed one does not count: its peer may go at any moment."""
+    """Return the other healthy voters that are still in the mesh (X3)."""
     return [m for m in _voters(members) if m != leaver and m.healthy and not m.removed]
 
 
 def _remaining(members: Sequence[ClusterMember], subject: IPv6Address) -> list[ClusterMember]:
-    """The other voters that remain in the mesh, up or down."""
+    """Return the other voters that remain in the mesh, whether or not they are running."""
     return [m for m in _voters(members) if m.address != subject and not (m.removed or m.cut)]
 
 
@@ -195,12 +213,12 @@ def _names(members: Sequence[ClusterMember]) -> str:
 
 
 def _override_hint(command: str, name: str, option: str) -> str:
-    """The override is suggested only to a node that was removed already: it loses nothing."""
+    """Suggest the override only to a node that was already removed, where it costs nothing."""
     if command != LEAVE:
         return ""
     return (
-        "; only where `keel mesh status` on another member does not list this node, it was removed"
-        f" already: `{command} {option} --confirm {name}`"
+        ". If `keel mesh status` on another member does not list this node, this node was already"
+        f" removed. Only in that case, run `{command} {option} --confirm {name}`"
     )
 
 

@@ -1,8 +1,19 @@
-"""`keel mesh etcd reset`: after the quorum is lost for good, the survivor with the newest log
-becomes a new cluster. The signer's and the other members' side is in resetrecord.
+"""`keel mesh etcd reset`: creates a new cluster from one survivor after the quorum is lost.
 
-Until the signer has signed, an interrupted reset leaves only a snapshot behind. After that the
-command or the tend completes it.
+The parts of the signer and of the other members are in keel.mesh.etcd.cluster.reset_record.
+
+Invariants:
+(Z1) No reset begins while a reachable member has a leader, or while most voters have their data and
+     respond. Every member that does not respond must have been declared dead by the operator.
+(Z2) Only the survivor with the newest log may reset. The new cluster then has every acknowledged
+     write that is on the disk of a responding member.
+(Z3) The old data is only read, and later moved aside. It is never deleted.
+(Z4) The new cluster has a new ID, so a returning member of the old cluster cannot join with its
+     old data.
+(Z5) The order is: stop etcd, save a snapshot, prepare the new data, get the signer's record, save
+     reset.json, swap the data. A reset that is interrupted before reset.json is saved has to be run
+     again. After that, the command or the tend completes the reset.
+(Z6) A reset that a later reset has superseded is never completed.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -38,41 +49,46 @@ from keel.ports.local_etcd import DataState
 from keel.types import LOCALHOST, FormationId
 from keel.unit_names import ETCD_UNIT
 
-ASK_SECONDS = 60.0  # the signer probes every member first
-LOG_SECONDS = 300.0  # a survivor reads all of its data
+ASK_SECONDS = 60.0  # The signer probes every member first.
+LOG_SECONDS = 300.0  # A survivor reads all of its data.
 SERVE_SECONDS = 120.0
 
 SAVE = Plan.of(
-    (True, "stop-etcd", ETCD_UNIT, "it has no leader, and shall not write meanwhile"),
-    (True, "take-snapshot", "/var/lib/keel/snapshots", "all that this member's log holds"),
+    (True, "stop-etcd", ETCD_UNIT, "stop etcd on this node"),
+    (True, "take-snapshot", "/var/lib/keel/snapshots", "save this member's data as a snapshot"),
 )
 SWITCH = Plan.of(
-    (True, "set-data-aside", "/var/lib/keel-etcd/data", "the new cluster's data is ready"),
-    (True, "start-etcd", ETCD_UNIT, "as the only member"),
+    (
+        True,
+        "set-data-aside",
+        "/var/lib/keel-etcd/data",
+        "move the old data aside, and install the data of the new cluster",
+    ),
+    (True, "start-etcd", ETCD_UNIT, "start etcd as the only member of the new cluster"),
 )
-"""What is left once the signer has signed."""
+"""The steps that remain after the signer has signed."""
 
 
 class Survey(Struct, frozen=True, kw_only=True):
     """Each member's state and log, and the plan of the reset or its refusal."""
 
     states: Mapping[Member, str] = {}
-    logs: Mapping[Member, LogAnswer | None] = {}  # none of a member that is silent or has no data
+    logs: Mapping[Member, LogAnswer | None] = {}  # Only of members that respond. None: no data.
     plan: Plan = Plan()
     refusal: Refused | None = None
 
 
 def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
-    """Ask every member how far its data goes; changes nothing."""
+    """Compare the members' logs, and plan the reset (Z1, Z2). Nothing is changed."""
     removed.refuse_removed(host, node)
     if _in_progress(host, node) is not None:
         return Survey(plan=SWITCH)
-    commit_confirm.refuse_pending(host)  # this node accepts no cluster record meanwhile
+    commit_confirm.refuse_pending(host)  # This node could not accept the new cluster record.
     record = savereceived.current_record(State(host))
     if record is None:
         raise _no_cluster(host)
     gone = {find(node.view, name) for name in dead}
-    host.console.waiting("asking the members how they are")
+    host.console.waiting("Checking which members respond")
     answers = probe_capable(State(host, node))
     leaders = member_list.with_leader(host, node, answers)
     me = next(m for m in node.view.members if m.key == node.key)
@@ -87,8 +103,11 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
         _refuse_without_signer(State(host, node), answers)
     except Refused as refusal:
         return Survey(states=states, logs=logs, refusal=refusal)
-    sign = (True, "sign-record", "the signer", "it ends the old cluster for whoever returns")
-    add = ((m != me, "add-learner", m.display, "when it answers; by the tend") for m in listed)
+    sign = (True, "sign-record", "the signer", "have the signer replace the old cluster")
+    add = (
+        (m != me, "add-learner", m.display, f"add {m.display} as a learner later, if it responds")
+        for m in listed
+    )
     return Survey(states=states, logs=logs, plan=Plan.of(SAVE, sign, SWITCH, *add))
 
 
@@ -111,31 +130,36 @@ def _refuse_answers(
     if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
         raise Refused(
             "reset-too-old",
-            f"the keel on {old} is too old to take part",
-            "upgrade it there first, then run this again",
+            f"cannot reset the cluster: keel on {old} is too old",
+            f"upgrade keel on {old}, then run this command again",
         )
     if alive := list_names(m for m in gone if m in (me, *answers)):
-        raise Refused("reset-not-dead", f"{alive} answers, so it is not dead", "leave its name out")
+        raise Refused(
+            "reset-not-dead",
+            f"a member that responds cannot be declared dead: {alive}",
+            f"run this command again without --dead for {alive}",
+        )
     if unread := list_names(m for m in listed if m in answers and m not in logs):
         raise Refused(
             "reset-unread",
-            f"{unread} did not say how far its data goes, which may be the newest",
-            f"run this again; `journalctl -u keel-passes` on {unread} says why it fails. If the"
-            " data there is lost, switch that machine off and call it dead",
+            f"cannot read etcd's log on {unread}, which may have the newest data",
+            f"run `journalctl -u keel-passes` on {unread} to see why, then run this command again."
+            f" If the data is lost, switch {unread} off and use --dead",
         )
     if silent := [m for m in listed if m not in (me, *answers, *gone)]:
         options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
         raise Refused(
             "reset-silent",
-            f"{list_names(silent)} did not answer, and may only be off",
-            "bring back whom you can: with most of them etcd serves again by itself. If they are"
-            f" gone for good: `keel mesh etcd reset {options}`",
+            f"cannot reset the cluster: {list_names(silent)} did not respond, and may only be"
+            " offline",
+            "start as many members as you can. etcd recovers automatically once most voters are"
+            f" running. If the members are permanently lost, run `keel mesh etcd reset {options}`",
         )
 
 
 def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
-    """Only the newest log has every acknowledged write that survived."""
-    if not logs:  # the data of all members was replaced, so this member's is as good as any
+    """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
+    if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
         return
     newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
     voters = logs[newest].voters
@@ -143,61 +167,63 @@ def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
     if len(alive) * 2 > len(voters):
         raise Refused(
             "reset-has-quorum",
-            f"most of the voters are there, and elect a leader by themselves: {list_names(alive)}",
-            "see that etcd runs there: `keel mesh etcd status`, then `keel mesh etcd tend`",
+            f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
+            f"run `keel mesh etcd tend` on {list_names(alive)} to start etcd, then check"
+            " `keel mesh etcd status`",
         )
     if newest != me:
         raise Refused(
             "reset-not-newest",
-            f"{newest.display} has the newest log, and writes that this member lacks",
-            f"type this on {newest.display}",
+            f"cannot reset the cluster on this member: {newest.display} has a newer log",
+            f"run this command on {newest.display}",
         )
 
 
 def reset(host: Host, node: Node, dead: Sequence[str]) -> Reset:
-    """Reset the cluster, and wait until etcd serves here as its only member."""
+    """Reset the cluster, and wait until this node's etcd serves as its only member."""
     with store.between_passes(host):
         begun = _in_progress(host, node)
         if begun is None:
             begun = _begin(host, node, dead)
         else:
-            host.console.say("going on with the reset that was begun here")
+            host.console.say("Continuing the interrupted reset.")
         _swap_data(host, begun)
         deadline = Deadline.after(host.clock, SERVE_SECONDS)
         while not _serves(host):
             waiting = local_etcd.reconcile(host, node).waiting
             if deadline.passed(host.clock):
-                why = waiting[0].text if waiting else "its first leader"
-                raise DeadlinePassed("the new cluster", why)
-            host.console.waiting("starting etcd as the only member")
+                awaited = f"{waiting[0].waiting_for} ({waiting[0].why})" if waiting else "a leader"
+                raise DeadlinePassed("the start of the new cluster", awaited)
+            host.console.waiting("Starting etcd as the only member of the new cluster")
             host.clock.sleep(0.5)
         _finish(host, begun)
     return begun
 
 
 def resume(state: State) -> StepResult:
-    """The tend's step: complete a reset that was interrupted here, or obey one made elsewhere."""
+    """Complete this node's interrupted reset, or follow another's. A step of the tend."""
     host = state.host
     begun = _in_progress(host, state.node)
     if begun is None:
         paths = host.paths
+        # These are left over from a reset that was never signed, or that was superseded.
         for leftover in (paths.etcd_next_data, paths.etcd_reset, paths.etcd_reset_copy):
-            host.files.remove(leftover)  # of a reset that was never signed, or is superseded
+            host.files.remove(leftover)
         return reset_record.follow(state)
     _swap_data(host, begun)
     if not _serves(host):
-        return done("the new cluster's data has its place", is_open=True)
+        return done("installed the data of the new cluster", is_open=True)
     _finish(host, begun)
-    return done("the cluster was reset to this member")
+    return done("completed the reset of the cluster")
 
 
 def save_only(host: Host) -> tuple[Path, SnapshotNote]:
-    """Save all of this member's log as a snapshot, and leave etcd as it was."""
+    """Save everything in this member's log as a snapshot. Restart etcd if it was running."""
     if local_status.sees_leader(host):
         raise Refused(
             "reset-has-leader",
-            "etcd has a leader: the cluster lives",
-            "`keel mesh etcd backup now` takes a snapshot of it",
+            "--only-snapshot is for a cluster without a leader, but etcd has a leader",
+            "run `keel mesh etcd backup now` to take a snapshot of the running cluster",
         )
     is_idle = files.load_cluster(host).stage is Stage.IDLE
     if is_idle and host.overlay.data_state() is DataState.ABSENT:
@@ -213,7 +239,7 @@ def save_only(host: Host) -> tuple[Path, SnapshotNote]:
 
 
 def load_begun(host: Host, path: Path) -> Reset | None:
-    """Read reset.json or its spare copy. Raises StateCorrupt unless a root signed its record."""
+    """Read reset.json or its spare copy. Raise StateCorrupt unless a root signed its record."""
     begun = host.load(Reset, path)
     if begun is not None:
         try:
@@ -225,7 +251,7 @@ def load_begun(host: Host, path: Path) -> Reset | None:
 
 
 def inspect_own_data(host: Host) -> LogAnswer:
-    """The answer to another survivor. Data that was replaced by hand has no log to compare."""
+    """Describe this member's log to another survivor. Data replaced by hand does not count."""
     if why := _why_foreign(host):
         raise Refused("reset-no-data", why, data_identity.REPLACED)
     return salvage.inspect_data(host)
@@ -236,7 +262,7 @@ def _why_foreign(host: Host) -> str | None:
 
 
 def _in_progress(host: Host, node: Node) -> Reset | None:
-    """The reset that was signed for this member, unless it is finished or superseded."""
+    """Return the reset that was signed for this member, unless it is finished or superseded."""
     begun = load_begun(host, host.paths.etcd_reset)
     newest = reset_record.newest(State(host, node)) if begun else None
     if begun and newest and newest.epoch > savereceived.parse_record(begun.record).epoch:
@@ -245,8 +271,10 @@ def _in_progress(host: Host, node: Node) -> Reset | None:
 
 
 def _swap_data(host: Host, signed: Reset) -> None:
-    """Move the old data aside and the new data in; idempotent. The guard refuses every start while
-    the marker and cluster.json disagree."""
+    """Move the old data aside, and the new data into place. Safe to repeat.
+
+    The start guard refuses every start in between, because the marker and cluster.json disagree.
+    """
     record = savereceived.parse_record(signed.record)
     with store.locked(host):
         cluster = files.load_cluster(host)
@@ -264,14 +292,14 @@ def _swap_data(host: Host, signed: Reset) -> None:
 
 
 def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
-    """Prepare the new cluster's data beside the old, and get the signer's record for it."""
+    """Prepare the new cluster's data next to the old data, and get the signer's record (Z5)."""
     clock_check.refuse_wrong_clock(host)
     if (refusal := survey(host, node, dead).refusal) is not None:
         raise refusal
     was_active = _stop(host)
     try:
         file, note = salvage.salvage(host)
-        host.console.say(f"all that this member holds is in {file}")
+        host.console.say(f"Saved this member's data in {file}.")
         formation = FormationId(host.random.bytes(8).hex())
         salvage.make_data(host, file, node.address, cluster_token(node.mesh, formation))
         raw = _ask_signer(host, node, formation)
@@ -290,7 +318,7 @@ def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
 
 
 def _stop(host: Host) -> bool:
-    """Stop etcd; returns whether it was running or trying to."""
+    """Stop etcd. Return False if its unit was already inactive."""
     was_active = host.units.state(ETCD_UNIT).active != "inactive"
     host.units.stop(ETCD_UNIT)
     return was_active
@@ -298,10 +326,10 @@ def _stop(host: Host) -> bool:
 
 def _ask_signer(host: Host, node: Node, formation: FormationId) -> bytes:
     signer = signer_member(State(host, node))
-    assert signer is not None  # noqa: S101  # the survey saw it
+    assert signer is not None  # noqa: S101  # The survey has checked this.
     if signer.key == node.key:
         return reset_record.grant(host, node, signer, formation)
-    host.console.waiting(f"asking {signer.display} to sign")
+    host.console.waiting(f"Asking the signer {signer.display} to sign the new cluster")
     request = AskReset(formation=formation)
     reply = rpc.call(host, node, signer, RESET, request, ResetAnswer, timeout_seconds=ASK_SECONDS)
     return reply.body.record
@@ -325,18 +353,20 @@ def _finish(host: Host, begun: Reset) -> None:
     if count != begun.keys:
         raise Refused(
             "reset-keys-missing",
-            f"the new cluster began with {count} keys, and the old one's log has {begun.keys}",
-            "stop what writes; the newest snapshot has them all: `keel mesh etcd backup list`, then"
-            " `keel mesh etcd restore`",
+            f"the new cluster started with {count} keys, but the old cluster had {begun.keys}",
+            "stop all programs that write to etcd. Run `keel mesh etcd backup list` to find the"
+            " snapshot that the reset saved, and restore it with `keel mesh etcd restore`",
         )
 
 
 def _read_logs(
     host: Host, node: Node, me: Member, members: Iterable[Member]
 ) -> dict[Member, LogAnswer | None]:
-    """How far the log goes here and on each member that answers; None for one without data
-    of its own."""
-    host.console.waiting("comparing what the members hold")
+    """Return the end of the log of this member and of each member that responds.
+
+    The value is None for a member that has no data of its own.
+    """
+    host.console.waiting("Comparing the members' logs")
     requests = {member: Ask() for member in members if member.speaks(RESET)}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
     own = None if _why_foreign(host) else salvage.inspect_data(host)
@@ -353,12 +383,21 @@ def _refuse_without_signer(state: State, answers: Answers) -> None:
     signer = signer_member(state)
     if signer is not None and (signer in answers or signer.key == state.node.key):
         return
-    lost, name = lost_refusal(state), signer.display if signer else "the signer"
-    silent = f"{name} does not answer, and nobody else can sign a new cluster"
+    start_over = (
+        "run `keel mesh etcd reset --only-snapshot` to save this member's data. Then create a new"
+        " mesh, and run `keel mesh etcd restore` in that mesh"
+    )
+    if (lost := lost_refusal(state)) is not None:
+        raise Refused("reset-no-signer", lost.summary(), start_over)
+    if signer is None:
+        raise Refused(
+            "reset-no-signer",
+            "cannot reset the cluster: this node does not know which member is the signer",
+            f"run `keel mesh sync`, then run this command again. If that fails, {start_over}",
+        )
+    name = signer.display
     raise Refused(
         "reset-no-signer",
-        lost.summary() if lost else silent,
-        f"bring {name} back. If it is gone for good: `keel mesh etcd reset --only-snapshot` saves"
-        " all that this member holds; make a new mesh, and bring it back there:"
-        " `keel mesh etcd restore`",
+        f"cannot reset the cluster: the signer {name} does not respond",
+        f"bring {name} online. If {name} is permanently lost, {start_over}",
     )

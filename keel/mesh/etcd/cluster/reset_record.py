@@ -1,6 +1,18 @@
-"""The record of a reset: the signer signs it, and members of the old cluster obey it.
+"""The record of a reset: the signer signs it, and the other members abandon the old cluster.
 
-It is part of the roster, so a member that returns gets it from any peer and stops its etcd.
+The record is part of the roster. So a member that returns gets the record from any other member.
+
+Invariants:
+(Y1) The signer signs a new cluster only for a survivor with a valid grant, and only if no member
+     that responds to the signer has a leader.
+(Y2) After a reset, a survivor of the older cluster cannot reset again while a member of the newer
+     cluster responds. The logs of different clusters cannot be compared.
+(Y3) The new cluster is in the signer's log before its record is signed. The record of the reset is
+     in the signer's roster before the survivor gets the cluster record.
+(Y4) A record of a reset counts only if a trusted root has signed it, and only against a cluster
+     with a lower epoch.
+(Y5) A member stops its etcd before it records that it has abandoned the old cluster. Its data stays
+     on its disk.
 """
 
 import contextlib
@@ -33,24 +45,26 @@ def answer(request: Request) -> ResetAnswer:
 
 
 def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> bytes:
-    """Sign the record of a cluster with the survivor alone. Asked again, it signs again."""
+    """Sign the record of a cluster whose only member is the survivor. Safe to repeat."""
     signing.require_signer(host)
     answers: Answers = {}
-    if files.load_bootstrap_log(host).formed != formation:  # the survivor may be the one cut off
+    if files.load_bootstrap_log(host).formed != formation:
+        # The cluster may still be running, and only the survivor may be cut off.
         answers = probe_capable(State(host, node))
         refuse_living(member_list.with_leader(host, node, answers))
     with store.locked_node(host) as node:
         if live_grant(files.load_ledger(host), survivor.key) is None:
             raise Refused(
                 "reset-not-granted",
-                f"{survivor.display} has no certificate that counts",
-                "run `keel mesh etcd tend` there, then this again",
+                f"cannot reset the cluster: {survivor.display} has no valid certificate for etcd",
+                f"run `keel mesh etcd tend` on {survivor.display}, then run the reset again",
             )
         log = files.load_bootstrap_log(host)
         if log.formed != formation:
             _refuse_older(host, node, log, survivor, answers)
             alone = (bootstraps.BootstrapMember(address=survivor.address, key=survivor.key),)
-            nonce, now = host.nonce(), host.clock.now()
+            nonce = host.nonce()
+            now = host.clock.now()
             attempt = bootstrap_plan.new_attempt(node.mesh, formation, nonce, alone, now=now)
             host.save(host.paths.bootstrap_log, bootstraps.note_leader(log, attempt))
             host.save(host.paths.learner_log, LearnerLog())
@@ -58,15 +72,16 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
         if newest(State(host, node), formation) is None:
             epoch = savereceived.parse_record(record).epoch
             body = ResetRecord(mesh=node.mesh, ed25519=node.key, formation=formation, epoch=epoch)
-            root, pair = signing.require_signer(host), node.identity.signing
+            root = signing.require_signer(host)
+            pair = node.identity.signing
             store.merge_into(host, node, (seal_by_root(RESET, body, root, member=pair),))
     units.kick_sync(host)
     return record
 
 
 def follow(state: State) -> StepResult:
-    """Stop etcd and give up its cluster if a reset has replaced that."""
-    unchanged = nothing("no cluster took the place of this one")
+    """Stop etcd and abandon its cluster if a reset has replaced that cluster (Y5)."""
+    unchanged = nothing("no reset is in progress")
     if not has_ended(state):
         return unchanged
     with state.locked() as current:
@@ -78,8 +93,8 @@ def follow(state: State) -> StepResult:
             state.host.paths.etcd_cluster, etcdstate.give_up(cluster, cluster.formation)
         )
     return done(
-        "the cluster was reset without this member: its etcd was stopped, and its data is moved"
-        " aside when it comes in again",
+        "stopped etcd because a reset has replaced its cluster. The old data is moved aside when"
+        " this node joins the new cluster",
         is_open=True,
     )
 
@@ -94,16 +109,18 @@ def refuse_living(with_leader: Iterable[Member]) -> None:
     if names := list_names(with_leader):
         raise Refused(
             "reset-has-leader",
-            f"etcd has a leader, as {names} says: the cluster lives",
-            "look at `keel mesh etcd status`",
+            f"cannot reset a running cluster: etcd has a leader, as reported by {names}",
+            "run `keel mesh etcd status` to see which members need attention",
         )
 
 
 def _refuse_older(
     host: Host, node: Node, log: bootstraps.BootstrapLog, survivor: Member, answers: Answers
 ) -> None:
-    """Refuse a survivor of an older cluster while a member of the newest answers, or its founder
-    that has yet to start it: logs of different clusters cannot be compared."""
+    """Refuse a survivor of an older cluster while a member of the newest cluster responds (Y2).
+
+    The survivor of the last reset counts as such a member even before it has started its cluster.
+    """
     formation_of = {member.key: reply.formation for member, reply in answers.items()}
     formation_of[node.key] = files.load_cluster(host).formation
     resets = [a for a in log.formations if a.formation == log.formed and len(a.members) == 1]
@@ -115,19 +132,22 @@ def _refuse_older(
     ]
     is_older = formation_of.get(survivor.key) != log.formed and survivor.key not in founders
     if log.formed and newer and is_older:
+        names = ", ".join(sorted(newer))
         raise Refused(
             "reset-begun",
-            f"the cluster was reset already, to {', '.join(sorted(newer))}",
-            "type this there; if the data there is lost, switch that machine off first",
+            f"the cluster has already been reset, and the new cluster is on {names}",
+            f"run this command on {names} instead. If the data on {names} is lost, first switch"
+            f" {names} off",
         )
 
 
 def newest(state: State, formation: FormationId | None = None) -> ResetRecord | None:
-    """The newest reset in the roster, of `formation` if that is given."""
-    roots, resets = state.roots, []
+    """Return the newest reset in the roster, or the reset that created `formation` if given."""
+    roots = state.roots
+    resets = []
     for entry in state.node.roster.entries.values():
         if entry.kind == RESET:
-            with contextlib.suppress(Refused):  # any member can spread one; only a root's counts
+            with contextlib.suppress(Refused):  # Any member can spread a forged record (Y4).
                 resets.append(verifygrants.read_reset(entry.raw, roots))
     matching = (reset for reset in resets if formation in (None, reset.formation))
     return max(matching, key=lambda reset: reset.epoch, default=None)

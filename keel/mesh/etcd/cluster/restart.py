@@ -1,7 +1,17 @@
-"""Restarts a serving etcd: one voter at a time, by permission of all the others.
+"""Restarts or otherwise interrupts a serving etcd, one voter at a time.
 
-A voter agrees if its own etcd serves and it is not asking for a restart itself. So of two that ask
-at once neither restarts; the one with the lower ID tries again first.
+Two voters that are down at the same time can cost the quorum.
+
+Invariants:
+(S1) `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A
+     voter that does not respond has not consented.
+(S2) A voter consents only if its own etcd is serving, and it has no request of its own.
+(S3) A member saves its request before it asks. So of two members that ask at the same time, at most
+     one proceeds. If both are refused, the member with the lower ID retries first.
+(S4) A consent expires after PERMISSION_SECONDS, counted from before the request.
+(S5) A member without a leader first waits for one, because the leader may be restarting. If no
+     leader appears, the member is not part of a quorum and needs no consent. Nor does a learner.
+(S6) etcd is never stopped for a restart if the start guard's local checks would refuse the start.
 """
 
 from collections.abc import Callable
@@ -23,62 +33,69 @@ from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdStatus
 from keel.unit_names import ETCD_UNIT
 
-WHAT = "the restart of etcd here"
-PERMISSION_SECONDS = 30.0  # how long a permission is valid, counted from before the question
+RESTARTING = "the restart of this node's etcd"
+MAINTENANCE = "the maintenance of this node's etcd"
+PERMISSION_SECONDS = 30.0  # (S4)
 REQUEST_SECONDS = 60.0
-"""How long a node that asked refuses all others, unless its etcd serves again earlier."""
+"""How long a member with a request refuses other members, unless its etcd serves again earlier."""
 SERVES_SECONDS = 60.0
-"""A follower serves again after 4 s at a round trip of 250 ms, a leader after 9 s."""
+"""At a round trip of 250 ms, a follower serves again after 4 s, and a leader after 9 s."""
 ALONE_SECONDS = 60.0
-"""Added for the start guard, which asks that long when no peer answers, as after a reset."""
+"""The start guard takes this much longer if no other member responds, as after a reset."""
 POLL_SECONDS = 0.25
-TURN_SECONDS = 15.0  # enough for two other voters to restart
+TURN_SECONDS = 15.0  # Long enough for two other voters to restart.
 BACKOFF_SECONDS = 1.0
-NOT_SERVING = "its own etcd does not serve"
+NOT_SERVING = "that member's etcd is not serving"
+BUSY = "that member has its own etcd maintenance in progress"
+"""A request may be for a restart, a defragmentation, or the reopening of connections."""
 
 
 class RestartRequest(Struct, frozen=True, kw_only=True):
-    since: float  # /run/keel/restart.json, by the monotonic clock
+    """The content of /run/keel/restart.json."""
+
+    since: float  # By the monotonic clock.
 
 
 def restart(host: Host, node: Node) -> Waiting | None:
-    """Restart etcd and wait until it serves. An etcd that the guard would not start again is never
-    stopped. Hold the tend's lock, and no other."""
+    """Restart etcd, and wait until it serves. The caller holds the tend's lock and no other."""
     if host.dry_run:
         host.begin(preview(host, node))
     start_guard.refuse_next_start(host)
-    return in_turn(host, node, lambda: _restart(host))
+    return in_turn(host, node, lambda: _restart(host), what=RESTARTING)
 
 
 def not_now(waiting: Waiting) -> Refused:
-    remedy = "look at `keel mesh etcd status`; then the same command again"
+    remedy = "run this command again once `keel mesh etcd status` shows the other voters as healthy"
     return Refused("restart-not-now", waiting.text, remedy)
 
 
 def restart_now(host: Host) -> Waiting | None:
-    """Restart without permission, for when no member can serve until all have restarted."""
+    """Restart without consent. This is for when no member can serve until all have restarted."""
     start_guard.refuse_next_start(host)
     return _until_served(host, lambda: _restart(host))
 
 
-def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
-    """Run `act`, which interrupts etcd for some seconds, once no other voter objects."""
-    patience, turn = (Deadline.after(host.clock, s) for s in (SERVES_SECONDS, TURN_SECONDS))
+def in_turn(
+    host: Host, node: Node, act: Callable[[], None], *, what: str = MAINTENANCE
+) -> Waiting | None:
+    """Run `act`, which interrupts etcd for a few seconds, once all other voters consent."""
+    patience = Deadline.after(host.clock, SERVES_SECONDS)
+    turn = Deadline.after(host.clock, TURN_SECONDS)
     while True:
         own = _voter_status(host, patience)
-        if own is None:  # it is no part of a quorum
+        if own is None:  # (S5)
             return _until_served(host, act)
         since = host.clock.monotonic()
         store.save_hint(host, host.paths.restart, RestartRequest(since=since))
-        objection = _ask_voters(host, node, own)
+        objection = _ask_voters(host, node, own, what)
         if objection is None and host.clock.monotonic() - since < PERMISSION_SECONDS:
             return _until_served(host, act)
         host.files.remove(host.paths.restart)
-        slow = Waiting(what=WHAT, waiting_for="the other voters", why="they answer too slowly")
+        slow = Waiting(what=what, waiting_for="the other voters", why="the responses came too late")
         objection = objection or slow
         if turn.passed(host.clock):
             return objection
-        host.console.waiting(objection.text)
+        host.console.waiting(f"Waiting for {objection.waiting_for} before interrupting etcd")
         rank = sum(member.id < own.member_id for member in own.members or ())
         host.clock.sleep(POLL_SECONDS + rank * BACKOFF_SECONDS)
 
@@ -86,37 +103,37 @@ def in_turn(host: Host, node: Node, act: Callable[[], None]) -> Waiting | None:
 def preview(host: Host, node: Node) -> Plan:
     start_guard.refuse_next_start(host)
     own = _voter_status(host, Deadline.after(host.clock, 0.0))
-    objection = None if own is None else _ask_voters(host, node, own)
+    objection = None if own is None else _ask_voters(host, node, own, RESTARTING)
     if objection is not None:
         return Plan(waiting=(objection,))
-    return Plan.of((True, "restart", ETCD_UNIT, "no other voter objects"))
+    return Plan.of((True, "restart", ETCD_UNIT, "restart etcd on this node"))
 
 
 def answer(request: Request) -> RestartAnswer:
-    """Whether the sender may restart its etcd now."""
+    """Handle the message `restart`: say whether the sender may interrupt its etcd (S2)."""
     host = request.host
     asking = store.load_hint(host, RestartRequest, host.paths.restart)
     if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
-        return RestartAnswer(why="it restarts its own etcd")
+        return RestartAnswer(why=BUSY)
     return RestartAnswer(why=None if local_status.serves(host) else NOT_SERVING)
 
 
 def _voter_status(host: Host, patience: Deadline) -> EtcdStatus | None:
-    """The status if etcd is a voter with a leader. Waits for one: the leader may be restarting."""
+    """Return the status of this node's etcd if it is a voter with a leader (S5)."""
     while True:
         own = local_status.ask_local(host, listing=True).status
         if own is None or own.learner:
             return None
         if own.leader or patience.passed(host.clock):
             return own if own.leader else None
-        host.console.waiting("etcd has no leader just now")
+        host.console.waiting("Waiting for etcd to elect a leader")
         host.clock.sleep(POLL_SECONDS)
 
 
 def _restart(host: Host) -> None:
-    """Waits for the new invocation, because the old process still answers while it stops."""
+    """Restart the unit, and wait for the new process. The old one responds while it stops."""
     before = host.units.state(ETCD_UNIT).invocation_id
-    host.console.waiting("etcd restarts")
+    host.console.waiting("Restarting etcd")
     host.units.restart(ETCD_UNIT, block=False)
     for _ in attempts(host.clock, SERVES_SECONDS, pause=POLL_SECONDS):
         if host.units.state(ETCD_UNIT).invocation_id != before:
@@ -129,27 +146,31 @@ def _until_served(host: Host, act: Callable[[], None]) -> Waiting | None:
         if _serves(host):
             host.files.remove(host.paths.restart)
             return None
-        host.console.waiting("etcd starts: this takes a minute where no other member answers")
-    why = "it does not serve yet: `journalctl -u etcd`"
-    return Waiting(what="etcd here", waiting_for="a leader", why=why)
+        host.console.waiting("Waiting for etcd to serve (a minute if no other member responds)")
+    why = "etcd is not serving yet (see `journalctl -u etcd`)"
+    return Waiting(what="this node's etcd", waiting_for="a leader", why=why)
 
 
 def _serves(host: Host) -> bool:
-    """A voter has to pass a linearizable read: cut off, it still names a leader for seconds."""
+    """Whether this node's etcd serves.
+
+    A voter must pass a linearizable read, because a voter that is cut off still names a leader for
+    a few seconds.
+    """
     own = local_status.ask_local(host, listing=True).status
     return own is not None and bool(own.leader) and (own.learner or own.members is not None)
 
 
-def _ask_voters(host: Host, node: Node, own: EtcdStatus) -> Waiting | None:
-    """The objection of the first voter that does not agree."""
+def _ask_voters(host: Host, node: Node, own: EtcdStatus, what: str) -> Waiting | None:
+    """Return the objection of the first voter that does not consent."""
     if own.members is None:
-        why = "etcd did not say in time who they are"
-        return Waiting(what=WHAT, waiting_for="the other voters", why=why)
+        why = "etcd did not list its voters in time"
+        return Waiting(what=what, waiting_for="the other voters", why=why)
     voters = {m.address: m.name for m in own.members if not m.learner and m.id != own.member_id}
     peers = [peer for peer in others(node) if peer.address in voters]
     asked = {peer: Ask() for peer in peers if peer.speaks(RESTART)}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)
-    # an older keel does not know the question, but restarts nothing by itself either
+    # keel 0.1 does not know this message, and never restarts etcd automatically. A probe suffices.
     probes = health_probe.probe(State(host, node), [peer for peer in peers if peer not in asked])
     reasons = {peer: None if probe.sees_leader else NOT_SERVING for peer, probe in probes.items()}
     for member, reply in replies.items():
@@ -157,7 +178,8 @@ def _ask_voters(host: Host, node: Node, own: EtcdStatus) -> Waiting | None:
     for address, name in voters.items():
         peer = next((peer for peer in peers if peer.address == address), None)
         if peer is None:
-            return Waiting(what=WHAT, waiting_for=name, why="etcd lists it, and the mesh does not")
-        if (reason := reasons.get(peer, "it does not answer")) is not None:
-            return Waiting(what=WHAT, waiting_for=peer.display, why=reason)
+            why = "that voter is not a reachable member of the mesh"
+            return Waiting(what=what, waiting_for=name, why=why)
+        if (reason := reasons.get(peer, "that member does not respond")) is not None:
+            return Waiting(what=what, waiting_for=peer.display, why=reason)
     return None

@@ -1,9 +1,18 @@
-"""`keel mesh etcd upgrade`: a newer etcd on this member, while the others serve.
+"""`keel mesh etcd upgrade`: installs a newer etcd on this member while the other members serve.
 
-Debian's package would restart etcd without asking. So it is installed with systemctl offline, and
-restarted in turn. The leader goes last and hands over first, which saves an election.
+Versions in this module are those of the package. They include Debian's revision, because a security
+update changes nothing else.
 
-Versions are those of the package, with Debian's revision: a security update changes nothing else.
+Invariants:
+(U1) An upgrade begins only if every member of etcd is a healthy voter.
+(U2) Debian's package never restarts etcd: apt runs with systemctl in offline mode. keel restarts
+     etcd afterwards, with the other voters' consent (keel.mesh.etcd.cluster.restart).
+(U3) The leader is upgraded last. It transfers the leadership first, which avoids an election.
+(U4) A version is installed only if it can run beside the version of every member. A newer series is
+     installed only if this member's database marks no member as a learner.
+(U5) The running version is recorded before apt runs. So after an interruption the command still
+     knows that a restart is due.
+(U6) A package that was held is held again, even if apt fails.
 """
 
 import re
@@ -30,8 +39,8 @@ COUNT_LEARNERS = (
     *("grep", "--count", "--text", "--extended-regexp"),
     r'"peerURLs":\["https://[^"]*:2380"\][^}]*"isLearner":true',
 )
-"""Counts the learners in a database file, free pages included."""
-APT_SECONDS = 3600.0  # 20 MB over a bad link
+"""The command that counts the learners in a database file, including its free pages."""
+APT_SECONDS = 3600.0  # Long enough to download 20 MB over a bad link.
 APT = ("apt-get", "install", "--only-upgrade", "--allow-change-held-packages")
 INSTALL = (
     *("env", "SYSTEMD_OFFLINE=1", "DEBIAN_FRONTEND=noninteractive"),
@@ -40,37 +49,40 @@ INSTALL = (
 
 
 class Upgrade(Struct, frozen=True, kw_only=True):
-    """`running` and `installed` are by member name. Their versions lack Debian's revision where a
-    member does not tell it."""
+    """The members' versions of etcd, and the upgrade that is due on this member.
 
-    members: tuple[Database, ...]  # in the order to upgrade them
+    The keys of `running` and `installed` are member names. A version lacks Debian's revision if the
+    member does not report the revision.
+    """
+
+    members: tuple[Database, ...]  # In the order in which they should be upgraded.
     running: dict[str, str]
     installed: dict[str, str]
     own: Database
-    gets: str  # the version that this member runs afterwards
-    packages: tuple[str, ...]  # what apt is to install; none when the program is there already
+    gets: str  # The version that this member runs after the upgrade.
+    packages: tuple[str, ...]  # What apt must install. Empty if `gets` is already installed.
     is_due: bool
-    next: tuple[str, ...]  # the other members that run an older version than this member gets
+    next: tuple[str, ...]  # The other members that run an older version than `gets`.
 
     @property
-    def heir(self) -> str | None:
-        """The member that takes over if this one leads."""
+    def next_leader(self) -> str | None:
+        """The member that takes over the leadership, if this member is the leader."""
         others = [db.name for db in self.members if db != self.own]
         return others[0] if self.own.leads and others else None
 
 
 def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
-    """What runs and is installed where, and what apt offers. Refused unless all members serve."""
+    """Collect the members' versions, and the version that apt offers (U1)."""
     is_member = files.load_cluster(host).stage is Stage.FORMED
     members = defragmentation.require_healthy(host, node) if is_member else ()
     own = next((db for db in members if db.address == node.address), None)
     if own is None:
         raise Refused(
             "upgrade-no-member",
-            "no etcd of the cluster runs on this node",
-            "type it on a member that `keel mesh etcd status` lists",
+            "this node is not an active member of the etcd cluster",
+            "run this command on a member that `keel mesh etcd status` lists as a voter",
         )
-    host.console.waiting("asking apt and the members for their versions of etcd")
+    host.console.waiting("Checking the versions of etcd in apt and on the members")
     offered = _offered(host, packages or PACKAGES)
     running, installed = _versions(host, node, members, own)
     installs = host.machine.is_newer(offered, than=installed[own.name])
@@ -91,8 +103,11 @@ def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
 def _versions(
     host: Host, node: Node, members: Sequence[Database], own: Database
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """What runs and what is installed, by member name. The program's own version counts where the
-    package's is unknown, or was recorded before the program changed."""
+    """Return the running and the installed versions, by member name.
+
+    The version that etcd itself reports is used if the package's version is unknown, or was
+    recorded before the program changed.
+    """
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     installed = {member.display: report.etcd or "" for member, report in reports.items()}
     installed[own.name] = host.machine.etcd_version() or ""
@@ -109,7 +124,7 @@ def _versions(
 
 
 def _is_behind(host: Host, runs: str, gets: str) -> bool:
-    if "-" in runs and "-" in gets:  # both have a revision
+    if "-" in runs and "-" in gets:  # Both versions include a revision.
         return host.machine.is_newer(gets, than=runs)
     return parse_version(runs) < parse_version(gets)
 
@@ -121,35 +136,32 @@ def plan(host: Host, node: Node, survey: Upgrade) -> Plan:
     _refuse_leader_first(survey)
     if parse_version(survey.gets)[:2] > parse_version(survey.own.status.version)[:2]:
         _refuse_learners(host)
-    heir = survey.heir
+    successor = survey.next_leader or ""
     return Plan.of(
-        (True, "take-snapshot", "etcd's data", "it is the way back"),
-        (
-            bool(survey.packages),
-            "install",
-            f"etcd {survey.gets}",
-            "it is newer than the installed version",
-        ),
-        (heir is not None, "move-leader", heir or "", "etcd here leads, and is the last"),
+        (True, "take-snapshot", "etcd's data", "take a snapshot of etcd's data"),
+        (bool(survey.packages), "install", f"etcd {survey.gets}", f"install etcd {survey.gets}"),
+        (bool(successor), "move-leader", successor, f"transfer the leadership to {successor}"),
         restart.preview(host, node),
     )
 
 
 def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
-    """Returns the version that serves afterwards. Hold the tend's lock, and no other."""
+    """Upgrade this member, and return the version that serves afterwards.
+
+    The caller holds the tend's lock and no other.
+    """
     steps = plan(host, node, survey)
     if steps.waiting:
         raise restart.not_now(steps.waiting[0])
-    # After an interruption, only this record shows that a restart is due.
-    etcd_package.refresh(host)
+    etcd_package.refresh(host)  # (U5)
     if not steps:
         return survey.running[survey.own.name]
     daily.before_change(host)
     if survey.packages:
-        host.console.waiting(f"apt installs etcd {survey.gets}")
+        host.console.waiting(f"Installing etcd {survey.gets} with apt")
         _install(host, survey.packages)
-    if survey.heir is not None:
-        leadership.move(host, node, survey.heir)
+    if survey.next_leader is not None:
+        leadership.move(host, node, survey.next_leader)
     waiting = restart.restart(host, node)
     etcd_package.refresh(host)
     if waiting:
@@ -163,13 +175,16 @@ def _require_running(host: Host, package: str) -> None:
     if parse_version(runs) != parse_version(package):
         raise Refused(
             "upgrade-not-running",
-            f"etcd was restarted for {package}, but reports version {runs}",
+            f"etcd {package} is installed, but the restarted etcd reports version {runs}",
             "run `dpkg --verify etcd-server` and `systemctl cat etcd` to see which program starts",
         )
 
 
 def _install(host: Host, packages: Sequence[str]) -> None:
-    """A hold keeps `apt upgrade` from restarting etcd. An installation clears it: set it again."""
+    """Install the packages without restarting etcd (U2).
+
+    A hold keeps `apt upgrade` from restarting etcd. The installation clears the hold (U6).
+    """
     held = host.proc.run(("apt-mark", "showhold", *PACKAGES)).stdout.decode().split()
     try:
         host.proc.run((*INSTALL, *packages), timeout_seconds=APT_SECONDS)
@@ -186,16 +201,19 @@ def refuse_series(members: Sequence[Database], gets: str) -> None:
     least = BESIDE.get(wanted[:2])
     if least is None:
         raise Refused(
-            "upgrade-unknown-series", f"this keel does not know etcd {series}", "upgrade keel first"
+            "upgrade-unknown-series",
+            f"this version of keel does not support etcd {series}",
+            "upgrade keel first",
         )
     if behind := [db.name for db in members if parse_version(db.status.version) < least]:
         needed = version_text(least)
         raise Refused(
             "upgrade-in-between",
-            f"etcd {series} wants {needed} or later on every member first; older:"
-            f" {', '.join(behind)}",
-            "`keel mesh etcd upgrade etcd-server=VERSION etcd-client=VERSION` there, with the"
-            f" newest {least[0]}.{least[1]} that `apt-cache madison etcd-server` lists",
+            f"etcd {series} requires {needed} or later on every member first. These members run an"
+            f" older version: {', '.join(behind)}",
+            "run `keel mesh etcd upgrade etcd-server=VERSION etcd-client=VERSION` on each of these"
+            f" members. VERSION is the newest {least[0]}.{least[1]} that"
+            " `apt-cache madison etcd-server` lists",
         )
 
 
@@ -204,28 +222,32 @@ def _refuse_leader_first(survey: Upgrade) -> None:
     if survey.own.leads and older:
         raise Refused(
             "upgrade-leader-last",
-            f"etcd here leads, and is the last: {', '.join(older)} first",
-            f"the same command on {older[0]}; or let that one lead: `keel mesh etcd leader"
-            f" {older[0]}`",
+            "this member is the leader of etcd, and must be upgraded last",
+            f"run this command on {', '.join(older)} first, or transfer the leadership with"
+            f" `keel mesh etcd leader {older[0]}`",
         )
 
 
 def _refuse_learners(host: Host) -> None:
-    """3.5.16 leaves a promoted learner marked as one in its database, which 3.6 goes by. A newer
-    3.5 corrects that, on the last member to get it only once the others have restarted."""
+    """Refuse a newer series while the database marks a voter as a learner (U4).
+
+    etcd 3.5.16 leaves that mark after a promotion, and 3.6 relies on the mark. A newer 3.5 clears
+    the mark. On the member that was upgraded last, it does so only after the others have restarted.
+    """
     database = str(host.paths.etcd_data / "member/snap/db")
     output = host.proc.run((*COUNT_LEARNERS, database), timeout_seconds=600.0, check=False).stdout
     if output.strip(b"0\n"):
         raise Refused(
             "upgrade-learners",
-            "etcd's database here still calls a voter a learner, and the next series goes by that",
-            "`keel mesh etcd restart` on each member, then `keel mesh etcd defrag`, then this"
-            " again",
+            "cannot upgrade to a newer series: this member's database still marks a voter as a"
+            " learner",
+            "run `keel mesh etcd restart` on each member, one at a time. Then run"
+            " `keel mesh etcd defrag`, and run this command again",
         )
 
 
 def _offered(host: Host, packages: Sequence[str]) -> str:
-    """The version of etcd-server that apt would install; "" when it would not."""
+    """Return the version of etcd-server that apt would install, or "" if there is none."""
     output = host.proc.run((*APT, "-s", *packages)).stdout.decode(errors="replace")
     match = re.search(r"^Inst etcd-server [^(]*\(([^ )]+)", output, re.MULTILINE)
     return match[1] if match else ""

@@ -43,4 +43,4 @@ def test_without_any_list_the_removal_is_reported_as_waiting(world):
     sign(world, "b", "d")
     enforced = finish(world, "b", "d")
     assert learners(world) == ["d"]
-    assert [wait.what for wait in enforced.waiting] == [quorum_policy.end_of("d")]
+    assert [wait.what for wait in enforced.waiting] == [quorum_policy.removal_of("d")]
