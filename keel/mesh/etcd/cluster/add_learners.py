@@ -192,7 +192,7 @@ def _execute(
         case Promote():
             return _promote(host, node, change.member)
         case TakeOut():
-            return _take_out(host, change.member, snapshot)
+            return _remove_from_etcd(host, change.member, snapshot)
         case _:
             return change
 
@@ -266,7 +266,7 @@ def _readd(
     """Make the asker a learner that has not started, and return the new list."""
     is_fresh = old is not None and old.learner and not old.started
     if old is not None and not is_fresh:
-        result = _take_out(host, old, snapshot)
+        result = _remove_from_etcd(host, old, snapshot)
         if isinstance(result, Waiting):
             return result
         if old.learner:
@@ -304,7 +304,7 @@ def replace_learner(host: Host, node: Node, name: str) -> str:
         (True, "remove-member", name, f"remove the learner {name} from etcd"),
         (True, "add-learner", successor, f"let the etcd timer add {successor} as a learner"),
     )
-    result = _take_out(host, learner, snapshot)
+    result = _remove_from_etcd(host, learner, snapshot)
     if isinstance(result, Waiting):
         return result.text
     return f"Removed the learner {name} from etcd. The etcd timer adds the next node in the queue."
@@ -337,7 +337,9 @@ def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
     return f"promoted {learner.name} to a voter ({progress})"
 
 
-def _take_out(host: Host, member: ClusterMember, snapshot: ClusterSnapshot) -> str | Waiting:
+def _remove_from_etcd(
+    host: Host, member: ClusterMember, snapshot: ClusterSnapshot
+) -> str | Waiting:
     """Remove a member from etcd's list (G3). The node rejoins later with a new ID."""
     if member.key is not None:
         with store.locked(host):

@@ -178,8 +178,8 @@ def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
     if free < needed:
         raise Refused(
             "space-small-disk",
-            f"cannot defragment {name}: that needs {max(1, needed >> 20)} MB of disk space, and only"
-            f" {free >> 20} MB are free",
+            f"cannot defragment {name}: that needs {max(1, needed >> 20)} MB of disk space, and"
+            f" only {free >> 20} MB are free",
             f"free disk space for /var/lib/keel-etcd on {name}, then run `keel mesh etcd defrag`",
         )
 

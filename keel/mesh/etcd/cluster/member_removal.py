@@ -162,7 +162,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
     holds: list[str] = []
     waiting: list[Waiting] = []
     parts = (
-        (_take_out, quorum_policy.removal_of(name)),
+        (_remove_from_etcd, quorum_policy.removal_of(name)),
         (_revoke, f"the revocation of the certificates of {name}"),
     )
     for part, what in parts:
@@ -253,7 +253,7 @@ def refuse_unlisted(host: Host, node: Node) -> None:
         )
 
 
-def _take_out(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
+def _remove_from_etcd(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting:
     if not _in_cluster(State(host)):
         return f"this node runs no etcd. If {name} is in etcd, the other members remove it"
     host.console.waiting(f"Removing {name} from etcd")
