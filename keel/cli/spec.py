@@ -1,11 +1,11 @@
 """`keel spec show|check|apply` and `keel diff`."""
 
 import errno
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from keel.cli import remove, render
-from keel.cli.command_types import Report, argument, changes, changes_text, reads, report
+from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.errors import DiskTrouble, Exit, NotRoot
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
@@ -14,15 +14,17 @@ from keel.record_types import replace
 from keel.spec import model, parse
 
 FIXED = {
-    "installation.mode": "a member of the cluster stays {now}: set it back, or nothing renews its"
-    " certificates; `keel mesh leave` takes it out",
-    "network.wireguard.interface": "a member keeps its interface: set it back to {now}, or leave"
+    "installation.mode": "a member of the etcd cluster must keep the mode {now}. Set the value"
+    " back, or this node's certificates are not renewed. To leave the cluster, run"
+    " `keel mesh leave`",
+    "network.wireguard.interface": "a member cannot rename its interface. Set the value back to"
+    " {now}, or leave the mesh and join again",
+    "node.name": "a member cannot change its name. Set the value back to {now}, or leave the mesh"
     " and join again",
-    "node.name": "a member keeps its name {now} until it leaves and joins again",
-    "overlays.etcd": "a member of the cluster stays one: set it back to {now}; `keel mesh leave`"
-    " takes it out",
+    "overlays.etcd": "a member of the etcd cluster cannot disable etcd. Set the value back to"
+    " {now}. To leave the cluster, run `keel mesh leave`",
 }
-"""The hint for each difference that apply leaves alone."""
+"""The note for each difference that `keel spec apply` does not remove."""
 
 
 def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.Spec:
@@ -36,46 +38,68 @@ def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.
 
 @reads("keel spec show", needs_root=False)
 def show(host: Host) -> Report:
-    """Prints the spec as keel understands it, with every default filled in."""
-    # given a path, the spec is not compared with the node's state, which only root may read
+    """Print this node's configuration, /etc/keel/spec.yaml, with all defaults filled in."""
+    # With a path, the spec is not compared with the node's state, which only root can read.
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
     return report("keel.spec/1", parse.render_spec(spec), spec=parse.as_document(spec))
 
 
 @reads(
     "keel spec check spec-new.yaml",
-    argument("file", "FILE", "instead of the spec; - for stdin", nargs="?", type=Path),
+    argument(
+        "file",
+        "FILE",
+        "check this file instead, or standard input if FILE is -",
+        nargs="?",
+        type=Path,
+    ),
     needs_root=False,
 )
 def check(host: Host, *, file: Path | None) -> Report:
-    """Reads the spec, or FILE, and names the first fault with its dotted path and line. Exit status
-    2 when there is one."""
+    """Check /etc/keel/spec.yaml, or FILE, for errors.
+
+    The command reports the first error, with the name of the setting and its line.
+
+    The exit status is 2 if the file is not valid, and 3 if the file renames the WireGuard interface
+    of a member.
+    """
     path = Path("/dev/stdin") if file == Path("-") else file or host.paths.spec
     spec = _read_spec(host, path, needed=True)
     if host.machine.is_root() and store.load(host) is not None:
         apply_flow.refuse_interface(host, spec)
-    return report("keel.check/1", f"{path} is valid", valid=True)
+    return report("keel.check/1", f"{path} is valid.", valid=True)
 
 
 @changes("keel spec apply --dry-run")
 def apply(host: Host) -> Report:
-    """Makes this node what the spec says and prints what it changed. Run again it changes nothing.
-    On a node in no mesh there is nothing to change."""
+    """Apply the configuration in /etc/keel/spec.yaml to this node.
+
+    The command prints the changes that it made. It changes nothing on a node that already matches
+    the file, or that is not in a mesh.
+
+    A new WireGuard port, MTU or endpoint is undone after two minutes unless most of the members
+    that were reachable before are reachable again. If new etcd settings need a restart, etcd is
+    restarted only when the other members agree.
+
+    The exit status is 4 if you must confirm a network change yourself. Run `keel network confirm`
+    and then this command again.
+    """
     old_port = _old_port(apply_flow.differences(host), spec_file.read_strict(host))
     done = apply_flow.apply(host)
     if done.value.waiting is not None:
         pending = remove.report_pending(done.value.waiting)
         return replace(pending, notes=(*pending.notes, *old_port))
-    notes = [f"waits for {w.waiting_for}: {w.why}" for w in done.value.left.waiting]
+    notes = [wait.text for wait in done.value.left.waiting]
     notes += _fixed(apply_flow.fixed_differences(host, spec_file.read_strict(host)))
     if done.value.restart_due:
         notes += [
-            "etcd still runs with the settings it was started with",
-            "hint: `keel spec apply` again, once `keel mesh etcd status` shows all voters healthy",
+            "etcd is still running with its previous settings",
+            "hint: run `keel spec apply` again when `keel mesh etcd status` shows that all voters"
+            " are healthy",
         ]
     return report(
         "keel.apply/1",
-        changes_text(done.changed),
+        _describe_changes(done.changed, is_complete=not notes),
         changed=done.changed,
         waiting=render.waiting_rows(done.value.left.waiting),
         restart_due=done.value.restart_due,
@@ -83,10 +107,22 @@ def apply(host: Host) -> Report:
     )
 
 
-@reads("keel diff && echo as wanted")
+def _describe_changes(steps: Sequence[str], *, is_complete: bool) -> str:
+    if not steps:
+        return NOTHING_TO_DO if is_complete else "Nothing was changed."
+    heading = "Applied the spec." if is_complete else "Applied a part of the spec."
+    return "\n".join((f"{heading} Completed steps:", *(f"  - {step}" for step in steps)))
+
+
+@reads("keel diff && echo no differences")
 def diff(host: Host) -> Report:
-    """Compares this node with its spec and changes nothing. Exit status 0: no difference; 1: it
-    differs; 2: the spec is not valid."""
+    """Show where this node differs from its configuration in /etc/keel/spec.yaml.
+
+    The command changes nothing, and prints nothing if there is no difference.
+
+    The exit status is 0 if there is no difference, 1 if there are differences, and 2 if the file is
+    not valid.
+    """
     applicable = apply_flow.differences(host)
     fixed = apply_flow.fixed_differences(host, spec_file.read_strict(host))
     rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in (*applicable, *fixed)]
@@ -100,23 +136,23 @@ def diff(host: Host) -> Report:
 
 
 def _old_port(pending: Iterable[differences.Difference], spec: model.Spec) -> tuple[str, ...]:
-    """Warn of endpoints that still name the old port. Any other port may be a NAT's."""
+    """Warn of endpoints that still have the old port. Any other port may belong to a NAT."""
     old = next((change.now for change in pending if change.name == "wireguard.port"), None)
     stale = [str(entry) for entry in spec.network.wireguard.endpoints if str(entry.port) == old]
     if not stale:
         return ()
     return (
         f"network.wireguard.endpoints still has the old port: {', '.join(stale)}",
-        "hint: unless a NAT forwards that port, change the entries as well, then `keel spec apply`"
-        " again: invites and the other members go by them",
+        "hint: unless a NAT forwards that port, update these entries and run `keel spec apply`"
+        " again. Invites and the other members use these endpoints",
     )
 
 
 def _hints(names: set[str]) -> Iterator[str]:
     if names - {differences.CERTIFICATES}:
-        yield "hint: `keel spec apply` makes it so"
+        yield "hint: run `keel spec apply` to apply the spec"
     if differences.CERTIFICATES in names:
-        yield "hint: `keel mesh etcd tend` renews what is due, or says what is in the way"
+        yield "hint: run `keel mesh etcd tend` to renew the certificates, or to see why that fails"
 
 
 def _fixed(fixed: Iterable[differences.Difference]) -> list[str]:

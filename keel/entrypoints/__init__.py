@@ -1,1 +1,1 @@
-"""The processes that systemd and people start, and the composition root that equips them."""
+"""The processes that systemd and operators start, and the composition root of their adapters."""

@@ -1,14 +1,16 @@
-"""keel-channel.service: answers other members, on the sockets that systemd passes.
+"""keel-channel.service: answers the other members on the sockets that systemd passes to it.
 
-It parses untrusted input, so it has few rights. What needs more is left to the worker.
+The service parses untrusted input, so it has few privileges. The worker does the privileged work.
 """
 
+import contextlib
 import logging
 import os
 import signal
 import sys
 import threading
 from collections.abc import Callable, Iterable
+from functools import partial
 from ipaddress import IPv6Address
 
 from keel.entrypoints.composition_root import compose
@@ -27,7 +29,7 @@ from keel.system.worker_server import WorkerClient, WorkerUnits
 
 log = logging.getLogger(__name__)
 
-WATCH_SECONDS = 2.0  # reading the kernel's TCP table costs next to nothing
+WATCH_SECONDS = 2.0  # Reading the kernel's TCP table is cheap.
 
 
 def run() -> int:
@@ -48,7 +50,8 @@ def run() -> int:
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
     host.worker(worker_api.WorkerRequest.READY)
-    watch(serving, lambda: dead_tcp.end_dead(host.proc, node.prefix, etcd_ids.PEER_PORT))
+    end_dead = partial(dead_tcp.end_dead, host.proc, node.prefix, etcd_ids.PEER_PORT)
+    watch(serving, end_dead, name_of=partial(member_at, host))
     return 0
 
 
@@ -57,9 +60,12 @@ def watch(
     end_dead: Callable[[], Iterable[dead_tcp.Connection]],
     *,
     every: float = WATCH_SECONDS,
+    name_of: Callable[[str], str] = str,
 ) -> None:
-    """While the server runs, end etcd's dead connections (keel.system.dead_tcp). A series of
-    failures is logged once."""
+    """Close etcd's dead connections (keel.system.dead_tcp) for as long as the server runs.
+
+    A series of failures is logged once. `name_of` returns the name for a connection's remote end.
+    """
     warned = False
     while serving.is_alive():
         serving.join(every)
@@ -67,16 +73,25 @@ def watch(
             ended = tuple(end_dead())
         except KeelError as error:
             if not warned:
-                log.warning("etcd's dead connections are not looked for: %s", error.summary())
+                log.warning("Cannot check for dead etcd connections: %s", error.summary())
             warned = True
             continue
         warned = False
         for connection in ended:
-            log.info("etcd's connection with %s was dead: ended, it dials again", connection.remote)
+            log.info("Closed a dead etcd connection with %s.", name_of(connection.remote))
+
+
+def member_at(host: Host, remote: str) -> str:
+    """Return the name of the member at "[address]:port", or that text if no name is known."""
+    address = IPv6Address(remote.rpartition(":")[0].strip("[]"))
+    with contextlib.suppress(KeelError):
+        if member := store.require(host).view.by_address(address):
+            return member.display
+    return remote
 
 
 def restrict_host(host: Host, send: WorkerCall) -> Host:
-    """The channel's host: whatever needs systemd or etcd's directories is sent to the worker."""
+    """Return the channel's host, which sends all work on systemd or etcd's files to the worker."""
 
     def ask(request: str) -> bytes:
         raw = send(request)

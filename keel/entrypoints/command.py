@@ -1,6 +1,7 @@
-"""The `keel` command: parse, build the host, run, print, and return an exit status.
+"""The `keel` command: parses the arguments, runs the command, prints, and returns an exit status.
 
-Data goes to stdout, all else to stderr. Exceptions other than keel's pass on to keel.__main__.
+Data goes to standard output, and everything else to standard error. keel.__main__ handles the
+exceptions that are not keel's own.
 """
 
 import contextlib
@@ -29,7 +30,7 @@ MakeHost = Callable[[parser.Invocation, TextIO], Host]
 def main(
     argv: Sequence[str], *, stdout: TextIO, stderr: TextIO, tree: Group = TREE, make_host: MakeHost
 ) -> int:
-    if argv[:1] == ["--complete"] and len(argv) > 2:  # a shell asks
+    if argv[:1] == ["--complete"] and len(argv) > 2:  # A shell asks for completions.
         stdout.writelines(f"{word}\n" for word in completion.complete(tree, argv[1:]))
         return Exit.DONE
     call = None
@@ -45,7 +46,7 @@ def main(
         resume = call.command.resume if call else RESUME
         _write_note(stderr, f"keel: error: interrupted\nkeel: hint: {resume}")
         return SIGINT_STATUS
-    except SystemExit as leaving:  # argparse, after --help and --version
+    except SystemExit as leaving:  # argparse exits after --help and --version.
         return leaving.code if isinstance(leaving.code, int) else int(Exit.INTERNAL)
 
 
@@ -53,26 +54,28 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
     needs_root = call.command.needs_root and not call.command.own_files_only(call.options)
     if needs_root and not host.machine.is_root():
         raise NotRoot
-    status, ended = Exit.DONE, Exit.INCOMPLETE
+    status = Exit.DONE
+    logged_status = Exit.INCOMPLETE  # An interrupted command is logged with this status.
     try:
         for report in _execute(call, host):
             host.console.end()
             _print_report(report, call, stdout, stderr)
             status = report.exit
-        ended = status
+        logged_status = status
     except KeelError as error:
-        ended = error.exit
-        if isinstance(error, UsageError):  # it is this command's help that explains
+        logged_status = error.exit
+        if isinstance(error, UsageError):  # Make the hint refer to this command's help.
             raise UsageError(error.summary(), command=call.path) from error
         raise
     finally:
-        host.console.end()  # before an error is printed
-        _log_command(call, host, ended)
+        host.console.end()  # Erase the progress line before an error is printed.
+        _log_command(call, host, logged_status)
     return int(status)
 
 
 def _execute(call: parser.Invocation, host: Host) -> Iterable[Report]:
-    command, options = call.command, dict(call.options)
+    command = call.command
+    options = dict(call.options)
 
     def reports(host: Host) -> Iterable[Report]:
         answer = command.run(host, **options)
@@ -82,7 +85,7 @@ def _execute(call: parser.Invocation, host: Host) -> Iterable[Report]:
         return [render.plan_report(plan_command(host, lambda dry: list(reports(dry))))]
     try:
         return reports(host)
-    except Planned as stop:  # a command that has a preview of its own for other options
+    except Planned as stop:  # The command's own preview does not cover these options.
         return [render.plan_report(stop.plan)]
 
 
@@ -104,16 +107,17 @@ def plan_command(host: Host, command: Callable[[Host], object]) -> Plan:
 
 
 def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
-    """Record for `keel mesh log` a change that root, not a systemd unit, asked for."""
-    command, options = call.command, call.options
+    """Record a change for `keel mesh log`, unless a systemd unit has run the command."""
+    command = call.command
+    options = call.options
     if not command.changes or options["dry_run"] or command.read_only(options):
         return
     if status in UNCHANGED or "INVOCATION_ID" in os.environ or not host.machine.is_root():
         return
-    from keel.mesh.monitoring import command_log  # no pass needs it, nor --help
+    from keel.mesh.monitoring import command_log  # The passes and --help do not need it.
 
     try:
-        user = os.getlogin()  # the login's user, even behind sudo and su
+        user = os.getlogin()  # This is the user who logged in, even after sudo or su.
     except OSError:
         user = "root"
     words = filter(None, (call.path, *map(options.get, ("act", "step", "member"))))
@@ -165,14 +169,15 @@ def _write_data(stdout: TextIO, text: str) -> None:
     try:
         print(text, file=stdout, flush=True)
     except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), stdout.fileno())  # or the flush at exit fails too
+        # Without this redirection, the flush at exit would fail too.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), stdout.fileno())
         if isinstance(error, BrokenPipeError):
             raise
         raise OutputLost(error.errno or 0) from error
 
 
 def _write_note(stderr: TextIO, text: str) -> None:
-    """A broken stderr must not stop the command."""
+    """Write to standard error. A failure to write must not stop the command."""
     with contextlib.suppress(OSError, ValueError):
         print(text, file=stderr, flush=True)
 
@@ -182,7 +187,8 @@ def run() -> int:
 
 
 def _compose(call: parser.Invocation, stderr: TextIO) -> Host:
-    from keel.entrypoints.composition_root import compose  # --help and completion do without
+    # The import is here because --help and the completion do not need the adapters.
+    from keel.entrypoints.composition_root import compose
 
     colour = render.wants_color(call.color, stderr, os.environ)
     return compose(verbose=call.verbose, stderr=stderr, colour=colour)

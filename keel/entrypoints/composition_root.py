@@ -1,4 +1,4 @@
-"""Builds the Host of real adapters."""
+"""Builds the Host from the real adapters."""
 
 import os
 from contextlib import AbstractContextManager
@@ -40,7 +40,7 @@ def compose(
     units = Systemd(proc)
     machine = LinuxMachine(proc, clock)
 
-    # These three load modules that status and sync do without.
+    # The next three functions import modules that status and sync do not need.
     def permit() -> None:
         from keel.entrypoints import etcd_start_check
 
@@ -86,7 +86,7 @@ def compose(
 
 
 def newest_client_files(host: Host) -> ClientFiles:
-    """The newest complete pair of this node's certificates, and the trusted roots."""
+    """Return the paths of this node's newest complete certificates, and of the trusted roots."""
     number = newest_complete(host, "leaf")
     return ClientFiles(
         client=host.paths.client_credential(number),

@@ -1,4 +1,4 @@
-"""The full check of whether etcd may start. keel.entrypoints.etcdguard skips it with a permit."""
+"""The full check of whether etcd may start. With a permit, keel.entrypoints.etcdguard skips it."""
 
 import contextlib
 import os
@@ -14,7 +14,7 @@ from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.ports import Host
 
 LEADER_SECONDS = 6.0
-"""A first connection at 250 ms takes four round trips; a lost packet adds a second or three."""
+"""A first connection takes four round trips of 250 ms. A lost packet adds one to three seconds."""
 
 
 def peer_checks(host: Host) -> PeerChecks:
@@ -29,8 +29,10 @@ def check(host: Host) -> None:
 
 
 def permit(host: Host, peers: PeerChecks) -> None:
-    """Check a bootstrap's start now and leave the guard a permit. After a refusal there is none, so
-    the guard repeats the check and logs the refusal."""
+    """Check the start for a bootstrap now, and leave a permit for the guard.
+
+    A refusal leaves no permit. The guard then repeats the check and logs the refusal.
+    """
     boot = start_permit.this_boot(host.files, host.paths)
     with contextlib.suppress(KeelError):
         guard(host, peers, invocation="", address_seconds=0.0)

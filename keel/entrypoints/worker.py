@@ -1,7 +1,8 @@
-"""keel-passes.service: does what the channel asks for on a socket that only root can open.
+"""keel-passes.service, the worker: serves the channel's requests on a socket for root only.
 
-It keeps the passes imported, because a process for each would be most of a bootstrap's time on a
-small machine. It exits when idle. A pass that fails or is cut off is repeated by the timer.
+The worker keeps the code of the passes imported. On a small machine, starting a process for each
+pass would take most of a bootstrap's time. The worker exits when it is idle. The timers repeat a
+pass that has failed or was interrupted.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from keel.unit_names import SYNC_UNIT, TEND_UNIT
 
 
 def run() -> int:
-    """Serve until idle or SIGTERM."""
+    """Serve until the worker is idle or receives SIGTERM."""
     host = compose(verbose=False, stderr=sys.stderr)
     store.require(host)
     host, units = with_jobs(host)
@@ -48,19 +49,21 @@ def run() -> int:
 
 
 def is_needed(host: Host, units: InProcessUnits) -> bool:
-    """Whether a pass runs, or a bootstrap may come, which would have to wait for the imports."""
+    """Whether a pass is running, or a bootstrap may come that should not wait for the imports."""
     if units.busy():
         return True
     try:
         capable = self_record.is_capable(host, spec_file.load(host))
         return capable and files.load_cluster(host).stage is not Stage.FORMED
     except KeelError:
-        return False  # the next pass reports it
+        return False  # The next pass reports the error.
 
 
 class Job:
-    """Runs one kind of pass in the background, never two at once. Requests that come during a run
-    cause one more run."""
+    """Runs one kind of pass in the background, never twice at once.
+
+    All requests that arrive during a run cause one more run.
+    """
 
     def __init__(self, name: str, run: Callable[[], object]) -> None:
         self._name = name
@@ -91,7 +94,7 @@ class Job:
 
 
 class InProcessUnits:
-    """Systemd, except that a non-blocking start of a unit with a job runs the job here."""
+    """Wraps systemd. A non-blocking start of a unit that has a Job runs that Job instead."""
 
     def __init__(self, units: Units, jobs: Mapping[str, Job]) -> None:
         self._units = units
@@ -112,7 +115,7 @@ class InProcessUnits:
 
 
 def with_jobs(host: Host) -> tuple[Host, InProcessUnits]:
-    """A host whose sync and tend run in this process, and its units."""
+    """Return a host whose sync and tend run in this process, and its units."""
     jobs: dict[str, Job] = {}
     units = InProcessUnits(host.units, jobs)
     as_port: Units = units

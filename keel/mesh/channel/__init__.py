@@ -1,1 +1,1 @@
-"""The members' channel: signed requests and answers between nodes, and their checks."""
+"""The channel: signed requests and answers between members, and the checks on both."""

@@ -1,4 +1,4 @@
-"""Messages to many members at once: pings, and new records."""
+"""Sends pings and new records to many members at once."""
 
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
@@ -13,7 +13,7 @@ from keel.mesh.node import self_record
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
 
-PUSH_SECONDS = 15.0  # the sync reaches those that take longer
+PUSH_SECONDS = 15.0  # A slower member gets the records from the next sync.
 SMALL_PING_SECONDS = 5.0
 
 
@@ -27,13 +27,16 @@ def ping(
     timeout_seconds: float = rpc.PING_SECONDS,
     meanwhile: Meanwhile | None = None,
 ) -> Mapping[Member, Answered[HelloAnswer] | KeelError]:
-    """Ask each member for a signed answer. `full` pads the ping to full-size packets. `with_self`
-    does so with this node's self record, which may announce a new endpoint."""
+    """Ask each member for a signed answer.
+
+    `full` pads the ping to full-size packets. `with_self` sends this node's self record, which has
+    the same effect and may announce a new endpoint.
+    """
     digest = roster.digest(node.roster)
     own = self_record.newest(node) if with_self else None
     hellos = {}
     for member in members:
-        # A self record is larger than a packet, and the receiver's own changes nothing there.
+        # A self record is larger than a packet, and the receiver already has its own record.
         padding = self_record.newest_of(node, member.key) if full else None
         hellos[member] = Hello(digest=digest, record=own or padding)
     return rpc.call_all(
@@ -44,8 +47,10 @@ def ping(
 def small_only(
     host: Host, node: Node, silent: Collection[Member]
 ) -> Mapping[Member, Answered[HelloAnswer]]:
-    """The `silent` members that answer a small ping, but no full-size one. That is tried once more,
-    since the link may just have come back."""
+    """Return the `silent` members that respond to a small ping, but not to a full-size ping.
+
+    The full-size ping is tried once more, because the link may just have recovered.
+    """
     replies = ping(host, node, silent, timeout_seconds=SMALL_PING_SECONDS) if silent else {}
     small = {member: answer for member, answer in replies.items() if isinstance(answer, Answered)}
     again = ping(host, node, small, full=True, timeout_seconds=SMALL_PING_SECONDS) if small else {}
@@ -54,12 +59,15 @@ def small_only(
 
 
 def answered(answers: Mapping[Member, object]) -> tuple[Member, ...]:
-    """The members that sent a signed answer or a signed refusal."""
+    """Return the members that sent a signed answer or a signed refusal."""
     return tuple(member for member, answer in answers.items() if time_answered(answer) is not None)
 
 
 def time_answered(answer: object) -> datetime | None:
-    """The member's clock. A signed refusal has it too, and a wrong clock gets nothing else."""
+    """Return the time on the member's clock, or None if there is no signed reply.
+
+    A signed refusal counts too, because a node with a wrong clock gets only refusals.
+    """
     if isinstance(answer, PeerError):
         return answer.signed_at
     return answer.time if isinstance(answer, Answered) else None
@@ -73,10 +81,10 @@ def push_records(
     *,
     timeout_seconds: float = PUSH_SECONDS,
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the names of the members that took the records, and of those that did not."""
+    """Send records. Return the names of the members that were reached, and of the rest."""
     names = sorted(member.display for member in members)
     if names:
-        host.console.waiting(f"telling {', '.join(names)}")
+        host.console.waiting(f"Notifying {', '.join(names)}")
     ask = exchange.RosterRequest(digest=roster.digest(node.roster), records=records)
     replies = rpc.poll(
         host, node, members, ask, exchange.ROSTER, RosterAnswer, timeout_seconds=timeout_seconds

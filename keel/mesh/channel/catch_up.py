@@ -1,7 +1,10 @@
-"""Catching up: after a boot, or after it reached nobody, a node refuses requests until it has
-exchanged rosters with one member. Whoever asks may have been removed meanwhile.
+"""Keeps a node that was offline from accepting requests of a member that was removed in that time.
 
-Pings and records are still accepted: a ping asks for nothing, and records prove themselves.
+Invariants:
+(C1) After a boot, or after a sync that reached no member, a node refuses requests about etcd until
+     it has exchanged rosters with one member.
+(C2) Pings and records are always accepted. A ping changes no permission, and a record has its own
+     signature.
 """
 
 from keel.errors import Refused
@@ -22,6 +25,7 @@ def refuse_while_behind(host: Host, member: str) -> None:
     kick_sync(host)
     raise Refused(
         "channel-behind",
-        f"it was away and asks the others first whether {member} is still a member",
-        "run the same command again in a moment; the timer does it by itself",
+        "the member has not synchronized with the mesh since a boot or an outage, and accepts no"
+        f" request from {member} until then",
+        "wait a few seconds, then run the same command again",
     )

@@ -1,7 +1,8 @@
-"""The channel's paths, the ping, and the exchange of rosters.
+"""The channel's paths, and the messages of the ping and of the exchange of rosters.
 
-Equal rosters cost one round trip, different ones two: the first answer lists the other side's
-hashes, the second request brings what that side lacks and asks for the rest.
+Equal rosters cost one round trip, and different rosters cost two. The first answer lists the hashes
+of the receiver's records. The second request carries the records that the receiver lacks, and asks
+for the records that the sender lacks.
 """
 
 from collections.abc import Iterable
@@ -17,31 +18,31 @@ ROSTER = "roster"
 HELLO_PATH = "/v1/hello"
 ROSTER_PATH = "/v1/roster"
 JOIN_PATH = "/v1/join"
-ETCD_PATH = "/v1/etcd"  # every other kind of message
+ETCD_PATH = "/v1/etcd"  # Every other kind of message uses this path.
 
-BATCH_BYTES = 120 << 10  # of records: base64-encoded twice, they stay below a message's 256 KiB
-MAX_HASHES = 4096  # more than a roster holds
-MAX_WANTED = 384  # hashes that fit beside a batch; an answer carries about 130 records
-MAX_SILENT_SECONDS = 2**31  # 68 years, so that no date overflows
+BATCH_BYTES = 120 << 10  # Records are base64-encoded twice, and a message may have 256 KiB.
+MAX_HASHES = 4096  # No roster has that many records.
+MAX_WANTED = 384  # This many hashes fit beside a batch. An answer carries about 130 records.
+MAX_SILENT_SECONDS = 2**31  # The limit of 68 years keeps dates from overflowing.
 
 
 class Hello(Struct, frozen=True, kw_only=True):
-    """A ping. `record` is the sender's newest self record, or the receiver's own as padding."""
+    """A ping. `record` is the sender's newest self record, or the receiver's as padding."""
 
     digest: str
     record: bytes | None = None
 
 
 class HelloAnswer(Struct, frozen=True, kw_only=True):
-    """`etcd` is the role of the member's etcd (keel.mesh.monitoring.etcd_status)."""
+    """The answer to a ping. `etcd` is the member's role (keel.mesh.monitoring.etcd_status)."""
 
     digest: str
     etcd: str = "none"
-    tend_silent_seconds: int | None = None  # the time since its last tend, if that is overdue
+    tend_silent_seconds: int | None = None  # The time since the last tend, if the next is overdue.
 
     def __post_init__(self) -> None:
         if not 0 <= (self.tend_silent_seconds or 0) <= MAX_SILENT_SECONDS:
-            raise ValueError("a tend is silent for a time")
+            raise ValueError("tend_silent_seconds is out of range")
 
 
 class RosterRequest(Struct, frozen=True, kw_only=True):
@@ -74,7 +75,7 @@ def first_request(mine: Roster) -> RosterRequest:
 
 
 def reply_to(mine: Roster, ask: RosterRequest) -> RosterAnswer:
-    """The request's records have to be in `mine` already."""
+    """Answer a request. The caller must have merged the request's records into `mine`."""
     own = digest(mine)
     records = batch([mine.entries[record].raw for record in ask.want if record in mine.entries])
     have = () if own == ask.digest else offered(mine)
@@ -82,22 +83,26 @@ def reply_to(mine: Roster, ask: RosterRequest) -> RosterAnswer:
 
 
 def next_request(mine: Roster, answer: RosterAnswer) -> RosterRequest | None:
-    """The next request, or None when done. The answer's records have to be in `mine` already."""
+    """Return the next request, or None if the exchange is complete.
+
+    The caller must have merged the answer's records into `mine`.
+    """
     own = digest(mine)
     if own == answer.digest:
         return None
-    if answer.sums is not None:  # the last release lists a large roster only by buckets
+    if answer.sums is not None:  # keel 0.1 lists a large roster only by buckets.
         return RosterRequest(digest=own, buckets=tuple(range(64)))
     give = batch(missing(mine, answer.have))
     want = [record for record in answer.have if record not in mine.entries]
     if not give and not want:
         return None
-    room = MAX_WANTED if sum(map(len, give)) <= BATCH_BYTES else 0  # one large record fills it
+    # A single record that is larger than a batch leaves no room for hashes.
+    room = MAX_WANTED if sum(map(len, give)) <= BATCH_BYTES else 0
     return RosterRequest(digest=own, records=give, want=tuple(want[:room]))
 
 
 def batch(raws: Iterable[bytes], room: int = BATCH_BYTES) -> tuple[bytes, ...]:
-    """The first records that fit into `room` bytes; at least one."""
+    """Return the first records that fit into `room` bytes. The very first record always fits."""
     taken: list[bytes] = []
     for raw in raws:
         room -= len(raw)

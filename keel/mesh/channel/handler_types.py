@@ -1,4 +1,4 @@
-"""The types of handlers, here so that the packages below keel.mesh.handlers can define some."""
+"""The types of handlers. They are here so that packages below keel.mesh.handlers can use them."""
 
 from collections.abc import Callable
 from typing import Any
@@ -13,7 +13,7 @@ from keel.spec.model import Spec
 
 
 class Request(Struct, frozen=True, kw_only=True):
-    """A live member's message that passed all checks, with this node's state when it came."""
+    """A member's message that has passed all checks, with this node's state at its arrival."""
 
     host: Host
     spec: Spec
@@ -23,7 +23,7 @@ class Request(Struct, frozen=True, kw_only=True):
 
 
 class Handler(Struct, frozen=True):
-    """Serves one kind of message: `handle` gets a `body` of this type and returns the answer's."""
+    """Serves one kind of message. `body` is the message's type, and `handle` returns the answer."""
 
     body: type
     handle: Callable[[Request], object]

@@ -1,6 +1,10 @@
 """The channel's limits: per source address in the server, and per member and kind of message.
 
-All slow kinds together hold only a part of the server's threads, whoever colludes.
+Invariants:
+(L1) All slow kinds of message together occupy only a part of the server's threads, even if several
+     members collude.
+(L2) A member has at most one message of each slow kind in progress. So one member cannot keep the
+     other members from being served.
 """
 
 import threading
@@ -18,8 +22,8 @@ class Rate(Struct, frozen=True, kw_only=True):
 
 
 SOURCE_RATE = Rate(per_second=10.0, burst=40)
-"""A member sends a few messages a minute, a bootstrap some dozens at once."""
-TOTAL_RATE = Rate(per_second=50.0, burst=200)  # what two small cores verify with time to spare
+"""A member usually sends a few messages a minute, but dozens at once during a bootstrap."""
+TOTAL_RATE = Rate(per_second=50.0, burst=200)  # Two small cores verify this rate easily.
 
 
 class Limits(Struct, frozen=True, kw_only=True):
@@ -40,33 +44,35 @@ class Limits(Struct, frozen=True, kw_only=True):
 
 
 class Bound(Struct, frozen=True, kw_only=True):
-    """How often each member may send a kind of message. A slow kind is served for `at_once`
-    members at a time, one message of each."""
+    """How often each member may send a kind of message.
+
+    A slow kind is served for `at_once` members at a time, with one message for each member.
+    """
 
     rate: Rate
     at_once: int | None = None
 
 
 QUICK = Bound(rate=Rate(per_second=2.0, burst=60))
-"""For what is answered from the disk. A bootstrap asks often, but briefly."""
+"""For messages that are answered from the disk. A bootstrap sends many of them in a short time."""
 STARTS_PASS = Bound(rate=Rate(per_second=0.25, burst=20))
-"""For what starts a pass: about as often as the fast timer does."""
+"""For messages that start a pass. The rate is about that of the fast timer."""
 SLOW = Bound(at_once=2, rate=Rate(per_second=0.2, burst=10))
-"""For what asks others, stops a unit or measures. Two at once, so that two members that form a
-cluster at the same time both learn of it."""
+"""For messages whose handler queries other members, stops a unit or measures. Two are served at
+once, so that two members that form a cluster at the same time both detect the conflict."""
 JOINS = Bound(at_once=2, rate=Rate(per_second=0.5, burst=20))
-"""For etcd's part of a join, which may ask the whole cluster."""
+"""For etcd's part of a join, which may query the whole cluster."""
 
 
 class Buckets:
-    """A token bucket per key, full at first. Keys are WireGuard peers or members: there are few."""
+    """One token bucket for each key, initially full. The keys are the few peers or members."""
 
     def __init__(self, rate: Rate) -> None:
         self._rate = rate
         self._levels: dict[Hashable, tuple[float, float]] = {}
 
     def take(self, key: Hashable, now: float) -> bool:
-        """Whether one more may pass at `now`, a monotonic time in seconds."""
+        """Take a token if there is one. `now` is a monotonic time in seconds."""
         level, since = self._levels.get(key, (float(self._rate.burst), now))
         level = min(float(self._rate.burst), level + (now - since) * self._rate.per_second)
         passes = level >= 1.0
@@ -88,14 +94,14 @@ class ConcurrencyLimits:
             if not self._rates.setdefault(kind, Buckets(bound.rate)).take(member, now):
                 raise Refused(
                     "channel-often",
-                    f"more {kind} messages came from this member than any pass of keel sends",
+                    f"too many {kind} requests arrived from the same sender",
                     "wait half a minute, then run the same command again",
                 )
             serving = self._serving.setdefault(kind, [])
             if bound.at_once is not None and (member in serving or len(serving) >= bound.at_once):
                 raise Refused(
                     "channel-busy",
-                    f"too many {kind} messages are being answered at once",
+                    f"too many {kind} requests are in progress",
                     "wait a minute, then run the same command again",
                 )
             serving.append(member)

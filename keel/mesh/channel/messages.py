@@ -1,7 +1,14 @@
-"""A signed message between members, and the signed reply that is bound to it.
+"""Signs and verifies the messages between members, and their replies.
 
-No nonce is remembered. WireGuard refuses replayed packets, and only the sender's key can use its
-source address: whoever could repeat a message could as well sign a new one.
+Invariants:
+(M1) A message is accepted only if it names this mesh and this node, and is signed by the key that
+     its source address belongs to.
+(M2) A message is refused if its time differs from this node's clock by more than MAX_CLOCK_SKEW.
+     An exchange of rosters is the exception, because each record has its own signature.
+(M3) A reply is accepted only if the request's receiver signed it, and it has the request's hash.
+
+No nonce is stored. WireGuard drops replayed packets, and only the sender's key can use the sender's
+address. An attacker who could repeat a message could therefore also sign a new one.
 """
 
 import hashlib
@@ -39,7 +46,7 @@ class Message(Struct, frozen=True, kw_only=True):
 
 
 class Reply(Struct, frozen=True, kw_only=True):
-    """`body` or `refusal`; `request` is SHA-256 of the message's exact bytes."""
+    """A reply has either `body` or `refusal`. `request` is the SHA-256 of the message's bytes."""
 
     mesh: MeshId
     sender: SigningKey
@@ -52,32 +59,35 @@ class Reply(Struct, frozen=True, kw_only=True):
 
 
 class Answered(Struct, Generic[T], frozen=True, kw_only=True):
-    """A verified answer, with the clock of the member that sent it."""
+    """A verified answer, with the time on its sender's clock."""
 
     body: T
     time: datetime
 
 
 def authenticate(raw: bytes, *, mesh: MeshId, sender: SigningKey | None, me: SigningKey) -> Message:
-    """`sender` is the key that the source address belongs to, if any. The message is read before
-    its signature is verified, but only to refuse it for the right reason."""
+    """Return the message if it is authentic (M1).
+
+    `sender` is the key that the source address belongs to, if any. The message is parsed before its
+    signature is verified, but only to give the right reason for a refusal.
+    """
     if len(raw) > MAX_MESSAGE_BYTES:
         raise _bad("channel-size", "the message is too large")
     if sender is None:
-        raise _bad("channel-source", "no live member has the source address")
+        raise _bad("channel-source", "the sender is unknown, removed or blocked")
     try:
         envelope = dsse.decode(raw, max_bytes=MAX_MESSAGE_BYTES)
         if len(envelope.signatures) != 1:
             raise BadValue("signatures", "expected one signature")
         message = codec.loads(Message, envelope.payload, max_bytes=MAX_MESSAGE_BYTES)
     except BadValue as error:
-        raise _bad("channel-form", f"not a message: {error.problem}") from error
+        raise _bad("channel-form", f"the message is malformed: {error.problem}") from error
     if message.mesh != mesh:
         raise _bad("channel-mesh", "the message is for another mesh")
     if message.sender != sender:
-        raise _bad("channel-sender", "the source address is not the sender's")
+        raise _bad("channel-sender", "the source address does not belong to the sender")
     if message.receiver != me:
-        raise _bad("channel-receiver", "the message is for another receiver")
+        raise _bad("channel-receiver", "the message is for another member")
     try:
         dsse.verified(envelope, MESSAGE_KIND, sender)
     except BadSignature as error:
@@ -86,22 +96,25 @@ def authenticate(raw: bytes, *, mesh: MeshId, sender: SigningKey | None, me: Sig
 
 
 def parse_body(message: Message, *, serves: Mapping[str, type], now: datetime) -> object:
-    """The body of a fresh message. `serves`: the body's type for each kind of the request's path.
-    Records prove themselves, so an exchange of rosters works with any clock."""
+    """Return the body of a recent message (M2).
+
+    `serves` has the type of the body for each kind of message on the request's path.
+    """
     if message.kind != ROSTER and abs(message.time - now) > MAX_CLOCK_SKEW:
-        theirs, ours = codec.time_text(message.time), codec.time_text(now)
+        sent = codec.time_text(message.time)
+        received = codec.time_text(now)
         raise Refused(
             "channel-stale",
-            f"the message is of {theirs} and this node's clock says {ours}",
-            "set the wrong clock right (`timedatectl set-ntp true`), then run this again",
+            f"the clocks differ: the sender's shows {sent}, the receiver's shows {received}",
+            "run `timedatectl set-ntp true` on the machine whose clock is wrong, then retry",
         )
     body = serves.get(message.kind)
     if body is None:
-        raise _bad("channel-kind", f"this path does not serve {message.kind}")
+        raise _bad("channel-kind", f"requests of the kind {message.kind} are not supported")
     try:
         return codec.from_json(body, message.body, path="body")
     except BadValue as error:
-        raise _bad("channel-body", f"the body makes no sense at {error.path}") from error
+        raise _bad("channel-body", f"the message has an invalid value at {error.path}") from error
 
 
 def message_hash(raw: bytes) -> str:
@@ -111,7 +124,7 @@ def message_hash(raw: bytes) -> str:
 def answer(
     message: Message, raw: bytes, body: object, *, pair: SigningPair, now: datetime
 ) -> bytes:
-    """The signed reply to a message that came as `raw`. `body` may be a Refusal."""
+    """Sign the reply to a message that arrived as `raw`. `body` may be a Refusal."""
     reply = Reply(
         mesh=message.mesh,
         sender=message.receiver,
@@ -126,21 +139,21 @@ def answer(
 
 
 def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answered[T]:
-    """Verify the reply to `request`. A refusal raises PeerError, as a bad reply does."""
+    """Verify the reply to `request` (M3). Raises PeerError for a refusal or an invalid reply."""
     if unsigned := parse_plain(raw):
-        raise PeerError(member, unsigned.code, f"{unsigned.summary} (unsigned)")
+        raise PeerError(member, unsigned.code, f"{unsigned.summary} (unsigned reply)")
     sent = dsse.reopen(Message, request)
     try:
         envelope = dsse.decode(raw, max_bytes=MAX_REPLY_BYTES)
         reply = dsse.open_as(Reply, envelope, REPLY_KIND, sent.receiver)
     except BadSignature as error:
-        raise PeerError(member, "reply-signature", "its answer is not signed by it") from error
+        raise PeerError(member, "reply-signature", "the reply has an invalid signature") from error
     except BadValue as error:
-        text = f"its answer is malformed: {error.problem}"
+        text = f"the reply is malformed: {error.problem}"
         raise PeerError(member, "reply-form", text) from error
     expected = (sent.mesh, sent.receiver, sent.sender, sent.kind, message_hash(request))
     if (reply.mesh, reply.sender, reply.receiver, reply.kind, reply.request) != expected:
-        raise PeerError(member, "reply-other", "its answer belongs to another message")
+        raise PeerError(member, "reply-other", "the reply belongs to another request")
     if refusal := reply.refusal:
         raise PeerError(
             member, refusal.rule, refusal.text, remedy=refusal.remedy, signed_at=reply.time
@@ -148,10 +161,10 @@ def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answ
     try:
         return Answered(body=codec.from_json(cls, reply.body, path="body"), time=reply.time)
     except BadValue as error:
-        text = f"its answer makes no sense at {error.path}"
+        text = f"the reply has an invalid value at {error.path}"
         raise PeerError(member, "reply-body", text) from error
 
 
 def _bad(rule: str, text: str) -> Refused:
-    remedy = "run `keel mesh status` on both nodes; both should run the same version of keel"
+    remedy = "run `keel mesh status` and `keel --version` on both nodes, and compare the output"
     return Refused(rule, text, remedy)

@@ -1,6 +1,6 @@
-"""Refusals on the wire: signed for an authenticated sender, plain for everybody else.
+"""The form of refusals in the channel. Only a refusal for an authenticated sender is signed.
 
-Their text ends up on a terminal, so it has to be short printable ASCII.
+The text of a refusal is printed on a terminal, so it must be short printable ASCII.
 """
 
 import re
@@ -13,11 +13,13 @@ from keel.errors import BadValue, KeelError, Refused
 
 _RULE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 _MAX_TEXT = 600
-_SEE_THERE = "`keel mesh status` and `journalctl -u keel-channel` on that member say more"
+_DEFAULT_REMEDY = (
+    "run `keel mesh status` and `journalctl -u keel-channel` on that member for details"
+)
 
 
 class Refusal(Struct, frozen=True, kw_only=True):
-    """Only the last release fills `details`, and nothing reads them."""
+    """The content of a signed refusal. Only keel 0.1 fills `details`, and no code reads them."""
 
     rule: str
     text: str
@@ -26,24 +28,24 @@ class Refusal(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if any(text != _printable(text) for text in (self.text, self.remedy)):
-            raise ValueError("a refusal is short printable ASCII text")
+            raise ValueError("the text of a refusal must be short printable ASCII")
         if len(self.rule) > _MAX_TEXT or not _RULE.fullmatch(self.rule):
-            raise ValueError("a refusal has a short rule in kebab case")
+            raise ValueError("the rule of a refusal must be short and in kebab case")
 
     def as_error(self) -> Refused:
         return Refused(self.rule, self.text, self.remedy)
 
 
 class Plain(Struct, frozen=True, kw_only=True):
-    """An unsigned refusal, which proves nothing."""
+    """An unsigned refusal. Its origin cannot be verified."""
 
     code: str
     summary: str
 
 
 def refusal_of(error: KeelError) -> Refusal:
-    """The error as another node may see it."""
-    generic = error.for_others_remedy or _SEE_THERE
+    """Return the part of an error that another node may see."""
+    generic = error.for_others_remedy or _DEFAULT_REMEDY
     return Refusal(
         rule=error.rule,
         text=_printable(error.for_others or error.summary()),
@@ -65,7 +67,7 @@ def parse_plain(raw: bytes) -> Plain | None:
 
 
 UNPROVEN_ANSWER = plain("refused", "the request was refused")
-"""The answer of `/v1/join` to all who lack the invite's secret, whichever check they failed."""
+"""The answer of `/v1/join` to a sender without the invite's secret, whichever check has failed."""
 
 
 def _printable(text: str) -> str:

@@ -14,7 +14,7 @@ from keel.ports import Host, Meanwhile
 
 T = TypeVar("T")
 
-TIMEOUT_SECONDS = 30.0  # with connecting: two round trips, and seconds for each lost packet
+TIMEOUT_SECONDS = 30.0  # Connecting and asking take two round trips, and a lost packet seconds.
 PING_SECONDS = 10.0
 
 
@@ -28,7 +28,7 @@ def call(
     *,
     timeout_seconds: float = TIMEOUT_SECONDS,
 ) -> Answered[T]:
-    """Ask one member; raises PeerError."""
+    """Send a request to one member. Raises a PeerError that names the member."""
     questions = {member: body}
     reply = call_all(host, node, questions, kind, answer, timeout_seconds=timeout_seconds)[member]
     if isinstance(reply, KeelError):
@@ -46,7 +46,7 @@ def call_all(
     timeout_seconds: float = TIMEOUT_SECONDS,
     meanwhile: Meanwhile | None = None,
 ) -> Mapping[Member, Answered[T] | KeelError]:
-    """Ask each member its own question, in parallel. `meanwhile` runs while waiting for them."""
+    """Send each member its own request, in parallel. `meanwhile` runs during the wait."""
     requests = {
         member.address: _seal(host, node, member, kind, body) for member, body in questions.items()
     }
@@ -70,7 +70,7 @@ def poll(
     *,
     timeout_seconds: float = TIMEOUT_SECONDS,
 ) -> dict[Member, T]:
-    """Ask all the same question, and leave out those that fail or refuse."""
+    """Send all members the same request. The result omits the members that fail or refuse."""
     asked = dict.fromkeys(members, question)
     return bodies(call_all(host, node, asked, kind, answer, timeout_seconds=timeout_seconds))
 
@@ -83,7 +83,8 @@ def _open(
     raw: bytes | PeerError, answer: type[T], request: bytes, member: Member
 ) -> Answered[T] | KeelError:
     name = member.display
-    if isinstance(raw, PeerError):  # it names an address, and the operator knows names
+    if isinstance(raw, PeerError):
+        # The transport knows only the address. The operator needs the name.
         return PeerError(name, raw.reason, raw.text, signed_at=raw.signed_at, shut=raw.shut)
     try:
         return messages.open_reply(raw, answer, request=request, member=name)

@@ -1,7 +1,10 @@
 """The protocol between the channel service and the worker, keel-passes.service.
 
-The channel parses what others send, so it has few rights. The worker does the rest from the disk. A
-request is one fixed word: nothing that came from another node can be in it.
+The channel parses input from other machines, so it has few privileges. The worker does the
+privileged work, and takes all of its input from the disk.
+
+Invariants:
+(A1) A request is one fixed word. So no data from another node can reach the worker in a request.
 """
 
 from enum import StrEnum
@@ -15,19 +18,20 @@ from keel.ports.local_etcd import ForeignEtcd
 
 MAX_REQUEST_BYTES = 16
 MAX_ANSWER_BYTES = 1 << 15
-_DONE, _REFUSED = b"+", b"-"
+_DONE = b"+"
+_REFUSED = b"-"
 
 
 class WorkerRequest(StrEnum):
-    READY = "ready"  # load now: a pass is likely to be needed soon
+    READY = "ready"  # Start the worker, because a pass is likely to be needed soon.
     TEND = "tend"
     SYNC = "sync"
-    FAST = "fast"  # start the fast timer
+    FAST = "fast"  # Start the fast timer.
     DISK_CHECK = "ground"
-    MARKER = "marker"  # answered with the Marker of etcd's data, or with nothing
-    LOG = "log"  # answered with the position of etcd's raft log
-    TYPED = "typed"  # answered with the log of commands
-    HALT = "halt"  # stop an etcd that never saw a leader, and keep it from starting
+    MARKER = "marker"  # Return the Marker of etcd's data, if there is one.
+    LOG = "log"  # Return the position of etcd's raft log.
+    TYPED = "typed"  # Return the log of the operator's commands.
+    HALT = "halt"  # Stop an etcd that never had a leader, and keep it from starting.
 
 
 ANSWERED = frozenset(WorkerRequest) - {
@@ -36,7 +40,7 @@ ANSWERED = frozenset(WorkerRequest) - {
 
 
 class DiskCheck(Struct, frozen=True, kw_only=True):
-    """Whether another etcd is in the way, and the room and speed of the disk for etcd's data."""
+    """Whether another etcd exists here, and the free space and speed of etcd's disk."""
 
     foreign: ForeignEtcd
     free_bytes: int
@@ -52,15 +56,15 @@ def refused(refusal: Refusal) -> bytes:
 
 
 def open_answer(raw: bytes) -> bytes:
-    """The body of the worker's answer. Raises Refused if it refused, or was too busy to answer."""
+    """Return the body of the worker's answer. Raises Refused if the worker refused or was busy."""
     if not raw:
         raise Refused(
             "channel-busy",
-            "too many such requests are being answered at once",
+            "keel-passes.service is busy with other requests",
             "wait a minute, then run the same command again",
         )
     if raw.startswith(_DONE):
         return raw.removeprefix(_DONE)
     if not raw.startswith(_REFUSED):
-        raise BadValue("answer", "neither an answer nor a refusal")
+        raise BadValue("answer", "expected a result or a refusal from keel-passes.service")
     raise codec.loads(Refusal, raw.removeprefix(_REFUSED), max_bytes=MAX_ANSWER_BYTES).as_error()

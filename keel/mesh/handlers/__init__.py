@@ -1,1 +1,1 @@
-"""What this node does when another member, or its own channel process, asks."""
+"""Handles the requests of other members, and the requests of this node's channel process."""

@@ -1,4 +1,11 @@
-"""The server side of the channel: authenticates a request and hands it to its handler."""
+"""The server side of the channel: authenticates a request and passes it to its handler.
+
+Invariants:
+(D1) Except for a join, no handler runs before the message is authenticated.
+(D2) A removed or blocked member is treated as an unknown sender.
+(D3) A node whose join is not confirmed may send only a hello, besides the join's own request.
+(D4) A node that is catching up, or knows that it was removed, serves no request about etcd.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
@@ -22,13 +29,16 @@ from keel.record_types import public_record
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
-JOIN = "join"  # etcd's part of a join is limited like a kind of message
+JOIN = "join"  # etcd's part of a join is limited like a kind of message.
 
 
 @public_record
 class Handlers:
-    """The handlers of the messages about etcd by kind, etcd's part in a join and in a hello, and
-    the limits of all kinds."""
+    """Everything that the channel needs from the etcd code, and the limits of all messages.
+
+    `etcd` has a handler for each kind of message. The functions are etcd's part in a join and in a
+    hello.
+    """
 
     etcd: Mapping[str, Handler]
     give_etcd_part: Callable[[Host, Node, Claim], EtcdPart]
@@ -37,10 +47,10 @@ class Handlers:
     own_role: Callable[[Host], str]
     limits: ConcurrencyLimits = field(default_factory=ConcurrencyLimits)
 
-    # inviter.EtcdSteps
+    # The following methods implement inviter.EtcdSteps.
 
     def part_for(self, host: Host, node: Node, claim: Claim) -> EtcdPart:
-        """A node that the limit refuses still becomes a member. Its tend asks for the rest."""
+        """If the limit refuses, the node still joins. Its tend requests the certificate later."""
         with self.limits.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
             return self.give_etcd_part(host, node, claim)
 
@@ -51,7 +61,7 @@ class Handlers:
 def receive(
     host: Host, spec: Spec, handlers: Handlers, path: str, source: IPv6Address, body: bytes
 ) -> tuple[int, bytes]:
-    """The HTTP status and body of the answer, which is signed if the sender is authenticated."""
+    """Return the answer's HTTP status and body. The body is signed for an authenticated sender."""
     serves: dict[str, type]
     match path:
         case exchange.JOIN_PATH:
@@ -73,18 +83,20 @@ def receive(
     status = 403
     try:
         parsed = messages.parse_body(message, serves=serves, now=host.clock.now())
-        status = 200  # also for what the handler refuses
+        status = 200  # A refusal by the handler has this status too.
         answer = _handle(host, spec, handlers, node, message, parsed)
     except KeelError as error:
-        if error.for_others is not None:  # the sender is not told the details
-            host.console.say(f"refused what a member asked: {error.summary()}; {error.remedy()}")
+        if error.for_others is not None:  # The sender does not get the details, so log them.
+            request = f"the {message.kind} request of {node.name_of(message.sender)}"
+            host.console.say(f"Failed to serve {request}: {error.summary()}")
+            host.console.say(f"hint: {error.remedy()}")
         answer = refusals.refusal_of(error)
     pair = node.identity.signing
     return status, messages.answer(message, body, answer, pair=pair, now=host.clock.now())
 
 
 def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKey | None:
-    """Who may send from this address. A joiner that is not confirmed yet may only say hello."""
+    """Return the key that may send from this address to this path (D2, D3)."""
     member = node.view.by_address(source)
     if member is not None and member.key not in node.blocked:
         return member.key
@@ -107,8 +119,11 @@ def _handle(
         member = next(member for member in node.view.members if member.key == sender)
         catch_up.refuse_while_behind(host, member.display)
         if node.is_removed:
-            text = "it was removed from the mesh itself"
-            raise Refused("node-removed", text, "`keel mesh sync`, then ask again")
+            raise Refused(
+                "node-removed",
+                f"{node.name} was removed from the mesh",
+                f"run `keel mesh sync` on {member.display} to update its list of members",
+            )
         request = Request(host=host, spec=spec, node=node, member=member, body=body)
         return handlers.etcd[kind].handle(request)
 
@@ -116,7 +131,7 @@ def _handle(
 def _hello(
     host: Host, spec: Spec, handlers: Handlers, sender: SigningKey, body: Hello
 ) -> HelloAnswer:
-    """A claimant's first hello confirms its join; a member's brings its newest self record."""
+    """A new node's first hello confirms its join. A member's hello may carry a self record."""
     if inviter.confirm(host, spec, sender, body.record, handlers):
         handlers.joined(host, sender)
         units.kick_sync(host)

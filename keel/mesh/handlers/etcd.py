@@ -80,9 +80,15 @@ def _credentials(request: Request) -> object:
 
 
 def _probe(request: Request) -> etcdmsg.ProbeAnswer:
-    host, node, sender = request.host, request.node, request.member.key
+    """Report this node's view of the cluster, its certificates and the health of its etcd."""
+    host = request.host
+    node = request.node
+    sender = request.member.key
     state = State(host)
-    cluster, roots, granted, crl = state.cluster, state.roots, state.intermediate, state.crl
+    cluster = state.cluster
+    roots = state.roots
+    granted = state.intermediate
+    crl = state.crl
     health = local_status.health(host)
     return etcdmsg.ProbeAnswer(
         capability=self_record.own_capability(host, request.spec),
@@ -106,14 +112,15 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
 
 
 def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
-    """Store the signer's cluster record; the tend starts etcd with it."""
-    host, body = request.host, request.body
+    """Store the signer's cluster record. The next tend starts etcd with it."""
+    host = request.host
+    body = request.body
     if body.introductions:
         merge_records(host, request.spec, body.introductions, request.member.key)
     with store.locked(host):
         checked = savereceived.store_record(host, request.node, body.record)
         cluster = files.load_cluster(host)
-    if checked.again:  # a pass is at work with it already, unless a kill came in between
+    if checked.again:  # A pass already works on this record, unless that pass was killed.
         host.units.start(FAST_TIMER, block=False)
     else:
         units.kick_tend(host)
@@ -121,12 +128,13 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
 
 
 def _enroll(request: Request) -> etcdmsg.EnrollAnswer:
-    """Grant a member's certificate request; the tend bootstraps if that makes three."""
-    host, body = request.host, request.body
+    """Grant a member's certificate request. With three members, the next tend bootstraps."""
+    host = request.host
+    body = request.body
     with store.locked(host):
         node, merged = store.merge_into(host, request.node, body.admissions)
         granted = signing.grant(host, node, body.enrolment)
-    if merged.added:  # a relayed joiner may be new here: the sync adds its peer
+    if merged.added:  # A relayed request may introduce a new member, which needs a peer.
         units.kick_sync(host)
     units.kick_tend(host)
     return etcdmsg.EnrollAnswer(grant=granted)
@@ -160,7 +168,7 @@ def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
 
 
 def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
-    """The sender's position in the learner queue. If it has none yet, a tend gives it one."""
+    """Return the sender's position in the learner queue. A tend assigns a missing position."""
     signing.require_authority(request.host)
     position = add_learners.queue_position(request.host, request.member.key)
     if position.cluster and position.place is None:
@@ -169,15 +177,22 @@ def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
 
 
 def _log(request: Request) -> LogAnswer:
-    """How far this member's raft log goes. That reads all data, so only without a leader."""
+    """Report the end of this member's raft log.
+
+    This reads all of etcd's data, so it is refused while the cluster has a leader.
+    """
     if local_status.sees_leader(request.host):
-        raise Refused("reset-has-leader", "etcd has a leader", "look at `keel mesh etcd status`")
+        raise Refused(
+            "reset-has-leader",
+            "etcd has a leader, so the cluster needs no reset",
+            "run `keel mesh etcd status` to see the state of the cluster",
+        )
     reply = request.host.worker(WorkerRequest.LOG)
     return codec.loads(LogAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
 
 
 def _typed(request: Request) -> TypedAnswer:
-    """The commands typed on this node; only the worker may read the journal."""
+    """Return the commands that were run on this node. Only the worker can read the journal."""
     reply = request.host.worker(WorkerRequest.TYPED)
     return codec.loads(TypedAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
 
@@ -188,9 +203,11 @@ def _replace(request: Request) -> etcdmsg.ReplaceAnswer:
 
 
 def _reserve(request: Request) -> formmessages.ReserveAnswer:
-    host, body, key = request.host, request.body, request.member.key
+    """Reserve this member for the sender's `keel mesh etcd form`, or release the reservation."""
+    host = request.host
+    key = request.member.key
     with store.locked(host):
-        if body.release:
+        if request.body.release:
             reservationfile.release(host, key)
             return formmessages.ReserveAnswer()
         reservation = reservationfile.reserve(host, request.spec, store.require(host), key)
@@ -198,7 +215,7 @@ def _reserve(request: Request) -> formmessages.ReserveAnswer:
 
 
 def _enrolment(request: Request) -> formmessages.EnrolmentAnswer:
-    """This member's certificate request, with a fresh self record: the sender's may be stale."""
+    """Return a certificate request and the self record. The sender's copy may be outdated."""
     host = request.host
     with store.locked(host):
         node = self_record.refresh(host, request.spec, store.require(host))
@@ -218,17 +235,18 @@ def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:
 
 
 def _authorize_form(host: Host, node: Node, sender: SigningKey) -> None:
-    """The sender has to be a trust root, and be the signer or hold this member's reservation."""
+    """The sender must be a trust root. It must also be the signer, or hold the reservation."""
+    sender_name = node.name_of(sender)
     if not may_ask(node.trust, sender):
         raise Refused(
             "form-not-obeyed",
-            "the node that forms is no trust root of this member",
-            "`keel mesh trust add --root` on this member, naming the node that forms",
+            f"{sender_name} is not a trust root of {node.name}",
+            f"run `keel mesh trust add --root {sender_name}` on {node.name}",
         )
     reservation = reservationfile.in_force(host)
     if signer_of(State(host, node)) != sender and (reservation is None or reservation.by != sender):
         raise Refused(
             "form-not-reserved",
-            "this member is not reserved for the node that forms",
-            "run `keel mesh etcd form` there again",
+            f"{node.name} is not reserved for the cluster that {sender_name} is forming",
+            f"run `keel mesh etcd form` on {sender_name} again",
         )

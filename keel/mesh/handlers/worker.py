@@ -1,6 +1,6 @@
-"""What the worker does for the channel, which lacks the rights (keel.mesh.channel.worker_api).
+"""Does the work for which the channel lacks the privileges (keel.mesh.channel.worker_api).
 
-A request has no arguments: what is done follows from this node's own state alone.
+A request has no arguments. The worker decides from this node's own state alone.
 """
 
 from keel import codec
@@ -21,12 +21,12 @@ KICKS = {
     FAST_TIMER: WorkerRequest.FAST,
     PASSES_UNIT: WorkerRequest.READY,
 }
-"""The units that the channel may have started, with the request for each."""
+"""The units that the worker starts for the channel, with the request for each."""
 _UNITS = {request: unit for unit, request in KICKS.items()}
 
 
 def answer(host: Host, name: str) -> bytes:
-    """Execute a request and return its reply; ValueError for an unknown one."""
+    """Execute a request and return its reply. Raises ValueError for an unknown request."""
     match WorkerRequest(name):
         case WorkerRequest.DISK_CHECK:
             return codec.dumps(measure.check_disk(host))
@@ -40,19 +40,19 @@ def answer(host: Host, name: str) -> bytes:
         case WorkerRequest.HALT:
             _halt(host)
         case WorkerRequest.READY:
-            pass  # the request itself has started the worker
+            pass  # The request has started the worker, which is all that it asks for.
         case kick:
             host.units.start(_UNITS[kick], block=False)
     return b""
 
 
 def _halt(host: Host) -> None:
-    """Stop etcd for good, unless it ever had a leader."""
+    """Stop etcd and keep it from starting. This is refused if etcd has ever had a leader."""
     formed = files.load_cluster(host).stage is Stage.FORMED
     if formed or local_status.had_leader(host, store.require(host).address):
         raise Refused(
             "formation-alive",
-            "this node saw a leader of that formation",
-            "look at `keel mesh etcd status`",
+            "the bootstrap cannot be abandoned, because etcd has already elected a leader",
+            "run `keel mesh etcd status` to see the state of the cluster",
         )
     host.overlay.stop()

@@ -1,1 +1,1 @@
-"""This node's own state on disk: its keys, its copy of the roster, its clock, its units."""
+"""This node's own state: its keys, its copy of the roster, its clock and its systemd units."""

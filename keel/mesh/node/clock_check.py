@@ -1,4 +1,10 @@
-"""Stores the evidence about this node's clock, and refuses to sign by a wrong one."""
+"""Stores the evidence about this node's clock, and refuses to sign while the clock is wrong.
+
+Invariants:
+(K1) The highest time seen advances only when the members, NTP or the operator confirm the clock. So
+     a clock that jumps ahead cannot make the correct time look wrong afterwards.
+(K2) The operator cannot accept a clock that most members contradict, or a time before keel's build.
+"""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -11,12 +17,12 @@ from keel.mesh.node.store import Node, others
 from keel.ports import Host
 
 UNCONFIRMED = (
-    "no member was heard since the boot, and NTP does not keep it: nothing is renewed by it"
+    "neither a member nor NTP has confirmed the time since the boot, so no certificate is renewed"
 )
 
 
 def explain_clock(host: Host) -> tuple[str, str]:
-    """What is wrong and its remedy, also for a clock that nobody confirms. Asks NTP."""
+    """Return the problem and its remedy, also for an unconfirmed clock. This queries NTP."""
     verdict = judge_clock(host)
     if not verdict.off and clock_is_unconfirmed(host, store.require(host)):
         return UNCONFIRMED, ACCEPT
@@ -24,18 +30,19 @@ def explain_clock(host: Host) -> tuple[str, str]:
 
 
 def accept_clock(host: Host) -> datetime:
-    """Take the operator's word that the clock is right, unless most members contradict it."""
-    verdict, now = judge_clock(host), host.clock.now()
+    """Store the operator's confirmation that the clock is right (K2)."""
+    verdict = judge_clock(host)
+    now = host.clock.now()
     if verdict.remedy == SET_RIGHT:
         raise Refused("clock-contradicted", verdict.why, SET_RIGHT)
-    why = "from here on no time before it is believed"
+    why = f"accept the current time, {codec.time_text(now)}, as correct"
     host.begin((True, "accept-clock", codec.time_text(now), why))
     save_highest_time(host, now)
     return now
 
 
 def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> None:
-    """Store the offsets of the members' `times`. If nobody answered, the earlier ones stay."""
+    """Store the offsets of the members' `times`. Without any, the stored offsets are kept."""
     now = host.clock.now()
     if ahead := tuple(clock_skew.ahead_by(time, asked, now).total_seconds() for time in times):
         offsets = Offsets(ahead=ahead, now=now, monotonic=host.clock.monotonic())
@@ -43,9 +50,12 @@ def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> N
 
 
 def advance_highest_time(host: Host) -> None:
-    """Advance the highest time seen, if the members or NTP confirm the clock. Raises StateCorrupt,
-    so that the sync replaces a damaged file."""
-    highest, now = host.load(HighestTime, host.paths.clock), host.clock.now()
+    """Advance the highest time seen, if the members or NTP confirm the clock (K1).
+
+    Raises StateCorrupt for a damaged file, so that the sync replaces that file.
+    """
+    highest = host.load(HighestTime, host.paths.clock)
+    now = host.clock.now()
     if highest is not None and now - highest.time < clock_skew.LIMIT:
         return
     verdict = judge_clock(host)
@@ -60,12 +70,13 @@ def save_highest_time(host: Host, now: datetime) -> None:
 
 
 def load_highest_time(host: Host) -> HighestTime | None:
-    """None also if the file is damaged, which `judge_clock` holds against the clock."""
+    """Return None if the file is missing or damaged. `judge_clock` detects the damage."""
     return store.load_hint(host, HighestTime, host.paths.clock)
 
 
 def judge_clock(host: Host) -> Verdict:
-    existed, highest = host.files.exists(host.paths.clock), load_highest_time(host)
+    existed = host.files.exists(host.paths.clock)
+    highest = load_highest_time(host)
     return clock_skew.judge(
         store.load_hint(host, Offsets, host.paths.clocks),
         highest,
@@ -81,13 +92,15 @@ def clock_is_off(host: Host) -> bool:
 
 
 def clock_is_unconfirmed(host: Host, node: Node) -> bool:
-    """Whether neither a member, NTP nor the operator has confirmed the clock since the boot. False
-    on a node that is alone."""
+    """Whether neither a member, NTP nor the operator has confirmed the clock since the boot.
+
+    Always False on the only member of a mesh.
+    """
     if not others(node) or judge_clock(host).heard:
         return False
     highest = load_highest_time(host)
     age = None if highest is None else (host.clock.now() - highest.time).total_seconds()
-    if age is not None and 0 <= age <= host.clock.monotonic():  # kept since the boot
+    if age is not None and 0 <= age <= host.clock.monotonic():  # It was stored in this boot.
         return False
     return not host.machine.clock_synchronized()
 
@@ -96,4 +109,4 @@ def refuse_wrong_clock(host: Host) -> None:
     """Call this before signing anything that expires."""
     verdict = judge_clock(host)
     if verdict.off:
-        raise Refused("clock-off", verdict.why, f"{verdict.remedy}; then run this again")
+        raise Refused("clock-off", verdict.why, f"{verdict.remedy}. Then retry")

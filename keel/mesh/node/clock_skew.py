@@ -1,7 +1,7 @@
-"""Whether this node's clock is right, judged by the times in the members' signed answers.
+"""Decides from the times in the members' signed answers whether this node's clock is right. Pure.
 
-The offsets are stored with both of this node's clocks. If the wall clock is set later, it moves
-against the monotonic one, and the verdict follows at once, without asking again.
+The offsets are stored with this node's wall clock and monotonic clock. If the wall clock is set
+later, it moves against the monotonic clock. So the verdict changes at once, without a new query.
 """
 
 from datetime import datetime, timedelta
@@ -11,10 +11,13 @@ from msgspec import Struct
 from keel import codec
 from keel.record_types import StateRecord, replace
 
-LIMIT = timedelta(seconds=300)  # the channel refuses messages beyond that
+LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger difference.
 
-SET_RIGHT = "set this node's clock right: `timedatectl set-ntp true`, or `timedatectl set-time`"
-ACCEPT = "if the clock is right: `keel mesh doctor --accept-clock`; if not: `timedatectl set-time`"
+SET_RIGHT = "correct the clock with `timedatectl set-ntp true` or `timedatectl set-time`"
+ACCEPT = (
+    "if the clock is right, run `keel mesh doctor --accept-clock`. Otherwise correct it with"
+    " `timedatectl set-time`"
+)
 
 
 class Offsets(StateRecord, frozen=True, kw_only=True):
@@ -26,19 +29,22 @@ class Offsets(StateRecord, frozen=True, kw_only=True):
 
 
 def ahead_by(theirs: datetime, sent: datetime, received: datetime) -> timedelta:
-    """The offset that is certain: zero if `theirs` lies between the request and its answer."""
+    """Return the least possible offset. It is zero if `theirs` is between request and answer."""
     return theirs - min(max(theirs, sent), received)
 
 
 class HighestTime(StateRecord, frozen=True, kw_only=True):
-    """The latest time that this node had reason to believe."""
+    """The latest time that the members, NTP or the operator have confirmed."""
 
     time: datetime
 
 
 class Verdict(Struct, frozen=True, kw_only=True):
-    """`heard` members answered since the boot, and `differ` of them are off by LIMIT or more. `why`
-    and `remedy` are empty while nothing is wrong."""
+    """The result of a check of the clock.
+
+    `heard` members responded at the last sync that reached any. The clocks of `differ` of them are
+    off by LIMIT or more. `why` and `remedy` are empty if nothing is wrong.
+    """
 
     heard: int = 0
     differ: int = 0
@@ -59,29 +65,35 @@ def judge(
     earliest: datetime,
     damaged: bool = False,
 ) -> Verdict:
-    """Judge by the members that answered since the boot, or else by `highest`. No clock is right
-    before `earliest`, when keel was built."""
+    """Check the clock against the members' clocks, or against `highest` if none has responded.
+
+    A time before `earliest`, when keel was built, is always wrong.
+    """
     if now < earliest:
         built = codec.format_time(earliest)
-        why = f"the clock is before {built}, when this version of keel was built"
+        why = f"the clock shows a time before {built}, when this version of keel was built"
         return Verdict(why=why, remedy=SET_RIGHT)
     if offsets is None or offsets.monotonic > monotonic:
         if damaged:
-            return Verdict(why="no member was heard, and clock.json is damaged", remedy=ACCEPT)
+            why = "clock.json is damaged, and no member has confirmed the time since the boot"
+            return Verdict(why=why, remedy=ACCEPT)
         if highest is None or now >= highest.time:
             return Verdict()
         seen = codec.time_text(highest.time)
-        why = f"no member was heard, and the clock is before {seen}, which it has seen"
+        why = (
+            f"the clock shows a time before {seen}, which was confirmed earlier. No member has"
+            " confirmed the time since the boot"
+        )
         return Verdict(why=why, remedy=ACCEPT)
     stepped = (now - offsets.now).total_seconds() - (monotonic - offsets.monotonic)
     differ = sum(abs(ahead - stepped) >= LIMIT.total_seconds() for ahead in offsets.ahead)
     verdict = Verdict(heard=len(offsets.ahead), differ=differ)
     if 2 * differ <= verdict.heard:
         return verdict
-    why = f"{differ} of {verdict.heard} members' clocks differ by five minutes or more"
+    why = f"the clock differs from {differ} of {verdict.heard} members by five minutes or more"
     return replace(verdict, why=why, remedy=SET_RIGHT)
 
 
 def vouched(verdict: Verdict, *, ntp: bool) -> bool:
-    """Whether most members agree with the clock, or NTP does if none has answered."""
+    """Whether the members confirm the clock. If no member has responded, NTP decides."""
     return not verdict.off if verdict.heard else ntp

@@ -1,15 +1,18 @@
 """Detects a second machine that runs with this node's keys, and proves that to all members.
 
-Only one machine may sign a node's self records. So each boot signs one, and notes in /run what it
-has signed.
+Only one machine may sign a node's self records. So each boot signs a record, and notes in /run what
+it has signed.
 
-(W1) A self record of this node is foreign if this boot did not sign it, and it is newer than this
-     boot's first record and not older than its last.
-(W2) A machine answers a foreign record with two records of one counter. Every member that has both
-     raises `clone`, also a member of an earlier release (keel.mesh.membership.members, N1).
-(W3) The other machine finds those two foreign, and answers in the same way. When no answer has come
-     for QUIET_SECONDS, a single record ends the warning.
-(W4) The note is written before its records, so a crash never makes an own record look foreign.
+Invariants:
+(W1) A self record of this node is foreign if this boot did not sign it, its time is not before this
+     boot's first record, and its counter is not below that of this boot's last record.
+(W2) A machine answers a foreign record with two records that have the same counter. Every member
+     that has both shows the warning `clone`, even if it runs an earlier release
+     (keel.mesh.membership.members, N1).
+(W3) The other machine finds those two records foreign, and answers in the same way. After
+     QUIET_SECONDS without such an answer, a single record clears the warning.
+(W4) The note is written before its records. So after a crash, a record of this machine never looks
+     foreign.
 """
 
 from collections.abc import Sequence
@@ -28,7 +31,10 @@ QUIET_SECONDS = 300.0
 
 
 class Signed(StateRecord, frozen=True, kw_only=True):
-    """self-signed.json. `counter` and `records` are of the last signature; floats are monotonic."""
+    """self-signed.json.
+
+    `counter` and `records` describe the last signature. The floats are monotonic times.
+    """
 
     key: SigningKey
     counter: int
@@ -39,13 +45,13 @@ class Signed(StateRecord, frozen=True, kw_only=True):
 
 
 def load(host: Host, node: Node) -> Signed | None:
-    """None if this boot has signed no self record with the node's key."""
+    """Return None if this boot has signed no self record with the node's key."""
     signed = store.load_hint(host, Signed, host.paths.self_signed)
     return signed if signed is not None and signed.key == node.key else None
 
 
 def has_foreign_record(signed: Signed | None, node: Node) -> bool:
-    """(W1)"""
+    """Whether another machine has signed this node's newest self record (W1)."""
     me = node.me
     if signed is None or me is None or me.self_record is None:
         return False
@@ -71,8 +77,9 @@ def needs_record(host: Host, node: Node, signed: Signed | None, last: SelfRecord
 
 
 def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> None:
-    """Note records that are about to be stored (W4). Hold the lock."""
-    before, now = load(host, node), host.clock.monotonic()
+    """Note records that are about to be stored (W4). The caller holds the lock."""
+    before = load(host, node)
+    now = host.clock.monotonic()
     foreign_at = before.foreign_at if before else None
     signed = Signed(
         key=node.key,
@@ -83,5 +90,5 @@ def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> 
         foreign_at=now if has_foreign_record(before, node) else foreign_at,
     )
     store.save_hint(host, host.paths.self_signed, signed)
-    if load(host, node) == before:  # /run is full, and the old note would call the records foreign
+    if load(host, node) == before:  # /run is full. By the old note, the records would be foreign.
         host.files.remove(host.paths.self_signed)

@@ -1,4 +1,4 @@
-"""Time stamps in /run, such as that of the last tend, and why the last sync failed."""
+"""Keeps timestamps in /run, such as that of the last tend, and the error of the last sync."""
 
 import math
 from pathlib import Path
@@ -8,7 +8,7 @@ from keel.mesh.node import store
 from keel.ports import Host
 from keel.record_types import StateRecord
 
-SILENT_SECONDS = 900.0  # three periods of the tend's timer
+SILENT_SECONDS = 900.0  # This is three periods of the etcd timer.
 
 
 class Stamp(StateRecord, frozen=True, kw_only=True):
@@ -16,12 +16,12 @@ class Stamp(StateRecord, frozen=True, kw_only=True):
 
 
 def note_tend(host: Host) -> None:
-    """Record a tend, or a moment from which the next is awaited."""
+    """Record the end of a tend, or the start of the timer that runs the next tend."""
     stamp(host, host.paths.tended)
 
 
 def silent_seconds(host: Host) -> int | None:
-    """The time since the last tend, if the next is overdue."""
+    """Return the seconds since the last tend, if the next tend is overdue."""
     seconds = seconds_since_tend(host)
     return int(seconds) if seconds >= SILENT_SECONDS else None
 
@@ -35,19 +35,20 @@ def stamp(host: Host, path: Path) -> None:
 
 
 def age(host: Host, path: Path) -> float:
-    """A stamp's age in seconds; infinite if it is missing, damaged or of another boot."""
-    last, now = store.load_hint(host, Stamp, path), host.clock.monotonic()
+    """Return a stamp's age in seconds. It is infinite if the stamp is missing or invalid."""
+    last = store.load_hint(host, Stamp, path)
+    now = host.clock.monotonic()
     return math.inf if last is None or last.monotonic > now else now - last.monotonic
 
 
 def note_failed_sync(host: Host, error: KeelError) -> None:
-    if not (host.dry_run or isinstance(error, LockHeld)):  # another command at work is no failure
+    if not (host.dry_run or isinstance(error, LockHeld)):  # A busy lock is not a failure.
         text = f"{error.summary()}\n{error.remedy()}"
         store.save_hint(host, host.paths.sync_failed, text.encode())
 
 
 def failed_sync(host: Host) -> tuple[str, str] | None:
-    """The error and its remedy."""
+    """Return the error of the last sync and its remedy, or None if that sync has succeeded."""
     raw = host.files.read(host.paths.sync_failed)
     if raw is None:
         return None

@@ -1,11 +1,13 @@
 """Starts the commands that an operator configures: copies, alerts and `credentials --run`.
 
-Each runs in a transient unit, outside keel's sandbox, as it may need mounts or the network.
+Each command runs in a transient unit outside keel's sandbox, because it may need mounts or the
+network.
 
-(L1) The arguments arrive as they were written. systemd expands neither `$` nor `%` in them.
-(L2) The command runs as root with root's HOME and umask 077, whoever started keel.
-(L3) The status is 0 only if the command itself exited with 0, never after a signal.
-(L4) The unit's description replaces the arguments in the journal, as they may be secret.
+Invariants:
+(L1) The command receives its arguments as they were written. systemd expands neither `$` nor `%`.
+(L2) The command runs as root with root's HOME and umask 077, regardless of how keel was started.
+(L3) The status is 0 only if the command itself exited with 0. It is never 0 after a signal.
+(L4) The journal shows the unit's description instead of the arguments, which may be secret.
 """
 
 from collections.abc import Sequence
@@ -15,20 +17,23 @@ from keel.errors import ProcFailed
 GRACE_SECONDS = 5.0
 _NO_PROGRAM = (126, 127, 203)
 """The exit statuses of shells and of systemd for a program that cannot be executed."""
-_NOT_FOUND = "Failed to find executable"  # systemd-run's message for the same
+_NOT_FOUND = "Failed to find executable"  # systemd-run's message for such a program.
 _PROPERTIES = (
-    "User=root",  # only with a user does systemd set HOME, USER, LOGNAME and SHELL
+    "User=root",  # systemd sets HOME, USER, LOGNAME and SHELL only if a user is named.
     "UMask=0077",
-    "IgnoreSIGPIPE=no",  # pipelines end as they do in a shell
-    "ExecStopPost=/usr/bin/test ${EXIT_CODE} = exited",  # systemd calls SIGTERM a success (L3)
+    "IgnoreSIGPIPE=no",  # Pipelines must end as they do in a shell.
+    "ExecStopPost=/usr/bin/test ${EXIT_CODE} = exited",  # systemd counts SIGTERM as success (L3).
 )
 
 
 def command_line(
     argv: Sequence[str], *, description: str, seconds: float, options: Sequence[str] = ()
 ) -> tuple[str, ...]:
-    """What runs `argv` and waits for it. The caller waits for `seconds`; systemd stops the command
-    a little later. `options` are further ones for systemd-run."""
+    """Return the systemd-run command that runs `argv` and waits for its end.
+
+    The caller waits for `seconds`, and systemd stops the command a little later. `options` are
+    additional options for systemd-run.
+    """
     program, *arguments = argv
     return (
         *("systemd-run", "--quiet", "--collect", "--wait", "--service-type=exec"),
@@ -36,7 +41,7 @@ def command_line(
         f"--property=RuntimeMaxSec={seconds + GRACE_SECONDS:.0f}",
         *(f"--property={setting}" for setting in _PROPERTIES),
         *options,
-        # Debian 12's systemd-run has no option against expansion. It expands no program's path.
+        # Debian 12's systemd-run cannot turn expansion off. It does not expand the program's path.
         *("--", program, *(argument.replace("$", "$$") for argument in arguments)),
     )
 

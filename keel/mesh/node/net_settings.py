@@ -1,6 +1,7 @@
-"""network.json: the port, MTU and endpoints that were last applied.
+"""network.json: the port, the MTU and the endpoints that were last applied.
 
-An edit of the spec takes effect only as a confirmed change. Until then the timers go by this file.
+An edit of these settings in the spec takes effect only as a confirmed change. Until then, the
+timers use this file.
 """
 
 from keel.mesh.node import store
@@ -11,7 +12,7 @@ from keel.spec.model import Spec
 
 
 def load(host: Host) -> Settings | None:
-    """None before the interface was first brought up."""
+    """Return None before the interface was first brought up."""
     return host.load(Settings, host.paths.settings)
 
 
@@ -21,7 +22,7 @@ def save(host: Host, settings: Settings) -> None:
 
 
 def in_force(host: Host, spec: Spec) -> Spec:
-    """The spec with the settings of a pending change, or else with those last applied."""
+    """Return the spec with the settings of a pending change, or else with those last applied."""
     pending = store.load_pending_change(host)
     on_trial = pending.resetting.after if pending and pending.resetting else None
     return with_settings(spec, on_trial or load(host) or settings_of(spec))

@@ -1,11 +1,14 @@
-"""window.json: the one change to the network that waits for its confirmation.
+"""window.json: the network change that waits for its confirmation, and the rules for it. Pure.
 
-The file overrides the rest of the state: its subject is no peer, its settings are in force. To undo
-the change is to delete the file. To confirm it is to write its result into the state first. So a
-command that dies leaves nothing half done. keel.mesh.wireguard.commit_confirm does both.
+keel.mesh.wireguard.commit_confirm makes, confirms and undoes the change.
 
-Witnesses are the members that answered a full-size ping just before. More than half of them have to
-answer again. Without witnesses, or if an SSH session is affected, only the operator confirms.
+Invariants:
+(P1) The file overrides the rest of the state. The member that is being removed has no peer, and the
+     new settings are in force. So deleting the file undoes the change, wherever a command died.
+(P2) The witnesses are the members that responded to a full-size ping just before the change. The
+     member that is being removed is not a witness. More than half of them must respond again.
+(P3) Only the operator can confirm a change that has no witnesses, or that affects an SSH session. A
+     removal affects the sessions from that member. New settings affect all sessions in the mesh.
 """
 
 from collections.abc import Collection
@@ -18,16 +21,16 @@ from keel.spec.model import Spec
 from keel.types import Endpoint, Nonce, SigningKey
 
 WINDOW_SECONDS = 120.0
-"""Long enough for a new SSH session over a bad link and one command typed into it."""
+"""This is long enough to open a new SSH session over a bad link, and to run one command."""
 
 
-Sessions = Collection[IPv4Address | IPv6Address]  # the remote ends of sshd's connections
+Sessions = Collection[IPv4Address | IPv6Address]  # The remote addresses of sshd's connections.
 
 
 class Means(StrEnum):
-    REMOVAL = "removal"  # by right, for all members
-    VOTE = "vote"  # a block on this node, and one vote
-    BLOCK = "block"  # on this node only
+    REMOVAL = "removal"  # The removal counts for all members.
+    VOTE = "vote"  # This node blocks the member, and casts one vote.
+    BLOCK = "block"  # Only this node blocks the member.
 
 
 class Settings(StateRecord, frozen=True, kw_only=True):
@@ -62,7 +65,7 @@ Change = PeerRemoval | SettingsChange
 
 
 class PendingChange(StateRecord, frozen=True, kw_only=True):
-    """`why` is the reason that only the operator can confirm, or empty if the members can."""
+    """`why` says why only the operator can confirm the change. It is empty if the members can."""
 
     id: Nonce
     opened: datetime
@@ -71,11 +74,11 @@ class PendingChange(StateRecord, frozen=True, kw_only=True):
     witnesses: tuple[SigningKey, ...]
     removing: PeerRemoval | None = None
     resetting: SettingsChange | None = None
-    stage: str | None = None  # only the last release writes it: armed, confirmed or undoing
+    stage: str | None = None  # Only keel 0.1 writes this: armed, confirmed or undoing.
 
     def __post_init__(self) -> None:
         if (self.removing is None) == (self.resetting is None):
-            raise ValueError("a window is for one change")
+            raise ValueError("expected either `removing` or `resetting`")
 
     @property
     def change(self) -> Change:
@@ -105,15 +108,18 @@ def begin(
 
 
 def suffices(pending: PendingChange, answered: Collection[SigningKey]) -> bool:
+    """Whether enough witnesses have responded to confirm the change (P2)."""
     return 2 * len(set(pending.witnesses) & set(answered)) > len(pending.witnesses)
 
 
 def describe(pending: PendingChange) -> str:
+    """Return a noun phrase for the change, such as "the removal of b"."""
     match pending.change:
         case PeerRemoval(name=name):
             return f"the removal of {name}"
         case SettingsChange(before=before, after=after):
-            return f"the change of {' and '.join(differences(before, after))}"
+            settings = " and ".join(differences(before, after)).replace("mtu", "MTU")
+            return f"the change of the WireGuard {settings}"
 
 
 def differences(before: Settings, after: Settings) -> tuple[str, ...]:
@@ -129,5 +135,5 @@ def _why_operator_confirms(
     else:
         touched = any(remote in prefix for remote in sessions)
     if touched:
-        return "an SSH session to this node goes over what it changes"
-    return "" if witnesses else "no member answered just before"
+        return "the change affects an SSH session to this node"
+    return "" if witnesses else "no other member was reachable to test the change"

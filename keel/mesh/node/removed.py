@@ -1,7 +1,8 @@
-"""A node that knows that it was removed refuses whatever needs the other members.
+"""A node that knows that it was removed refuses all commands that need the other members.
 
-If it was off at the time, nobody sends it the record, but an inviter tells it when it tries to join
-again. That is no proof, so it is forgotten as soon as a member exchanges rosters with it.
+A node that was offline during its removal never receives the record. An inviter reports the removal
+when that node tries to join again. The report is not a proof, so the node discards it as soon as a
+member exchanges rosters with the node.
 """
 
 from keel.errors import Refused
@@ -15,11 +16,10 @@ def refuse_removed(host: Host, node: Node) -> None:
 
 
 def refusal(host: Host) -> Refused:
-    signs = bool(host.files.names(host.paths.roots))
-    key = "; the key of etcd's root is among them, perhaps the only copy: keep it" if signs else ""
-    return Refused(
-        "node-removed",
-        "this node was removed from the mesh: no member hears or answers it",
-        f"`keel mesh leave` here moves its keys and state below /var/lib/keel/left and deletes"
-        f" nothing{key}; then it can join with a new invite",
+    remedy = (
+        "run `keel mesh leave` on this node, then join with a new invite. That command moves the"
+        " keys and the state to /var/lib/keel/left and deletes nothing"
     )
+    if host.files.names(host.paths.roots):
+        remedy += ". Keep those files: they may include the only copy of etcd's root key"
+    return Refused("node-removed", "this node was removed from the mesh", remedy)

@@ -1,4 +1,12 @@
-"""Keeps this node's self record in line with its spec, its keys and its trust roots."""
+"""Keeps this node's self record in line with its spec, its keys and its trust roots.
+
+Invariants:
+(R1) A new self record has a higher counter than the newest known one, and no lower disk age.
+(R2) A node that is catching up signs no record. Its disk may come from a backup, so its next
+     counter may already be in use. The exception is the answer to a clone, because the clone may be
+     what keeps this node from catching up.
+(R3) A node never publishes a WireGuard key that belongs to another member.
+"""
 
 from datetime import timedelta
 
@@ -22,22 +30,23 @@ def is_capable(host: Host, spec: Spec) -> bool:
 
 
 def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
-    """Those in the spec, or else the machine's global addresses."""
+    """Return the endpoints in the spec, or else the machine's global addresses."""
     wanted = spec.network.wireguard
     return (wanted.endpoints or host.machine.underlay_endpoints(wanted.port))[:MAX_ENDPOINTS]
 
 
 def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:
-    """The next self record, if one is needed. None while this node is catching up: its disk may be
-    from a backup, and its next counter used already. A node with a clone answers that all the same,
-    because the clone may be what keeps it from catching up."""
-    me, signed = node.me, clone_watch.load(host, node)
+    """Return the next self record, if one is needed and may be signed (R2, R3)."""
+    me = node.me
+    signed = clone_watch.load(host, node)
     is_behind = host.files.exists(host.paths.catching_up)
     if me is None or (is_behind and not clone_watch.has_foreign_record(signed, node)):
         return None
     if node.wireguard_key_owner is not None:
-        return None  # the other members would drop this node's peer for good
-    wireguard, last, now = node.identity.wireguard.public, me.self_record, host.clock.now()
+        return None  # The other members would permanently drop this node's peer.
+    wireguard = node.identity.wireguard.public
+    last = me.self_record
+    now = host.clock.now()
     body = SelfRecord(
         mesh=node.mesh,
         ed25519=node.key,
@@ -57,19 +66,19 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
 
 
 def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
-    """Sign and store a new self record if one is due. Hold the lock."""
+    """Sign and store a new self record if one is due. The caller holds the lock."""
     body = due(host, spec, node, lived=lived)
     if body is None:
         return node
     records = [node.seal(SELF, body)]
-    if clone_watch.is_cloned(host, node):  # two records of one counter are the proof
+    if clone_watch.is_cloned(host, node):  # Two records with the same counter are the proof.
         records.append(node.seal(SELF, replace(body, time=body.time + timedelta(seconds=1))))
     clone_watch.note(host, node, body, records)
     return store.merge_into(host, node, records)[0]
 
 
 def disk_age_in(node: Node, raw: bytes | None) -> int:
-    """The disk age in a self record that another member returns; 0 unless this node signed it."""
+    """Return the disk age in a record from another member, or 0 if this node did not sign it."""
     try:
         envelope = dsse.decode(raw or b"", max_bytes=KINDS[SELF].max_bytes)
         record = dsse.open_as(SelfRecord, envelope, SELF, node.key)

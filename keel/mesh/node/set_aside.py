@@ -1,4 +1,4 @@
-"""/var/lib/keel/damaged: state files that could not be read, each with a note for the operator."""
+"""Keeps damaged state files in /var/lib/keel/damaged, each with a note for the operator."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,12 +10,15 @@ NOTE = ".note"
 
 
 def set_aside(host: Host, path: Path, *, became: str, instead: bytes | None) -> None:
-    """Keep the damaged file with a note of what it `became`, and put `instead` there atomically."""
+    """Keep a copy of the damaged file, and replace the file atomically with `instead`.
+
+    `became` is the text of the note. If `instead` is None, the file is removed.
+    """
     host.files.make_dir(host.paths.damaged)
     copy = host.paths.damaged / "_".join(path.relative_to(host.paths.root / "var/lib").parts)
     host.files.write(copy.with_name(copy.name + NOTE), f"{path}\n{became}\n".encode())
     raw = readable(host, path)
-    if raw is not None:  # etcd's marker may lie on another disk
+    if raw is not None:  # Copy the file, because etcd's marker may be on another file system.
         host.files.write(copy, raw)
     elif host.files.exists(path):
         host.files.remove(copy)
@@ -35,9 +38,9 @@ def readable(host: Host, path: Path) -> bytes | None:
 
 
 def list_damaged(host: Host) -> Iterator[tuple[str, str]]:
-    """Each file's former path, and what became of it."""
+    """Yield the original path of each damaged file, and the text of its note."""
     for note in (host.paths.damaged / name for name in host.files.names(host.paths.damaged)):
         if note.suffix == NOTE:
             text = (readable(host, note) or b"").decode(errors="replace")
             path, _, became = text.strip().partition("\n")
-            yield path or str(note), became or "its note cannot be read either"
+            yield path or str(note), became or "the note about the file is also unreadable"

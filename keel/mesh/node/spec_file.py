@@ -1,7 +1,7 @@
 """Reads /etc/keel/spec.yaml, and enables or disables etcd in it.
 
-Loading YAML takes longer than the rest of a short pass, so the values are cached as JSON. The cache
-is in /etc/keel, where the channel cannot write: the spec names programs that root runs.
+Loading YAML takes longer than the rest of a short pass, so the values are cached as JSON. The spec
+names programs that root runs. So the cache is in /etc/keel, where the channel cannot write.
 """
 
 import contextlib
@@ -40,12 +40,12 @@ class CachedSpec(Struct, frozen=True, kw_only=True):
 
 
 def load(host: Host) -> Spec:
-    """The spec in force: the operator's, with the network settings that were last applied."""
+    """Return the operator's spec, with the network settings that are in force."""
     return net_settings.in_force(host, read_or_recover(host))
 
 
 def read_or_recover(host: Host) -> Spec:
-    """Like `read_strict`, but a member keeps running on a broken spec; `unread` has the error."""
+    """Like `read_strict`, but a member survives a broken spec. Then `unread` has the error."""
     try:
         return read_strict(host)
     except SpecError as error:
@@ -63,9 +63,9 @@ def _from_state(host: Host, error: SpecError) -> Spec:
     spec = Spec(
         installation=Installation(mode=Mode.CLOUD_ADVANCED if capable else Mode.CLOUD),
         node=model.Node(name=me.name),
-        network=Network(tcp_bound=TcpBound.OFF),  # leaves the host as it is
+        network=Network(tcp_bound=TcpBound.OFF),  # The passes leave the host's TCP alone.
         overlays=Overlays(etcd=Overlay.ENABLED if capable else Overlay.DISABLED),
-        monitor=cached_monitor(host),  # so that the error is alerted
+        monitor=cached_monitor(host),  # The error must still cause an alert.
         backup=_cached_backup(host),
         unread=error.summary(),
     )
@@ -73,7 +73,7 @@ def _from_state(host: Host, error: SpecError) -> Spec:
 
 
 def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -> Spec:
-    """The operator's spec. A missing file means the defaults, unless it is `needed`."""
+    """Read the operator's spec. A missing file means the defaults, unless it is `needed`."""
     file = path or host.paths.spec
     raw = _read(host, file) if file == host.paths.spec else _read_named(file)
     if raw is None and needed:
@@ -86,16 +86,16 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
 
 
 def update_cache(host: Host) -> None:
-    """Update the cache. A broken spec leaves the last good one in it."""
-    host.files.remove(host.paths.mesh / "channels.json")  # the last release's, with webhooks' URLs
+    """Update the cache. If the spec is broken, the cache keeps the last valid spec."""
+    host.files.remove(host.paths.mesh / "channels.json")  # keel 0.1 kept secret URLs there.
     with contextlib.suppress(SpecError):
         raw = _read(host, host.paths.spec)
         if raw is not None and _load_cached(host, raw) is not None:
             return
         read_strict(host)
         if raw is None:
-            return host.files.remove(host.paths.spec_cache)  # it may have a secret
-        from keel.spec import yaml_text  # slow to load
+            return host.files.remove(host.paths.spec_cache)  # The cache may contain a secret.
+        from keel.spec import yaml_text  # Slow to import.
 
         cached = CachedSpec(hash=hashlib.sha256(raw).hexdigest(), values=yaml_text.load(raw))
         store.save_hint(host, host.paths.spec_cache, cached)
@@ -106,13 +106,15 @@ def cached_monitor(host: Host) -> Monitor:
 
 
 def _cached_backup(host: Host) -> Backup:
-    """Copies continue as they were last configured. Old ones are kept: the operator may have been
-    raising backup.keep."""
+    """Return the last valid backup settings, but keep as many old snapshots as possible.
+
+    The operator may have broken the spec while raising backup.keep.
+    """
     return replace((_load_cached(host) or Spec()).backup, keep=MAX_KEEP)
 
 
 def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
-    """The cached spec, if it is still valid, and is that of `raw` where that is given."""
+    """Return the cached spec if it is valid. If `raw` is given, the cache must match it."""
     with contextlib.suppress(SpecError):
         cached = store.load_hint(host, CachedSpec, host.paths.spec_cache)
         if cached is not None and (raw is None or cached.hash == hashlib.sha256(raw).hexdigest()):
@@ -122,7 +124,7 @@ def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
 
 def set_etcd(host: Host, state: Overlay) -> bool:
     """Set overlays.etcd and keep the rest of the text. Return whether anything changed."""
-    from keel.spec import edit  # slow to load
+    from keel.spec import edit  # Slow to import.
 
     raw = _read(host, host.paths.spec)
     before = NEW_SPEC if raw is None else raw
@@ -132,12 +134,15 @@ def set_etcd(host: Host, state: Overlay) -> bool:
         return False
     after = edit.set_etcd_overlay(before, state)
     host.files.make_dir(host.paths.spec.parent, mode=0o755)
-    host.files.write(host.paths.spec, after, mode=0o640)  # a webhook's URL may be a secret
+    host.files.write(host.paths.spec, after, mode=0o640)  # A webhook's URL may be a secret.
     return True
 
 
 def _refuse_emptied(host: Host, spec: Spec) -> None:
-    """A capable member's spec without a mode was emptied or lost, not meant to turn etcd off."""
+    """Refuse a spec without a mode on a member that can run etcd.
+
+    Such a spec was probably emptied or lost, and must not turn etcd off.
+    """
     if spec.installation.stated:
         return
     node = store.load(host)
@@ -145,8 +150,8 @@ def _refuse_emptied(host: Host, spec: Spec) -> None:
     if me is not None and me.capable:
         raise SpecError(
             "installation.mode",
-            "it is not there any more, though this node is a capable member by it: put the spec"
-            " back, or set the mode that you want",
+            "the setting is missing, but this member uses the mode cloud_advanced. Restore the"
+            " spec, or set the mode explicitly",
             file=host.paths.spec,
         )
 
@@ -160,7 +165,7 @@ def _read(host: Host, file: Path) -> bytes | None:
 
 
 def _read_named(file: Path) -> bytes | None:
-    """The FILE of `keel spec check`, which may be a link or a pipe."""
+    """Read the FILE of `keel spec check`, which may be a link or a pipe."""
     try:
         return read_file(file, max_bytes=MAX_FILE_BYTES)
     except UnreadableFile as error:

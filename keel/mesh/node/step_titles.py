@@ -28,7 +28,7 @@ TITLES = {
     "space": "defragmentation",
     "lived": "disk age",
     "snapshot": "daily snapshot",
-    "updates": "etcd updates",
+    "updates": "package updates",
     "alerts": "alerts",
     "removed": "mesh membership",
 }

@@ -1,8 +1,12 @@
-"""This node's state of the mesh on disk.
+"""Loads and stores this node's state of the mesh, below /var/lib/keel/mesh.
 
-(S1) `genesis` is written last, so a node is in a mesh with all of its state or not at all.
-(S2) Keys are never overwritten: an interrupted command goes on with those that it made.
-(S3) A record is deleted only after the one that replaces it is written.
+Invariants:
+(S1) `genesis` is written last. So a node is in a mesh with all of its state, or not at all.
+(S2) A key is created only where there is none. So an interrupted command continues with the keys
+     that it has created.
+(S3) A record is deleted only after the record that replaces it is written.
+(S4) A required file that is missing or does not parse raises StateCorrupt, and is never read as an
+     empty default. A roster without a genesis is corrupt, unless a join is in progress.
 """
 
 import base64
@@ -31,9 +35,9 @@ T = TypeVar("T")
 
 NamedFiles = tuple[tuple[str, bytes], ...]
 
-LOCK_WAIT_SECONDS = 20.0  # ample, since nobody holds the lock across a remote call
-PASS_SECONDS = 60.0  # an ordinary tend takes far less
-FLOODED_ROSTER_BYTES = 2 << 20  # a roster of 200 members has a fifth of it
+LOCK_WAIT_SECONDS = 20.0  # This is ample, because no process holds the lock during a remote call.
+PASS_SECONDS = 60.0  # An ordinary tend takes far less.
+FLOODED_ROSTER_BYTES = 2 << 20  # A roster of 200 members has a fifth of this size.
 _RELATIVE = Paths(Path())
 
 
@@ -49,8 +53,8 @@ class Node(Struct, frozen=True, kw_only=True):
     roster: Roster
     view: View
     trust: TrustStore
-    suspended: frozenset[SigningKey] = frozenset()  # the subject of a pending removal
-    told_removed: bool = False  # see keel.mesh.node.removed
+    suspended: frozenset[SigningKey] = frozenset()  # The member of a pending removal.
+    told_removed: bool = False  # See keel.mesh.node.removed.
 
     @property
     def key(self) -> SigningKey:
@@ -70,12 +74,12 @@ class Node(Struct, frozen=True, kw_only=True):
 
     @property
     def me(self) -> Member | None:
-        """None once this node is removed."""
+        """This node as a member, or None after its removal."""
         return self.view.by_key(self.key)
 
     @property
     def wireguard_key_owner(self) -> Member | None:
-        """The other member that the WireGuard key on this disk belongs to, if it was copied."""
+        """The other member that owns the WireGuard key on this disk, if the key was copied."""
         key = self.identity.wireguard.public
         owner = next((member for member in self.view.members if member.wireguard == key), None)
         return owner if owner is not None and owner.key != self.key else None
@@ -90,7 +94,7 @@ class Node(Struct, frozen=True, kw_only=True):
         return self.name_of(self.key)
 
     def name_of(self, key: SigningKey) -> str:
-        """The name to show for a member, also after it was removed."""
+        """Return the name to show for a member, even after its removal."""
         member = self.view.by_key(key)
         return member.display if member else members.name_of(self.roster, key)
 
@@ -103,32 +107,31 @@ class Node(Struct, frozen=True, kw_only=True):
         return frozenset(block.key for block in self.trust.blocks) | self.suspended
 
     def seal(self, kind: str, body: object) -> bytes:
-        """An envelope signed by this node."""
+        """Return an envelope that is signed by this node."""
         return dsse.encode(dsse.seal(kind, body, self.identity.signing))
 
 
 def locked(host: Host) -> AbstractContextManager[None]:
-    """The one lock for mutation on this host; never hold it across a remote call."""
-    return host.locks.hold(host.paths.lock, what="the mesh", wait_seconds=LOCK_WAIT_SECONDS)
+    """The lock for all changes to this node's state. Never hold it during a remote call."""
+    return host.locks.hold(host.paths.lock, what="the mesh state", wait_seconds=LOCK_WAIT_SECONDS)
 
 
 @contextmanager
 def locked_node(host: Host) -> Iterator[Node]:
-    """Hold the lock, and yield the node as it is now."""
+    """Take the lock, and yield the current state of the node."""
     with locked(host):
         yield require(host)
 
 
 def between_passes(host: Host) -> AbstractContextManager[None]:
-    """Keep out the tend, which changes the same files and may start etcd."""
-    return host.locks.hold(
-        host.paths.tend_lock, what="the etcd cluster's state", wait_seconds=PASS_SECONDS
-    )
+    """Lock out the tend, which changes the same files and may start etcd."""
+    return host.locks.hold(host.paths.tend_lock, what="the etcd state", wait_seconds=PASS_SECONDS)
 
 
 def load(host: Host) -> Node | None:
-    """None if this node is in no mesh."""
-    paths, missing = host.paths, "missing, though this node is in a mesh"
+    """Return None if this node is not in a mesh."""
+    paths = host.paths
+    missing = "the file is missing, but this node is in a mesh"
     genesis = host.files.read(paths.genesis)
     if genesis is None:
         if host.files.names(paths.roster) and not host.files.names(paths.pending_joins):
@@ -162,11 +165,11 @@ def require(host: Host) -> Node:
     if node is None:
         raise Refused(
             "not-in-mesh",
-            "this node is in no mesh",
-            "finish the join that was begun: `keel mesh join` with the same token, or with a new"
-            " one of that mesh; or give it up: `keel mesh join --discard-pending`"
+            "this node is not in a mesh",
+            "a join was interrupted. To finish it, run `keel mesh join` with the same token or with"
+            " a new token of that mesh. To cancel it, run `keel mesh join --discard-pending`"
             if host.files.names(host.paths.pending_joins)
-            else "make one with `keel mesh create`, or join one with `keel mesh join`",
+            else "run `keel mesh create` to create a mesh, or `keel mesh join` to join one",
         )
     return node
 
@@ -176,20 +179,21 @@ def own_key(host: Host) -> SigningKey:
 
 
 def make_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
-    """Load the keys, after making those that are missing (S2)."""
+    """Create the keys that are missing (S2), and load both keys."""
     for path in (signing, wireguard):
         host.files.make_dir(path.parent)
         if host.files.read(path) is None:
             seed = Secret(host.random.bytes(key_pairs.KEY_BYTES))
-            # clamped, so that the file holds what WireGuard shows
+            # The WireGuard key is clamped, so that the file has the key that `wg` shows.
             key = key_pairs.wg_pair(seed).private if path == wireguard else seed
             host.files.create(path, base64.b64encode(key.reveal()) + b"\n")
     return _load_identity(host, signing, wireguard)
 
 
 def adopt_pending_keys(host: Host, mesh: MeshId) -> None:
-    """Make the keys of a pending join this node's own. A member that joins again has none there."""
-    paths, pending = host.paths, host.paths.pending_join(mesh)
+    """Install the keys of a pending join. A member that joins again has no pending keys."""
+    paths = host.paths
+    pending = paths.pending_join(mesh)
     for source, target in (
         (pending / paths.signing_key.name, paths.signing_key),
         (pending / paths.wireguard_key.name, paths.wireguard_key),
@@ -214,7 +218,7 @@ def save_roster(host: Host, records: Roster) -> None:
 
 
 def save_genesis(host: Host, genesis: bytes) -> None:
-    """From here on this node is in the mesh (S1)."""
+    """Write the genesis, which makes this node a part of the mesh (S1)."""
     host.files.write(host.paths.genesis, genesis)
     keep_copies(host)
 
@@ -225,17 +229,21 @@ def save_trust(host: Host, trust: TrustStore) -> None:
 
 
 def keep_copies(host: Host) -> None:
-    """Back up the files that no other member could replace. Hold the lock, and have loaded or
-    written them under it, so that no damage is copied."""
+    """Back up the files that no other member could replace.
+
+    The caller holds the lock, and has loaded or written the files under it. So no damaged file is
+    copied.
+    """
     for path in (host.paths.genesis, host.paths.trust):
-        raw, copy = host.files.read(path), host.paths.copies / path.name
+        raw = host.files.read(path)
+        copy = host.paths.copies / path.name
         if raw is not None and raw != host.files.read(copy):
             host.files.make_dir(copy.parent)
             host.files.write(copy, raw)
 
 
 def merge_into(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, Merged]:
-    """Merge and store records. Hold the lock; `node` may have been loaded before it was taken."""
+    """Merge and store records. The caller holds the lock, but may have loaded `node` earlier."""
     on_disk = load(host)
     if on_disk is not None and on_disk.roster is not node.roster:
         node = with_roster(node, on_disk.roster)
@@ -254,8 +262,11 @@ def merge_locked(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, M
 def sign(
     host: Host, node: Node, make: Callable[..., dsse.Envelope], subject: SigningKey
 ) -> tuple[Node, tuple[bytes, ...]]:
-    """Sign and store a removal or a vote. Return the node and the records to send, which are the
-    existing ones if the subject is removed already. Hold the lock."""
+    """Sign and store a removal or a vote. The caller holds the lock.
+
+    Returns the node and the records to send. If the subject is already removed, these are the
+    existing records.
+    """
     if subject in node.view.removed:
         return node, tuple(node.roster.raws[record] for record in node.view.removed[subject])
     nonce = host.nonce()
@@ -270,11 +281,12 @@ def save_hint(host: Host, path: Path, content: object) -> None:
         host.files.make_dir(host.paths.run)
         host.files.write(path, content if isinstance(content, bytes) else codec.dumps(content))
     except DiskTrouble as trouble:
-        host.console.say(f"not kept: {trouble.summary()}: {trouble.remedy()}")
+        host.console.say(f"Could not save an optional file: {trouble.summary()}")
+        host.console.say(f"hint: {trouble.remedy()}")
 
 
 def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
-    """A damaged hint counts as missing."""
+    """Read a file that keel can do without. A damaged file counts as missing."""
     try:
         return host.load(cls, path)
     except StateCorrupt:
@@ -282,7 +294,7 @@ def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
 
 
 def save_anyway(host: Host, path: Path, record: object) -> None:
-    """Write a file that is needed to report a full disk, to /run if the disk refuses it."""
+    """Write a file that is needed to report a full disk. If the write fails, write it to /run."""
     spare = host.paths.run / path.name
     try:
         host.files.make_dir(path.parent)
@@ -316,16 +328,19 @@ def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
 def _load_key(host: Host, path: Path) -> Secret:
     raw = host.files.read(path, max_bytes=4096)
     if raw is None:
-        raise StateCorrupt(path, "missing, though this node has keys")
+        raise StateCorrupt(path, "the key file is missing")
     try:
         return Secret(base64.b64decode(parse_wg_key(raw.decode("ascii").strip())))
     except ValueError as error:
-        raise StateCorrupt(path, "not a key") from error
+        raise StateCorrupt(path, "the file does not contain a valid key") from error
 
 
 def read_all(host: Host, directory: Path) -> NamedFiles:
-    """Read a directory without the lock. If a listed file is gone, its replacement may be missing
-    from the listing (S3), so start over. One that stays unreadable is returned as empty."""
+    """Read a directory without the lock.
+
+    If a listed file has disappeared, its replacement may be missing from the listing (S3). So the
+    directory is read again. A file that stays unreadable is returned as empty.
+    """
     for _ in range(10):
         files = {name: host.files.read(directory / name) for name in host.files.names(directory)}
         if None not in files.values():
@@ -334,8 +349,10 @@ def read_all(host: Host, directory: Path) -> NamedFiles:
 
 
 def _cached_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
-    """The channel loads the node for every request. Of flooded rosters only the last is cached,
-    because the channel's unit has a limit on its memory."""
+    """Parse a roster with a cache, because the channel loads the node for every request.
+
+    Only the last flooded roster is cached, because the channel's unit has a memory limit.
+    """
     is_flooded = sum(len(raw) for _, raw in files) > FLOODED_ROSTER_BYTES
     parse = _parse_flooded_roster if is_flooded else _parse_usual_roster
     return parse(genesis, files)
@@ -351,9 +368,9 @@ def _parse_roster(genesis: bytes, files: NamedFiles) -> tuple[Roster, View]:
     for name, raw in files:
         if raw in merged.refused:
             raise StateCorrupt(_RELATIVE.roster / name, merged.refused[raw].summary())
-        # A release that did not know the record's kind has stored it under its other name.
+        # A release that does not know a record's kind stores the record under a different name.
         if name != names.get(raw) and name not in validation.record_names(raw):
-            raise StateCorrupt(_RELATIVE.roster / name, "not the record that its name says")
+            raise StateCorrupt(_RELATIVE.roster / name, "the record does not match its file name")
     return merged.roster, members.view(merged.roster)
 
 
@@ -362,11 +379,11 @@ _parse_flooded_roster = functools.lru_cache(maxsize=1)(_parse_roster)
 
 
 def others(node: Node) -> tuple[Member, ...]:
-    """The live members, without this node and those that it blocks."""
+    """Return the current members, except this node and the members that it blocks."""
     excluded = node.blocked | {node.key}
     return tuple(member for member in node.view.members if member.key not in excluded)
 
 
-def refuse_existing(host: Host, path: Path, remedy: str = "name a new file") -> None:
+def refuse_existing(host: Host, path: Path, remedy: str = "choose another file name") -> None:
     if host.files.exists(path):
-        raise Refused("file-taken", f"{path} is there already", remedy)
+        raise Refused("file-taken", f"{path} already exists", remedy)

@@ -1,4 +1,4 @@
-"""keel's own systemd units: enabled, started, stopped, woken."""
+"""Enables, starts, stops and inspects keel's own systemd units."""
 
 from collections.abc import Mapping
 from ipaddress import IPv6Address
@@ -14,7 +14,7 @@ MASKED = "is masked"
 
 
 def install_channel_address(host: Host, address: IPv6Address) -> None:
-    """Bind the channel's socket to the overlay address alone."""
+    """Bind the channel's socket to this node's mesh address only."""
     text = drop_in(address)
     if host.files.read(host.paths.channel_drop_in) == text:
         return
@@ -31,13 +31,13 @@ def drop_in(address: IPv6Address) -> bytes:
 
 
 def _reload_if_stale(host: Host) -> None:
-    """A daemon-reload takes half a second, and a unit that is not loaded yet needs none."""
+    """Reload systemd only if it has loaded an outdated unit. A reload takes half a second."""
     if host.units.state(unit_names.CHANNEL_SOCKET).stale:
         host.units.reload_configuration()
 
 
 class OwnUnits(Struct, frozen=True, kw_only=True):
-    """Whether the channel listens, the faults of keel's other units, and the state of etcd's."""
+    """The state of keel's units and of etcd.service. `wrong` describes each faulty unit."""
 
     listens: bool
     wrong: Mapping[str, str]
@@ -59,24 +59,27 @@ def inspect_units(host: Host) -> OwnUnits:
 
 
 def _fault(unit: str, state: UnitState) -> str:
-    """keel-mesh.service need not be active: every sync does its work."""
+    """Return the unit's problem as the predicate of a sentence, or "" if there is none.
+
+    keel-mesh.service does not have to be active, because every sync does the same work.
+    """
     if state.enabled.startswith("masked"):
         return MASKED
     if state.active == "failed" and unit != unit_names.CHANNEL_SOCKET:
-        return "failed"
+        return "has failed"
     if unit in unit_names.ENABLED_UNITS and state.enabled != "enabled":
-        return "is not enabled: no boot starts it"
-    return "does not run" if unit in unit_names.TIMERS and state.active == "inactive" else ""
+        return "is not enabled, so it will not start at boot"
+    return "is not running" if unit in unit_names.TIMERS and state.active == "inactive" else ""
 
 
 def unmask_hint(unit: str, state: UnitState) -> str:
-    """keel never removes an operator's mask."""
+    """Return the remedy for a masked unit. keel never removes an operator's mask."""
     option = " --runtime" if state.enabled == "masked-runtime" else ""
-    return f"`systemctl unmask{option} {unit}`, then `keel spec apply`"
+    return f"run `systemctl unmask{option} {unit}`, then `keel spec apply`"
 
 
 def refuse_masked(host: Host) -> None:
-    """systemd cannot enable or start a masked unit."""
+    """Refuse to continue if a unit is masked, because systemd cannot enable or start it."""
     names = unit_names.ENABLED_UNITS
     for unit, state in zip(names, host.units.states(*names), strict=True):
         if _fault(unit, state) == MASKED:
@@ -91,14 +94,16 @@ def start_channel(host: Host) -> None:
     try:
         host.units.start(unit_names.CHANNEL_SOCKET)
     except ProcFailed as error:
+        host.console.say(f"Failed to start {unit_names.CHANNEL_SOCKET}: {error.summary()}")
         host.console.say(
-            f"the channel does not listen: {error.summary()}: see who has TCP port {CHANNEL_PORT},"
-            " `ss -ltnp`; the timer tries again"
+            f"hint: run `ss -ltnp` to see whether another program uses TCP port {CHANNEL_PORT}."
+            " The timer retries every minute"
         )
 
 
 def start_units(host: Host) -> None:
-    # An interrupted run may have written the drop-in. Check first: enabling makes all units stale.
+    # An interrupted run may have written the drop-in. Check that before the units are enabled,
+    # because enabling makes systemd report all units as outdated.
     _reload_if_stale(host)
     _enable_units(host)
     last_pass.note_tend(host)
@@ -107,8 +112,11 @@ def start_units(host: Host) -> None:
 
 
 def _enable_units(host: Host) -> None:
-    """systemd reports a loaded unit as disabled until the next reload. The units of a node that
-    joins are not loaded yet, so a join needs no reload."""
+    """Enable the units, and reload systemd only if it does not show the change.
+
+    systemd reports a loaded unit as disabled until the next reload. The units of a joining node are
+    not loaded yet, so a join needs no reload.
+    """
     host.units.enable(*unit_names.ENABLED_UNITS)
     if any(state.enabled != "enabled" for state in host.units.states(*unit_names.ENABLED_UNITS)):
         host.units.reload_configuration()
@@ -119,12 +127,12 @@ def kick_sync(host: Host) -> None:
 
 
 def kick_tend(host: Host) -> None:
-    """Run a tend now. If one is running, systemd starts no second: then the fast timer does."""
+    """Run a tend now. If a tend is already running, the fast timer starts the next one."""
     host.units.start(unit_names.TEND_UNIT, unit_names.FAST_TIMER, block=False)
 
 
 def stop_units(host: Host) -> None:
-    host.units.stop(unit_names.FAST_TIMER)  # usually a pass stops it
+    host.units.stop(unit_names.FAST_TIMER)  # Usually a pass stops this timer.
     for unit in (
         *unit_names.TIMERS,
         unit_names.CHANNEL_SOCKET,
@@ -134,5 +142,5 @@ def stop_units(host: Host) -> None:
         if unit not in unit_names.PULLED_IN:
             host.units.disable(unit)
         host.units.stop(unit)
-    for unit in unit_names.PASSES:  # a running pass would find no mesh, and fail
+    for unit in unit_names.PASSES:  # A running pass would find no mesh, and fail.
         host.units.stop(unit)

@@ -1,1 +1,1 @@
-"""Passes that bring this node to what it should be: sync, tend, apply."""
+"""The passes that bring this node into the wanted state: sync, tend and apply."""

@@ -1,4 +1,7 @@
-"""`keel spec apply` and `keel diff`: make this node match its spec, first the mesh, then etcd."""
+"""`keel spec apply` and `keel diff`: compare this node with its spec, and make it match.
+
+A change to the network comes first, then the rest of the mesh, and then etcd.
+"""
 
 from msgspec import Struct
 
@@ -22,37 +25,42 @@ from keel.types import Mode
 from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
 
 INTERFACE = "network.wireguard.interface"
+RESTART = "restart etcd with the new settings"
 
 
 class Applied(Struct, frozen=True, kw_only=True):
-    """`left`: what waits for others. `restart_due`: etcd runs with older settings. `waiting`: a
-    change to the network that only the operator confirms; the rest of apply comes after it."""
+    """The work that `apply` could not complete."""
 
     left: Plan = Plan()
+    """The work on etcd that has to wait."""
     restart_due: bool = False
+    """etcd is still running with older settings."""
     waiting: Incomplete[PendingChange] | None = None
+    """A network change that only the operator can confirm. The rest was not applied."""
 
 
 def differences(host: Host) -> tuple[Difference, ...]:
-    """Where this node differs from its spec; changes nothing."""
-    spec, node = spec_file.read_strict(host), store.load(host)
+    """Return the differences between this node and its spec. This changes nothing."""
+    spec = spec_file.read_strict(host)
+    node = store.load(host)
     if node is None:
         return ()
-    interface = spec_file.load(host).network.wireguard.interface  # see fixed_differences
+    interface = spec_file.load(host).network.wireguard.interface  # See fixed_differences.
     spec = net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
     failures = files.load_failures(host).entries
     renewals = [f.text for f in failures if f.subject in tend.RENEWAL_STEPS]
-    ends = {kind: cert.not_valid_after_utc for kind, cert in etcd_status.certificates(State(host))}
-    ends.pop(etcd_status.ROOT, None)  # no pass renews a root; status warns of its end
+    certificates = etcd_status.certificates(State(host))
+    expiries = {kind: certificate.not_valid_after_utc for kind, certificate in certificates}
+    expiries.pop(etcd_status.ROOT, None)  # No pass renews a root. Status warns of its expiry.
     return (
         *diff.differences(spec, _observe(host, spec, node)),
         *diff.etcd_differences(_etcd_plan(host, spec, node)),
-        *diff.certificate_differences(renewals, ends, host.clock.now()),
+        *diff.certificate_differences(renewals, expiries, host.clock.now()),
     )
 
 
 def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
-    """The differences in settings that a member cannot change. Apply leaves them alone."""
+    """Return the differences in settings that a member cannot change. `apply` ignores them."""
     node = store.load(host)
     me = node.me if node else None
     if me is None:
@@ -69,14 +77,14 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
 
 
 def refuse_interface(host: Host, spec: Spec) -> None:
-    """Refuse a spec that renames a member's interface: only half of the node would follow."""
+    """Refuse a spec that renames a member's interface. The old interface would stay in use."""
     for item in fixed_differences(host, spec):
         if item.name == INTERFACE:
             raise Refused(
                 "interface-fixed",
-                f"{INTERFACE}: this node is a member over {item.now}, and a member keeps its"
-                " interface",
-                f"set it back to {item.now}; for another one `keel mesh leave`, then join again",
+                f"{INTERFACE}: cannot rename the interface {item.now} while this node is a member",
+                f"set the value back to {item.now}. To use another name, run `keel mesh leave`"
+                " and join again",
             )
 
 
@@ -84,13 +92,14 @@ def _plan(host: Host, spec: Spec, node: Node) -> Plan:
     etcd = _etcd_plan(host, spec, node)
     writes = any(step.action == local_plan.Action.WRITE_DROP_IN for step in etcd.steps)
     due = spec.etcd_enabled and start_guard.restart_due(host, about_to_change=writes)
-    restarts = Plan.of((due, "restart", ETCD_UNIT, "once no other voter objects: newer settings"))
+    restarts = Plan.of((due, "restart", ETCD_UNIT, f"{RESTART} if no other voter objects"))
     return Plan.of(diff.decide(spec, _observe(host, spec, node)), etcd, restarts)
 
 
 def apply(host: Host) -> Done[Applied]:
-    """A change to the network goes first, and the rest only once that is confirmed."""
-    spec, node = spec_file.read_strict(host), store.load(host)
+    """Apply the spec. If the network changes, the rest is applied after the confirmation."""
+    spec = spec_file.read_strict(host)
+    node = store.load(host)
     if node is None:
         return Done(value=Applied())
     refuse_interface(host, spec)
@@ -109,7 +118,7 @@ def apply(host: Host) -> Done[Applied]:
         if start_guard.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting is None:
-                changed.append("restart etcd.service: it ran with older settings")
+                changed.append(RESTART)
             else:
                 left = replace(left, waiting=(*left.waiting, waiting))
     due = start_guard.restart_due(host)
@@ -117,8 +126,10 @@ def apply(host: Host) -> Done[Applied]:
 
 
 def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
-    """Change port, MTU and endpoints, and describe what was done. It has to be confirmed, unless
-    there is no other member to be cut off from."""
+    """Change the port, the MTU and the endpoints, and return the steps that were taken.
+
+    The change must be confirmed, unless this node has no other member from which to be cut off.
+    """
     with commit_confirm.changing(host) as node:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
@@ -146,7 +157,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
             spec_file.update_cache(host)
-    if Action.ENABLE in due:  # outside the lock, which the started units take
+    if Action.ENABLE in due:  # This is outside the lock, because the started units take it.
         units.start_units(host)
     return tuple(step.text for step in steps)
 
@@ -165,5 +176,5 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
 
 
 def _etcd_plan(host: Host, spec: Spec, node: Node) -> Plan:
-    """Until the spec enables etcd, only the tend looks after it."""
+    """Plan the steps for etcd. Until the spec enables etcd, only the tend manages etcd."""
     return local_etcd.plan(State(host, node, spec)) if spec.etcd_enabled else Plan()

@@ -1,6 +1,6 @@
 """Compares an observed node with its spec, and plans the steps of `keel spec apply`. Pure.
 
-Peers are left out: they follow from the roster, and the sync keeps them.
+Peers are not compared. They follow from the roster, and the sync keeps them up to date.
 """
 
 import re
@@ -24,9 +24,22 @@ from keel.types import Capability, Endpoint
 ABSENT = "-"
 CERTIFICATES = "etcd.certificates"
 
+ETCD_NOW: Mapping[str, str] = {
+    local_plan.Action.REMOVE_STRAY: "empty member of etcd-server",
+    local_plan.Action.ISSUE_LEAF: "missing or outdated",
+    local_plan.Action.ENABLE_SPEC: "disabled",
+    local_plan.Action.SET_DATA_ASIDE: "abandoned",
+    local_plan.Action.MARK_DATA: "missing",
+    local_plan.Action.WRITE_DROP_IN: "drop-in missing or outdated",
+    local_plan.Action.INSTALL_FILES: "missing or outdated",
+    local_plan.Action.START_ETCD: "not started or not enabled by keel",
+    local_plan.Action.MARK_FORMED: "not noted as formed",
+}
+"""For each step of etcd's plan, the state that makes the step necessary."""
+
 
 class Action(StrEnum):
-    """The steps of apply's Plan, in the order in which they are done."""
+    """The steps of apply's Plan, in the order in which they are taken."""
 
     RESET = "change-network"
     WRITE_CHANNEL = "write-channel-address"
@@ -44,8 +57,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     capability: Capability
     units: Mapping[str, UnitState]
     channel_drop_in: bytes | None
-    in_force: Settings | None = None  # None before the interface was first raised
-    channels_kept: bool = True  # the saved copy of monitor.channels matches the spec
+    in_force: Settings | None = None  # None before the interface was first brought up.
+    channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
 
 
 class Difference(Struct, frozen=True):
@@ -63,17 +76,44 @@ def differences(spec: Spec, view: NodeView) -> tuple[Difference, ...]:
 def decide(spec: Spec, view: NodeView) -> Plan:
     changes = differences(spec, view)
     steps = (
-        Step(action=action, subject=d.name.removeprefix("unit."), why=f"{d.now} -> {d.wanted}")
+        Step(action=action, subject=change.name.removeprefix("unit."), why=_describe_step(change))
         for action in Action
-        for d in changes
-        if d.action is action
+        for change in changes
+        if change.action is action
     )
     return Plan(steps=tuple(steps))
 
 
+def _describe_step(change: Difference) -> str:
+    """Return the step that removes a difference, in the imperative."""
+    match change.action:
+        case Action.WRITE_CHANNEL:
+            return f"set the channel's address to {change.wanted}"
+        case Action.BOUND_TCP:
+            return "limit this host's TCP retransmissions"
+        case Action.UNBOUND_TCP:
+            return "remove the limit on this host's TCP retransmissions"
+        case Action.ENABLE:
+            return f"enable and start {change.name.removeprefix('unit.')}"
+        case Action.KEEP_CHANNELS:
+            return "update the saved copy of monitor.channels"
+        case _:
+            return _describe_interface_step(change)
+
+
+def _describe_interface_step(change: Difference) -> str:
+    setting = change.name.removeprefix("wireguard.").replace("mtu", "MTU")
+    if setting == "interface":
+        return f"bring up the WireGuard interface {change.wanted}"
+    if change.now == ABSENT:
+        return f"set the WireGuard {setting} to {change.wanted}"
+    return f"change the WireGuard {setting} from {change.now} to {change.wanted}"
+
+
 def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
-    wireguard, device = spec.network.wireguard, view.device
-    # A changed setting has to be confirmed; an interface that merely drifted is just put right.
+    wireguard = spec.network.wireguard
+    device = view.device
+    # A change in the spec must be confirmed. An interface that has only drifted is corrected.
     guarded = pending_change.differences(view.in_force, settings_of(spec)) if view.in_force else ()
     in_force = (view.in_force or settings_of(spec)).endpoints
     pairs = {
@@ -83,7 +123,7 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
         "mtu": (device and str(device.mtu), str(wireguard.mtu)),
         "address": (device and " ".join(map(str, device.addresses)), str(view.address)),
     }
-    # only an invite's temporary peer has a preshared key, and it needs no keepalive
+    # Only an invite's temporary peer has a preshared key, and that peer needs no keepalive.
     peers = device.peers if device else ()
     keepalives = sorted({peer.keepalive_seconds for peer in peers if not peer.has_preshared})
     if keepalives:
@@ -94,37 +134,56 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
 
 
 def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
-    bound = "off" if view.tcp_bound == "off" else "on"
-    is_bound = spec.network.tcp_bound is TcpBound.HOST and view.capability is Capability.ETCD
-    want = "off" if spec.network.tcp_bound is TcpBound.OFF else "on" if is_bound else bound
-    action = Action.UNBOUND_TCP if want == "off" else Action.BOUND_TCP
-    yield Difference(name="tcp_bound", now=bound, wanted=want, action=action)
+    yield _tcp_bound(spec, view)
+    yield _channel_address(view)
+    yield _alert_channels(spec, view)
+    for unit, state in view.units.items():
+        now = f"{state.enabled}, {state.active}"
+        yield Difference(f"unit.{unit}", now, wanted="enabled, active", action=Action.ENABLE)
+
+
+def _tcp_bound(spec: Spec, view: NodeView) -> Difference:
+    now = "off" if view.tcp_bound == "off" else "on"
+    if spec.network.tcp_bound is TcpBound.OFF:
+        wanted = "off"
+    elif spec.network.tcp_bound is TcpBound.HOST and view.capability is Capability.ETCD:
+        wanted = "on"
+    else:
+        wanted = now
+    action = Action.UNBOUND_TCP if wanted == "off" else Action.BOUND_TCP
+    return Difference(name="tcp_bound", now=now, wanted=wanted, action=action)
+
+
+def _channel_address(view: NodeView) -> Difference:
     drop_in = (view.channel_drop_in or b"").decode(errors="replace")
     addresses = re.findall(r"^ListenStream=(.*)", drop_in, re.MULTILINE) or [""]
-    now, want = addresses[-1] or ABSENT, f"[{view.address}]:{CHANNEL_PORT}"
-    yield Difference(name="channel.listen", now=now, wanted=want, action=Action.WRITE_CHANNEL)
-    want = f"the spec's {len(spec.monitor.channels)}"  # only a count: a URL may hold a secret
-    now = want if view.channels_kept else "as before the last edit"
-    yield Difference(name="monitor.channels", now=now, wanted=want, action=Action.KEEP_CHANNELS)
-    for unit, state in view.units.items():
-        now, want = f"{state.enabled}, {state.active}", "enabled, active"
-        yield Difference(name=f"unit.{unit}", now=now, wanted=want, action=Action.ENABLE)
+    now = addresses[-1] or ABSENT
+    wanted = f"[{view.address}]:{CHANNEL_PORT}"
+    return Difference(name="channel.listen", now=now, wanted=wanted, action=Action.WRITE_CHANNEL)
+
+
+def _alert_channels(spec: Spec, view: NodeView) -> Difference:
+    """Only the number of channels is shown, because a webhook's URL may contain a secret."""
+    wanted = f"{len(spec.monitor.channels)} as in the spec"
+    now = wanted if view.channels_kept else "outdated copy"
+    return Difference(name="monitor.channels", now=now, wanted=wanted, action=Action.KEEP_CHANNELS)
 
 
 def etcd_differences(plan: Plan) -> Iterator[Difference]:
     for step in plan.steps:
         _, name, wanted = local_plan.TARGETS[step.action]
-        yield Difference(name=name, now=step.why, wanted=wanted)
+        yield Difference(name=name, now=ETCD_NOW[step.action], wanted=wanted)
 
 
 def certificate_differences(
-    failures: Iterable[str], ends: Mapping[str, datetime], now: datetime
+    failures: Iterable[str], expiries: Mapping[str, datetime], now: datetime
 ) -> tuple[Difference, ...]:
-    """One difference for all failed renewals and all certificates that expire within a week."""
+    """Return one difference for all failed renewals and all certificates that expire soon."""
     problems = [*failures]
-    for kind, end in ends.items():
-        if end - now < CERTIFICATE_SOON:
-            problems.append(f"the {kind} certificate ends {codec.format_time(end)}")
+    for kind, expiry in expiries.items():
+        if expiry - now < CERTIFICATE_SOON:
+            verb = "expires" if expiry > now else "expired"
+            problems.append(f"the {kind} certificate {verb} at {codec.format_time(expiry)}")
     if not problems:
         return ()
     return (Difference(name=CERTIFICATES, now="; ".join(problems), wanted="renewed in time"),)

@@ -1,6 +1,7 @@
-"""`keel mesh sync`: exchange rosters with every member, and keep invites and peers up to date.
+"""`keel mesh sync`: exchanges rosters with every member, and keeps invites and peers up to date.
 
-Runs every minute, and at once after a join. A pass may be killed at any point.
+A pass runs every minute, and at once after a join. It may be killed at any point, and the next pass
+repeats the work.
 """
 
 from collections import Counter
@@ -32,29 +33,29 @@ from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.mesh.wireguard.endpoints import endpoints_of, next_endpoint
-from keel.outcome import Done, Incomplete, Plan
+from keel.outcome import Done, Incomplete, Plan, Row
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
 from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import RecordHash
 from keel.unit_names import CHANNEL_SOCKET
 
-ROUNDS = 8  # exchanges with one member in one pass; each carries 120 KiB of records
-ROUNDS_SECONDS = 60.0  # no round begins after this, so a slow member cannot use up the unit's time
+ROUNDS = 8  # The most exchanges with one member in one pass. Each carries 120 KiB of records.
+ROUNDS_SECONDS = 60.0  # No round begins later, so a slow member cannot use up the unit's time.
 INVITE_IDLE = timedelta(seconds=60)
 LONG_SILENCE = timedelta(seconds=180)
-"""Four times what makes a member down: WireGuard has tried some thirty handshakes by then."""
+"""Four times the silence after which a member is down, or about 30 attempts at a handshake."""
 
 
 class Synced(Struct, frozen=True, kw_only=True):
-    """The names of the members that answered, and the number of new records."""
+    """The names of the members that responded, and the number of new records."""
 
     reached: tuple[str, ...]
     learned: int
 
 
 def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
-    """Run one pass. Incomplete names the silent members; an error is also saved for status."""
+    """Run one pass. Incomplete names the members that failed. An error is saved for the status."""
     try:
         outcome = _sync(host, spec)
     except KeelError as error:
@@ -72,9 +73,9 @@ def describe_received(records: int) -> str:
 
 def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     if undone := commit_confirm.undo_abandoned(host, spec):
-        host.console.say(f"{undone} was undone: its command and its timer are gone")
+        host.console.say(f"Undid {undone}, which was never confirmed.")
     if commit_confirm.stage_of(host) == "confirmed":
-        from keel.mesh.lifecycle import network_change  # seldom needed, and loads much
+        from keel.mesh.lifecycle import network_change  # Seldom needed, and slow to import.
 
         network_change.confirm(host, spec)
     spec = net_settings.in_force(host, spec)
@@ -87,11 +88,11 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     was_away = host.files.exists(host.paths.catching_up)
     node, learned, errors = _exchange_rosters(host, spec, node)
     if errors and not learned and (was_away or clone_watch.is_cloned(host, node)):
-        # A clone may hold this node's WireGuard sessions. WireGuard makes new ones after 15 s
-        # without a reply, which is longer than one attempt to connect.
+        # A clone may hold this node's WireGuard sessions. WireGuard starts new sessions after 15 s
+        # without a reply, which is longer than one attempt to connect. So try a second time.
         node, learned, errors = _exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
-    if reached or not errors:  # a node that is alone has nobody to catch up with
+    if reached or not errors:  # The only member of a mesh has nothing to catch up with.
         host.files.remove(host.paths.catching_up)
     else:
         catch_up.mark_behind(host)
@@ -101,7 +102,7 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     if was_away or clone_watch.is_cloned(host, node):
         _announce_self(host, spec, reached)
     if was_away and reached:
-        kick_tend(host)  # its steps have waited for this node to catch up
+        kick_tend(host)  # The tend's steps were waiting for this node to catch up.
     clock_check.advance_highest_time(host)
     alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
@@ -128,29 +129,48 @@ def _has_news(before: Node, after: Node) -> bool:
 
 
 def _plan(host: Host, spec: Spec) -> Plan:
-    """What a pass would do before any member answers."""
+    """Return the steps of a pass, as far as they are known before any member responds."""
     node = store.require(host)
-    expired, ended = inviter.due_to_end(host, node, stored := load_invites(host))
-    invites = tuple(invite for invite in stored if invite not in ended)
+    stored = load_invites(host)
+    expired, obsolete = inviter.due_to_end(host, node, stored)
+    invites = tuple(invite for invite in stored if invite not in obsolete)
     names = list_names(others(node))
-    joining = load_pending_join(host, node.mesh) is not None
-    peer_names = tunnel.peer_names(node, invites, host.clock.now())
+    is_joining = load_pending_join(host, node.mesh) is not None
+    is_outdated = self_record.due(host, spec, node) is not None
+    return Plan.of(
+        *(
+            (True, "forget-invite", state.invite, f"delete the old invite {state.invite}")
+            for state in obsolete
+        ),
+        *(
+            (True, "end-invite", state.invite, f"close the expired invite {state.invite}")
+            for state in expired
+        ),
+        (is_outdated, "sign-self", "this node", "sign a new record of this node's settings"),
+        tunnel.plan(host, spec, node, invites),
+        (not listens(host), "start", CHANNEL_SOCKET, f"start {CHANNEL_SOCKET}"),
+        *_plan_renewals(host, spec, node, invites),
+        (is_joining, "confirm", "the inviter", "confirm this node's join with the inviter"),
+        (bool(names), "exchange-records", names, f"exchange the list of members with {names}"),
+    )
+
+
+def _plan_renewals(
+    host: Host, spec: Spec, node: Node, invites: tuple[InviteState, ...]
+) -> Iterator[Row]:
     device = host.wireguard.show(spec.network.wireguard.interface)
-    outdated = self_record.due(host, spec, node) is not None
-    before = [(True, "forget-invite", state.invite, "it ended a day ago") for state in ended]
-    before += [(True, "end-invite", state.invite, "its time is over") for state in expired]
-    after = [(not listens(host), "start", CHANNEL_SOCKET, "the channel does not listen")]
-    for peer in _peers_to_renew(host, spec, node, invites, device) if device else ():
-        why = f"silent; it is tried at {peer.endpoint}" if peer.endpoint else "idle"
-        after.append((True, "renew-peer", peer_names[peer.key], why))
-    after.append((joining, "confirm", "the inviter", "the join that was begun here ends with it"))
-    after.append((bool(names), "exchange-records", names, "each learns what it lacks"))
-    first = Plan.of(*before, (outdated, "sign-self", "this node", "it says how it is now"))
-    return Plan.of(first, tunnel.plan(host, spec, node, invites), *after)
+    if device is None:
+        return
+    names = tunnel.peer_names(node, invites, host.clock.now())
+    for peer in _peers_to_renew(host, spec, node, invites, device):
+        why = f"reset the inactive WireGuard peer for {names[peer.key]}"
+        if peer.endpoint:
+            why += f" and try the endpoint {peer.endpoint}"
+        yield True, "renew-peer", names[peer.key], why
 
 
 def _reconcile_local(host: Host, spec: Spec) -> Node:
-    """Do what needs no other member: ended invites, the self record, the interface's peers."""
+    """Do the work that needs no other member: invites, the self record and the interface."""
     with store.locked_node(host) as node:
         store.keep_copies(host)
         spec_file.update_cache(host)
@@ -161,13 +181,13 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
         node = self_record.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
         wanted = tunnel.wanted_peers(spec, node, invites, host.clock.now())
-        if wgconf.plan_peers(wanted, device.peers):  # `device` has the peers from before
+        if wgconf.plan_peers(wanted, device.peers):  # `device` has the previous peers.
             host.console.say(f"Updated the WireGuard peers of {device.name}.")
         # systemd does not retry a socket that has failed, for example because its port was in use.
         if not listens(host):
             host.console.say(f"Starting {CHANNEL_SOCKET}, which was not listening.")
             start_channel(host)
-        # WireGuard ignores handshakes from a clock that went back, until the peer is removed
+        # After a peer's clock was set back, WireGuard ignores its handshakes until it is removed.
         for peer in _peers_to_renew(host, spec, node, invites, device):
             host.wireguard.remove_peer(device.name, peer.key)
             host.wireguard.set_peer(device.name, peer)
@@ -175,8 +195,11 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
 
 
 def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
-    """Sign and push the self record, which a node that was away may do only now: its endpoint may
-    be new. Silent members get it from the others, which saves a second time-out."""
+    """Sign and send the self record, because this node's endpoint may have changed.
+
+    A node that was offline may sign only after it has caught up. Members that did not respond get
+    the record from the other members, which saves a second timeout.
+    """
     with store.locked(host):
         before = store.require(host)
         node = self_record.refresh(host, spec, before)
@@ -187,9 +210,13 @@ def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
 
 
 def is_silent(state: WgPeerState, sample: PeerSample, *, now: datetime, monotonic: float) -> bool:
-    """Whether both the last answer and the last handshake are old. Either alone may mislead: the
-    answer's time is lost with /run, the handshake's is wrong once the clock was set."""
-    answer, handshake = sample.answered_at, state.latest_handshake
+    """Whether both the last answer and the last handshake are old.
+
+    Either alone can mislead. The time of the answer is lost with /run, and the time of the
+    handshake is wrong after the clock was set.
+    """
+    answer = sample.answered_at
+    handshake = state.latest_handshake
     if answer is not None and monotonic - answer < LONG_SILENCE.total_seconds():
         return False
     return handshake is None or not timedelta() <= now - handshake < LONG_SILENCE
@@ -198,19 +225,23 @@ def is_silent(state: WgPeerState, sample: PeerSample, *, now: datetime, monotoni
 def _peers_to_renew(
     host: Host, spec: Spec, node: Node, invites: tuple[InviteState, ...], device: WgDevice
 ) -> Iterator[WgPeer]:
-    """Invites' peers that fell idle, and silent members with the endpoint to try next. A member
-    without a sample is left alone: it may be about to answer."""
-    now, monotonic = host.clock.now(), host.clock.monotonic()
+    """Yield the idle peers of invites, and silent members with the endpoint to try next.
+
+    A member without a liveness sample is skipped, because it may be about to respond.
+    """
+    now = host.clock.now()
+    monotonic = host.clock.monotonic()
     states = {state.key: state for state in device.peers}
     samples = liveness_file.load(host).peers
     endpoints = {member.wireguard: endpoints_of(node, member) for member in others(node)}
     temporary = {tunnel.temporary_peer(node, invite).key for invite in invites}
     for peer in tunnel.wanted_peers(spec, node, invites, now):
-        state, sample = states.get(peer.key), samples.get(peer.key)
+        state = states.get(peer.key)
+        sample = samples.get(peer.key)
         if state is None:
             continue
         if peer.key in temporary:
-            # abs: the clock may have run ahead at the handshake
+            # The difference is negative if the clock was ahead at the handshake.
             if state.latest_handshake and abs(now - state.latest_handshake) >= INVITE_IDLE:
                 yield peer
         elif sample and is_silent(state, sample, now=now, monotonic=monotonic):
@@ -219,7 +250,7 @@ def _peers_to_renew(
 
 
 def _finish_join(host: Host, node: Node) -> None:
-    """Repeat a join's confirmation that the inviter has not answered yet."""
+    """Repeat the confirmation of this node's join, if the inviter has not answered it yet."""
     pending = load_pending_join(host, node.mesh)
     if pending is None or pending.admitted is None:
         return
@@ -227,17 +258,20 @@ def _finish_join(host: Host, node: Node) -> None:
     try:
         joiner.confirm(host, pending.inviter, pending.admitted.etcd, deadline=deadline)
     except PeerError as error:
-        host.console.say(f"the join is not confirmed yet: {error.summary()}")
+        host.console.say(f"This node's join is not confirmed yet: {error.summary()}")
 
 
 def _exchange_rosters(
     host: Host, spec: Spec, node: Node
 ) -> tuple[Node, Counter[str], dict[str, KeelError]]:
-    """Exchange with all members in parallel. Returns the updated node and, by member name, the
-    numbers of new records and the errors."""
+    """Exchange rosters with all members in parallel.
+
+    Returns the updated node, and the numbers of new records and the errors by member name.
+    """
     known = set(node.roster.entries)
     requests = dict.fromkeys(others(node), exchange.first_request(node.roster))
-    learned, errors = Counter[str](), dict[str, KeelError]()
+    learned: Counter[str] = Counter()
+    errors: dict[str, KeelError] = {}
     deadline = Deadline.after(host.clock, ROUNDS_SECONDS)
     for number in range(ROUNDS):
         if not requests or deadline.passed(host.clock):
@@ -261,7 +295,7 @@ def _exchange_rosters(
             learned[member.display] += len(new)
             if request := exchange.next_request(node.roster, answer.body):
                 requests[member] = request
-        # Also spread what was signed here meanwhile: systemd starts no second sync beside this one.
+        # Also send the records that were stored during this pass. systemd starts no second sync.
         if not requests and not known.issuperset(host.files.names(host.paths.roster)):
             node = store.require(host)
             if not known.issuperset(node.roster.entries):

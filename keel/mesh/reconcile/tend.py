@@ -1,6 +1,12 @@
-"""`keel mesh etcd tend`: one bounded pass over what the etcd cluster needs on this node.
+"""`keel mesh etcd tend`: one pass over everything that the etcd cluster needs from this node.
 
-A pass may be killed at any point. While a transition is open, a faster timer repeats it.
+While a change is in progress, a faster timer repeats the pass.
+
+Invariants:
+(P1) At most one pass runs at a time. A pass may be killed at any point, and the next one continues.
+(P2) A step that fails does not stop the later steps, even if the cause is a bug.
+(P3) A step's failure stays in failures.json until that step succeeds.
+(P4) A node that knows that it was removed runs no step except the cleanup and the alerts.
 """
 
 import traceback
@@ -38,23 +44,23 @@ from keel.record_types import replace
 from keel.unit_names import FAST_TIMER
 
 STAGES = {
-    etcdstate.Stage.IDLE: "no etcd runs here yet",
-    etcdstate.Stage.STARTING: "etcd was started here and waits for a leader",
-    etcdstate.Stage.FORMED: "etcd runs here as a member of the cluster",
+    etcdstate.Stage.IDLE: "this node is not in an etcd cluster yet",
+    etcdstate.Stage.STARTING: "etcd is starting and has no leader yet",
+    etcdstate.Stage.FORMED: "etcd is running as a member of the cluster",
 }
 MAX_ROUNDS = 3
-ROUNDS_SECONDS = 30.0  # no round of the steps begins after this: the unit gives a pass two minutes
+ROUNDS_SECONDS = 30.0  # No round begins later, because the unit gives a pass two minutes.
 STATE_SECONDS = 5.0
-"""An older State is read again: a step has waited, and messages may have come meanwhile."""
+"""An older State is read again, because messages may have arrived while a step was waiting."""
 
 CANNOT_RUN_ETCD = StepResult(name="etcd", result=Result.NOTHING, text="this node cannot run etcd")
-REMOVED = "removed"  # the step of a node that knows of its own removal
-ALREADY_RUNNING = "a pass of the timer is at work just now and goes on with it"
-"""Printed by a command that would end with a pass, and finds one running."""
+REMOVED = "removed"  # The step of a node that knows that it was removed.
+ALREADY_RUNNING = "the etcd timer is running in the background and continues the work"
+"""Printed by a command that would end with a pass, but finds that one is already running."""
 
 
 class Pass:
-    """Runs steps over one State, which is read again only after this pass wrote or waited."""
+    """Runs the steps on one State, which is read again only after a write or a wait."""
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -66,13 +72,14 @@ class Pass:
         return local_status.ask_local(self.host)
 
     def run(self, name: str) -> StepResult:
-        """Run one step. Its failure stays in failures.json until it succeeds."""
+        """Run one step, and record or clear its failure (P3)."""
         try:
             result = run_with_repair(self.host, lambda: self._call(name))
         except KeelError as error:
-            # no failure: the signer catches up (that step says so), or moved away during this pass
-            moved = error.rule == "not-the-holder" and self.state.authority is not None
-            if error.rule != "holder-restored" and not moved:
+            # Two refusals are not failures. The step "memory" reports a signer's catch-up.
+            signer_catches_up = error.rule == "holder-restored"
+            signer_has_moved = error.rule == "not-the-holder" and self.state.authority is not None
+            if not (signer_catches_up or signer_has_moved):
                 self._record(name, error)
                 return StepResult(name=name, result=Result.FAILED, text=error.summary())
             result = nothing(error.summary())
@@ -92,7 +99,7 @@ class Pass:
             return _stop_removed(self.state) if name == REMOVED else STEPS[name](self)
         except KeelError:
             raise
-        except Exception as bug:  # it must stop no other step; its message might quote a secret
+        except Exception as bug:  # (P2) The message is left out, because it might quote a secret.
             last = traceback.extract_tb(bug.__traceback__)[-1]
             raise Internal(f"{type(bug).__name__} at {last.filename}:{last.lineno}") from bug
 
@@ -119,38 +126,37 @@ class Pass:
 
 
 def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
-    """Run one pass. A step that fails is recorded and does not stop the next. LockHeld when another
-    pass does not end within `wait_seconds`."""
-    with host.locks.hold(host.paths.tend_lock, what="the tend", wait_seconds=wait_seconds):
-        this = Pass(host)
-        node = this.state.node
+    """Run one pass. Raises LockHeld if another pass does not end within `wait_seconds`."""
+    with host.locks.hold(host.paths.tend_lock, what="the etcd state", wait_seconds=wait_seconds):
+        current = Pass(host)
+        node = current.state.node
         results: tuple[StepResult, ...]
         if node.is_removed:
-            results = (this.run(REMOVED), this.run("alerts"))
-        elif not self_record.is_capable(host, this.state.spec):
-            results = (CANNOT_RUN_ETCD, this.run("relay"), this.run("alerts"))
+            results = (current.run(REMOVED), current.run("alerts"))
+        elif not self_record.is_capable(host, current.state.spec):
+            results = (CANNOT_RUN_ETCD, current.run("relay"), current.run("alerts"))
         else:
-            results = _run_all(this)
+            results = _run_all(current)
         last_pass.note_tend(host)
         _switch_fast_timer(host, node, results)
     return results
 
 
-def _run_all(this: Pass) -> tuple[StepResult, ...]:
-    """Run every step, and again at once if one did what an earlier one may have waited for."""
+def _run_all(current: Pass) -> tuple[StepResult, ...]:
+    """Run every step. Repeat at once if a step did what an earlier step may have waited for."""
     results: tuple[StepResult, ...] = ()
-    deadline = Deadline.after(this.host.clock, ROUNDS_SECONDS)
+    deadline = Deadline.after(current.host.clock, ROUNDS_SECONDS)
     for _ in range(MAX_ROUNDS):
-        latest = tuple(this.run(name) for name in STEPS)
+        latest = tuple(current.run(name) for name in STEPS)
         results = tuple(map(_merge, results, latest)) if results else latest
-        goes_on = any(step.result is Result.DONE and step.open for step in latest)
-        if not goes_on or deadline.passed(this.host.clock):
+        needs_another_round = any(step.result is Result.DONE and step.open for step in latest)
+        if not needs_another_round or deadline.passed(current.host.clock):
             break
     return results
 
 
 def _merge(before: StepResult, after: StepResult) -> StepResult:
-    """Merge a step's results of two rounds: all that it did, and what it waits for now."""
+    """Merge a step's results of two rounds: all of its changes, and its latest waits."""
     if before.result is not Result.DONE or after.result is Result.FAILED:
         return after
     text = f"{before.text}; {after.text}" if after.result is Result.DONE else before.text
@@ -163,7 +169,7 @@ def remedies_for(host: Host, step: str) -> list[str]:
 
 
 def _load_failures(host: Host) -> etcdstate.Failures:
-    """A damaged list is emptied, so that it stops no step: this pass finds its entries again."""
+    """A damaged list is emptied, so that it stops no step. The steps find the failures again."""
     try:
         return files.load_failures(host)
     except StateCorrupt:
@@ -171,11 +177,14 @@ def _load_failures(host: Host) -> etcdstate.Failures:
         return etcdstate.Failures()
 
 
-def _reconcile_etcd(this: Pass) -> StepResult:
-    host, state = this.host, this.state
-    local = this.local_status = local_status.ask_local(host)  # a bootstrap may have started it
+def _reconcile_etcd(current: Pass) -> StepResult:
+    """The step that configures and starts this node's etcd."""
+    host = current.host
+    state = current.state
+    # Query etcd again, because a bootstrap may have started it.
+    local = current.local_status = local_status.ask_local(host)
     if local.status is not None and corruption.stop_if_corrupt(host, local.status):
-        local = this.local_status = local_status.LocalStatus()
+        local = current.local_status = local_status.LocalStatus()
     if local.status is None:
         member_removal.refuse_unlisted(host, state.node)
     is_repair = False
@@ -198,69 +207,73 @@ def _reconcile_etcd(this: Pass) -> StepResult:
 
 
 def _stop_removed(state: State) -> StepResult:
-    """Nothing of a removed member may serve or be used any more."""
+    """Withdraw the installed credentials of a removed member, and stop its etcd."""
     state.host.files.remove(state.host.paths.installed_credentials)
+    # Only a signed removal stops etcd. An inviter's statement is not proof enough.
     if state.node.key in state.node.view.removed and local_etcd.is_installed(state.host):
-        state.host.overlay.stop()  # only by the roster, not on hearsay
+        state.host.overlay.stop()
     raise refusal(state.host)
 
 
 def _switch_fast_timer(host: Host, node: Node, steps: tuple[StepResult, ...]) -> None:
-    """Run the fast timer while a transition is open. Only a pass that it started stops it: a call
-    to systemd costs as much CPU as a step."""
+    """Run the fast timer while a change is in progress.
+
+    Only a pass that the fast timer started stops that timer, because a call to systemd costs as
+    much CPU time as a step.
+    """
     if any(step.open for step in steps) or _is_open(host, node):
         host.units.start(FAST_TIMER, block=False)
         return
     if host.units.woken_by() != FAST_TIMER:
         return
     host.units.stop(FAST_TIMER)
-    # a message may have opened one just now, and could not start a unit that still runs
+    # A message may have begun a change after the first check, while the timer was still running.
     if _is_open(host, node):
         host.units.start(FAST_TIMER, block=False)
 
 
 def _is_open(host: Host, node: Node) -> bool:
-    """Reads the disk again: a message may have opened something while this pass ran."""
+    """Whether a change is in progress. Reads the disk again, as a message may have arrived."""
     removed = frozenset(node.view.removed)
     try:
         return bootstrap.is_under_way(host, removed) or enrol.retries_fast(State(host, node))
     except KeelError:
-        return False  # the steps report the same error, and fast retries would not mend it
+        return False  # The steps report the same error, and fast retries would not fix it.
 
 
 STEPS: dict[str, Callable[[Pass], StepResult]] = {
-    "signer": lambda this: signer_record.check(this.state),
-    "memory": lambda this: signer_catch_up.catch_up(this.state),
-    "credentials": lambda this: enrol.get_certificate(this.state),
-    "claims": lambda this: revocation.revoke_unconfirmed(this.state),
-    "renewal": lambda this: renew.renew(this.state),
-    "client-port": lambda this: client_port.renew(this.state),
-    "revocation": lambda this: revocation.revoke_removed(this.state),
-    "crl": lambda this: revocation.refresh_crl(this.state),
-    "reset": lambda this: reset.resume(this.state),
-    "birth": lambda this: bootstrap.bootstrap(this.state, lambda: this.run("etcd")),
+    "signer": lambda current: signer_record.check(current.state),
+    "memory": lambda current: signer_catch_up.catch_up(current.state),
+    "credentials": lambda current: enrol.get_certificate(current.state),
+    "claims": lambda current: revocation.revoke_unconfirmed(current.state),
+    "renewal": lambda current: renew.renew(current.state),
+    "client-port": lambda current: client_port.renew(current.state),
+    "revocation": lambda current: revocation.revoke_removed(current.state),
+    "crl": lambda current: revocation.refresh_crl(current.state),
+    "reset": lambda current: reset.resume(current.state),
+    "birth": lambda current: bootstrap.bootstrap(current.state, lambda: current.run("etcd")),
     "etcd": _reconcile_etcd,
-    "roots": lambda this: member.follow(this.state),
-    "rotation": lambda this: signer.advance(this.state),
-    "served": lambda this: renew.check_served(this.state),
-    # Programs know this step, and it clears a failure that the last release kept under its name.
-    "superseded": lambda _: nothing("an intermediate that was renewed is left to expire"),
-    "relay": lambda this: enrol.relay(this.state),
-    "programs": lambda this: credentials.maintain(this.state),
-    "expulsion": lambda this: member_removal.take_out_removed(this.state),
-    "membership": lambda this: add_learners.add_and_promote(this.state),
-    "replacement": lambda this: member_place.resume_replacement(this.state),
-    "place": lambda this: member_place.ask_position(this.state),
-    "space": lambda this: defragmentation.defragment_own(
-        this.host, this.state.node, this.local_status.status
+    "roots": lambda current: member.follow(current.state),
+    "rotation": lambda current: signer.advance(current.state),
+    "served": lambda current: renew.check_served(current.state),
+    # Programs expect this step. It also clears a failure that keel 0.1 stored under its name.
+    "superseded": lambda _: nothing("replaced certificates are left to expire"),
+    "relay": lambda current: enrol.relay(current.state),
+    "programs": lambda current: credentials.maintain(current.state),
+    "expulsion": lambda current: member_removal.take_out_removed(current.state),
+    "membership": lambda current: add_learners.add_and_promote(current.state),
+    "replacement": lambda current: member_place.resume_replacement(current.state),
+    "place": lambda current: member_place.ask_position(current.state),
+    "space": lambda current: defragmentation.defragment_own(
+        current.host, current.state.node, current.local_status.status
     ),
-    "lived": lambda this: disk_age.count_disk_age(this.state),
-    "snapshot": lambda this: daily.snapshot_daily(this.state),
-    "updates": lambda this: etcd_package.check_for_update(this.state),
-    "alerts": lambda this: notify.raise_alerts(this.state, this.failures),
+    "lived": lambda current: disk_age.count_disk_age(current.state),
+    "snapshot": lambda current: daily.snapshot_daily(current.state),
+    "updates": lambda current: etcd_package.check_for_update(current.state),
+    "alerts": lambda current: notify.raise_alerts(current.state, current.failures),
 }
-"""The steps of a pass in their order: a later one may depend on an earlier one. Their names stand
-in JSON and in failures.json."""
+"""The steps of a pass, in order. A step may depend on an earlier step. The names appear in JSON and
+in failures.json. keel.mesh.node.step_titles has the titles for people."""
 
 SIGNER_STEPS = frozenset({"memory", "claims", "revocation", "birth", "membership"})
 RENEWAL_STEPS = frozenset({"renewal", "served"})

@@ -1,1 +1,1 @@
-"""This node's WireGuard interface: its peers, its firewall, and changes that undo themselves."""
+"""This node's WireGuard interface, its peers, its firewall, and network changes with an undo."""

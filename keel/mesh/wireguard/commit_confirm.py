@@ -1,8 +1,14 @@
-"""Changes to the network that are undone unless they are confirmed (keel.mesh.node.pending_change).
+"""Makes network changes that are undone unless they are confirmed (keel.mesh.node.pending_change).
 
-The undo timer is started first, then the change is stored, then it is applied: wherever this
-process dies, the change is undone. A reboot forgets the timer, so `keel mesh up` and the sync undo
-a change that has none. One whose file cannot be read is undone like any other.
+Invariants:
+(N1) The undo timer is started first, then the change is stored, and then it is applied. So an
+     unconfirmed change is undone wherever this process dies.
+(N2) A reboot loses the timer. So `keel mesh up` and the sync undo a change that has no timer,
+     before they set any peer.
+(N3) A change whose file cannot be read is undone like any other.
+(N4) A confirmation writes its result into the state before it deletes the file. The confirmation
+     and the undo both hold the lock, so the first of them decides.
+(N5) At most one change is pending. The lock is never held while members are pinged.
 """
 
 import contextlib
@@ -23,24 +29,26 @@ from keel.spec.model import Spec
 
 UNDO_UNIT = "keel-window.service"
 LAST_PING_SECONDS = pending_change.WINDOW_SECONDS - rpc.PING_SECONDS
-"""A ping that began later might be answered after the timer has undone the change."""
+"""A later ping might be answered after the timer has undone the change."""
 
 
 def refuse_pending(host: Host, rule: str = "window-open") -> None:
     pending = store.load_pending_change(host)
-    if pending is not None:
-        what, ends = pending_change.describe(pending), codec.time_text(pending.ends)
-        raise Refused(
-            rule,
-            f"{what} waits for its confirmation until {ends}",
-            "`keel network confirm` or `keel network undo` on the node that made it; then this"
-            " again",
-        )
+    if pending is None:
+        return
+    what = pending_change.describe(pending)
+    node = store.load(host)
+    where = node.name if node else "this node"  # Another member may read this refusal.
+    raise Refused(
+        rule,
+        f"{what} is waiting for confirmation until {codec.time_text(pending.ends)}",
+        f"run `keel network confirm` or `keel network undo` on {where}, then retry",
+    )
 
 
 @contextlib.contextmanager
 def changing(host: Host) -> Iterator[Node]:
-    """Take the lock and load the node for a change, which is refused while another is pending."""
+    """Take the lock and load the node for a change. Refused while another change is pending."""
     with store.locked(host):
         refuse_pending(host)
         yield store.require(host)
@@ -49,8 +57,10 @@ def changing(host: Host) -> Iterator[Node]:
 def change(
     host: Host, spec: Spec, wanted: Callable[[Node], Change]
 ) -> PendingChange | Incomplete[PendingChange]:
-    """Apply a change and wait until the members confirm it; the caller then uses `committing`. If
-    they do not, undo it and raise Refused. Incomplete: only the operator can confirm it.
+    """Apply a change, and wait until the members confirm it. The caller then uses `committing`.
+
+    If the members do not confirm the change, it is undone and Refused is raised. The result is
+    Incomplete if only the operator can confirm the change.
 
     `wanted` may refuse. It is called before the members are pinged, and again afterwards.
     """
@@ -58,22 +68,24 @@ def change(
     if not pending.why:
         _await_members(host, spec, pending)
         return pending
+    what = pending_change.describe(pending)
     return Incomplete(
         value=pending,
-        missing=(f"{pending_change.describe(pending)} waits for your confirmation: {pending.why}",),
-        remedy=f"`keel network confirm` within {pending_change.WINDOW_SECONDS:.0f} s, or it is"
-        " undone; open a new session first to see that you can still get in",
+        missing=(f"{what} is waiting for your confirmation: {pending.why}",),
+        remedy="open a new session to check that you can still log in. Then run"
+        f" `keel network confirm` within {pending_change.WINDOW_SECONDS:.0f} seconds, or the change"
+        " is undone",
     )
 
 
 def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingChange:
-    """A change that the machine rejects, such as a port that is in use, is undone at once."""
+    """Store and apply a change (N1). If that fails, as for a port in use, undo it at once."""
     with changing(host) as node:
         wanted = change(node)
     subject = wanted.subject if isinstance(wanted, PeerRemoval) else None
     others = [member for member in store.others(node) if member.key != subject]
     if others:
-        host.console.waiting(f"asking {list_names(others)} for an answer before the change")
+        host.console.waiting(f"Checking the connection to {list_names(others)} before the change")
     witnesses = broadcast.answered(broadcast.ping(host, node, others, full=True))
     with changing(host) as node:
         pending = pending_change.begin(
@@ -92,7 +104,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
         try:
             apply_state(host, spec)
         except KeelError:
-            with contextlib.suppress(KeelError):  # the timer tries until it can
+            with contextlib.suppress(KeelError):  # If this fails too, the timer retries.
                 _undo(host, spec)
             raise
     return pending
@@ -100,32 +112,35 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
 
 def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
     deadline = Deadline.after(host.clock, LAST_PING_SECONDS)
-    silent = "nobody"
+    silent = ""
     while not deadline.passed(host.clock):
         node = store.require(host)
         asked = [member for member in node.view.members if member.key in pending.witnesses]
         answers = broadcast.answered(broadcast.ping(host, node, asked, with_self=True))
         if pending_change.suffices(pending, [member.key for member in answers]):
             return
-        require_pending(host, pending)  # the operator may have ended it meanwhile
-        silent = list_names(member for member in asked if member not in answers) or "nobody"
+        require_pending(host, pending)  # The operator may have confirmed or undone the change.
+        silent = list_names(member for member in asked if member not in answers)
         host.console.waiting(
-            f"waiting for {silent} to answer: {len(answers)} of {len(asked)} did,"
-            f" {deadline.remaining(host.clock):.0f} s left"
+            f"Confirming: {len(answers)} of {len(asked)} responded, waiting for"
+            f" {silent or 'more members'} ({deadline.remaining(host.clock):.0f} s left)"
         )
         host.clock.sleep(1.0)
     undo(host, spec)
+    why = f"{silent} did not respond" if silent else "too few members responded"
     raise Refused(
         "window-unconfirmed",
-        f"{pending_change.describe(pending)} was undone: {silent} did not answer after it",
-        "see in `keel mesh status` that the network is as before, and why they did not answer",
+        f"{pending_change.describe(pending)} was undone because {why} after the change",
+        "run `keel mesh status` to check that the members are reachable again",
     )
 
 
 @contextlib.contextmanager
 def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]:
-    """The body makes the change permanent, under the lock; then the timer is stopped. Refused if
-    the change was undone first."""
+    """Hold the lock while the body makes the change permanent, and then stop the timer (N4).
+
+    Raises Refused if the change was undone first.
+    """
     with store.locked(host):
         require_pending(host, pending)
         yield store.require(host)
@@ -133,21 +148,26 @@ def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]
         host.units.unschedule(UNDO_UNIT)
         try:
             apply_state(host, spec)
-        except ProcFailed as error:  # the change stands, and the caller has yet to announce it
-            host.console.say(f"{error.summary()}; the next sync sets the interface")
+        except ProcFailed as error:  # The change is permanent, and the caller must announce it.
+            host.console.say(
+                f"Could not update the interface: {error.summary()}. The next sync retries."
+            )
 
 
 def require_pending(host: Host, expected: PendingChange | None = None) -> PendingChange:
     pending = store.load_pending_change(host)
     if pending is not None and pending.stage == "undoing":
         text = f"{pending_change.describe(pending)} was not confirmed in time and is being undone"
-        raise Refused("window-undone", text, "`keel mesh sync`, then give the command again")
+        raise Refused("window-undone", text, "run `keel mesh sync`, then repeat the change")
     if pending is None or (expected is not None and pending.id != expected.id):
-        store.require(host)  # where no mesh is, it was never there
+        store.require(host)  # A node without a mesh gets the more useful error.
         raise Refused(
             "window-none",
-            "no change to the network waits: it was undone, or confirmed already",
-            "`keel mesh status` shows what holds now",
+            "no network change is pending"
+            if expected is None
+            else f"{pending_change.describe(expected)} was already confirmed or undone",
+            "run `keel mesh status` to see the current state. A change that is not confirmed in"
+            " time is undone",
         )
     return pending
 
@@ -155,39 +175,47 @@ def require_pending(host: Host, expected: PendingChange | None = None) -> Pendin
 def undo(host: Host, spec: Spec) -> Done[None]:
     with store.locked(host):
         if stage_of(host) == "confirmed":
-            text = "the change is confirmed, and what follows from it is under way"
-            raise Refused("window-confirmed", text, "`keel network confirm`, then change it back")
+            raise Refused(
+                "window-confirmed",
+                "cannot undo the network change, because it is already confirmed",
+                "run `keel network confirm` to complete the change",
+            )
         host.begin(_plan_undo(host))
         what = _undo(host, spec)
-    return Done(value=None, changed=() if what is None else (f"{what} undone",))
+    return Done(value=None, changed=() if what is None else (f"Undid {what}.",))
 
 
 def _plan_undo(host: Host) -> Plan:
     what = _describe_pending(host) or ""
-    return Plan.of((bool(what), "undo-change", what, "all as it was before"))
+    return Plan.of((bool(what), "undo-change", what, f"undo {what}"))
 
 
 def undo_abandoned(host: Host, spec: Spec) -> str | None:
-    """Undo a change that has lost its timer, and return its description. That is the whole plan of
-    a dry run: its file may be unreadable."""
+    """Undo a change that has lost its timer (N2), and return its description.
+
+    A dry run ends here and shows no further steps, because the change's file may be unreadable.
+    """
     with store.locked(host):
         stage = stage_of(host)
         if stage == "undoing" or (stage == "armed" and not host.units.scheduled(UNDO_UNIT)):
-            why = "interface, peers and firewall by the state below it"
+            why = "restore the WireGuard interface, its peers and the firewall"
             host.begin(_plan_undo(host), (True, "raise", "interface", why))
             return _undo(host, spec)
     return None
 
 
 def apply_state(host: Host, spec: Spec) -> Node:
-    """Apply the state and any pending change to the machine and the self record. Hold the lock."""
+    """Apply the state and any pending change to the machine and to the self record.
+
+    The caller holds the lock.
+    """
     node = store.require(host)
     tunnel.bring_up(host, spec, node)
     return self_record.refresh(host, net_settings.in_force(host, spec), node)
 
 
 def change_settings(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
-    """Change to the spec's port, MTU and endpoints. Incomplete if the operator has to confirm."""
+    """Apply the spec's port, MTU and endpoints. Incomplete if the operator must confirm them."""
     before = pending_change.settings_of(net_settings.in_force(host, spec))
     after = pending_change.settings_of(spec)
     pending = change(host, spec, lambda _: SettingsChange(before=before, after=after))
@@ -208,11 +236,11 @@ def _undo(host: Host, spec: Spec) -> str | None:
 
 
 def _describe_pending(host: Host) -> str | None:
-    """None also if the change was made permanent, and only its cleanup was interrupted."""
+    """Return None if no change is pending, or if only the cleanup after a change is left."""
     try:
         pending = store.load_pending_change(host)
     except StateCorrupt:
-        return "a change whose record cannot be read"
+        return "a network change whose file is damaged"
     if pending is None or _is_committed(host, pending.change):
         return None
     return pending_change.describe(pending)
@@ -226,7 +254,7 @@ def _is_committed(host: Host, change: Change) -> bool:
 
 
 def stage_of(host: Host) -> str | None:
-    """None without a change. One is past `armed` only where the last release was interrupted."""
+    """Return None without a change. Only an interrupted keel 0.1 leaves a stage after `armed`."""
     if not store.change_is_pending(host):
         return None
     pending = store.load_hint(host, PendingChange, host.paths.pending_change)

@@ -1,4 +1,4 @@
-"""Chooses a peer's endpoint: the first one to set, and the next one to try while it is silent."""
+"""Chooses a peer's endpoint: the first one to set, and the next one while the peer is silent."""
 
 from collections.abc import Sequence
 
@@ -9,7 +9,11 @@ from keel.types import Endpoint
 
 
 def endpoints_of(node: Node, member: Member) -> tuple[Endpoint, ...]:
-    """A member's usable endpoints. The first is set; the sync tries the rest if it is silent."""
+    """Return a member's usable endpoints.
+
+    The first endpoint is set. The sync tries the other endpoints while the member is silent. An
+    endpoint inside the mesh is left out, because the tunnel would run through itself.
+    """
     routable = (endpoint for endpoint in member.endpoints if not endpoint.is_special())
     return tuple(endpoint for endpoint in routable if endpoint.host not in node.prefix)
 
@@ -17,8 +21,11 @@ def endpoints_of(node: Node, member: Member) -> tuple[Endpoint, ...]:
 def next_endpoint(
     endpoints: Sequence[Endpoint], state: WgPeerState, *, heard_at: Endpoint | None = None
 ) -> Endpoint | None:
-    """Cycle through a silent member's endpoints and the source of its last packet: two peers that
-    each have a wrong endpoint never find each other. None when there is no other to try."""
+    """Return the next endpoint to try for a silent member, or None if there is no other.
+
+    The cycle includes `heard_at`, the source of the member's last packet. Without that, two peers
+    that each have a wrong endpoint might never find each other.
+    """
     known = [*endpoints, *([] if heard_at is None or heard_at in endpoints else [heard_at])]
     if not known or known == [state.endpoint]:
         return None

@@ -1,8 +1,12 @@
-"""The nftables table `inet keel`.
+"""Renders the nftables table `inet keel`. Pure.
 
-* Mesh addresses use the mesh's interface only. Elsewhere they are forged, or would leave in clear.
-* The temporary addresses of invites reach this node's channel and nothing else.
-* All else is left to the machine's own firewall, which may still drop what these chains let pass.
+Invariants:
+(F1) Packets from or to a mesh address use only the mesh's interface, or the loopback. On another
+     interface they are forged, or would leave the host unencrypted.
+(F2) The temporary address of an invite reaches only this node's channel, gets only the channel's
+     answers, and is never forwarded.
+(F3) All other traffic is left to the machine's own firewall, which may also drop packets that this
+     table accepts.
 """
 
 import re
@@ -11,7 +15,7 @@ from ipaddress import IPv6Address, IPv6Network
 from keel.errors import Internal
 from keel.ports import CHANNEL_PORT
 
-DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # whether it exists or not
+DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # This works even without a table.
 
 _INTERFACE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
@@ -42,14 +46,14 @@ table inet keel {{
 
 
 def invite_range(prefix: IPv6Network) -> IPv6Network:
-    """prefix:ffff::/80, where the temporary addresses of open invites lie."""
+    """Return prefix:ffff::/80, which contains the temporary addresses of invites."""
     return IPv6Network((int(prefix.network_address) | (0xFFFF << 48), 80))
 
 
 def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str:
-    """The input for `nft -f -` that replaces the table in one transaction."""
+    """Return the input for `nft -f -` that replaces the table in one transaction."""
     if not _INTERFACE.fullmatch(interface):
-        raise Internal(f"{interface!r} is no interface's name")
+        raise Internal(f"{interface!r} is not a valid interface name")
     return DELETE_TABLE + _RULES.format(
         interface=interface,
         prefix=prefix.compressed,

@@ -1,6 +1,15 @@
 """Sets up the interface, the firewall, the peers and the channel's socket from this node's state.
 
-All of it is idempotent, and runs at boot, after every change and in every sync.
+Every step is idempotent. The steps run at boot, after every change and in every sync.
+
+Invariants:
+(U1) `bring_up` loads the firewall before it sets any peer that the firewall restricts.
+(U2) The peers follow from the roster, the blocks and the invites alone. Any other peer is removed.
+(U3) A node that is joining has no endpoint until it has confirmed its join.
+(U4) No two peers have the same key or address, and no peer has this node's key. A member takes
+     precedence over a joining node, and a joining node over an invite's temporary peer.
+(U5) A peer that WireGuard rejects does not keep the other peers from being set.
+(U6) A node whose WireGuard key belongs to another member has no peers.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,17 +24,19 @@ from keel.mesh.node.store import Node
 from keel.mesh.wireguard import firewall, wgconf
 from keel.mesh.wireguard.endpoints import endpoints_of
 from keel.outcome import Plan
-from keel.ports import Host, WgDevice, WgPeer
+from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.spec.model import Spec, TcpBound
 from keel.types import RecordHash, SigningKey, WgKey
 
 Invites = tuple[InviteState, ...]
-URGENT = (CRL, REMOVAL, RESET, SIGNING, VOTE)  # these take away access, and wait for no timer
+URGENT = (CRL, REMOVAL, RESET, SIGNING, VOTE)  # These revoke access, so they start a tend at once.
 
 
 def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None) -> WgDevice:
-    """Return the interface as it was before. The firewall is loaded before any peer that it
-    restricts. Hold the lock."""
+    """Set up everything, and return the previous state of the interface.
+
+    The caller holds the lock.
+    """
     spec = net_settings.in_force(host, spec)
     invites = load_invites(host) if invites is None else invites
     if net_settings.load(host) is None:
@@ -45,29 +56,32 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
 
 
 def plan(host: Host, spec: Spec, node: Node, invites: Invites) -> Plan:
-    """What `bring_up` would do now."""
+    """Return the steps that `bring_up` would take."""
     spec = net_settings.in_force(host, spec)
-    wanted, now = spec.network.wireguard, host.clock.now()
+    wanted = spec.network.wireguard
+    now = host.clock.now()
     device = host.wireguard.show(wanted.interface)
-    differences = _differences(spec, node, device)
+    interface_step = _describe_interface_step(spec, node, device)
     peers = wanted_peers(spec, node, invites, now)
     changes = wgconf.plan_peers(peers, device.peers if device else ())
     names = peer_names(node, invites, now)
     unbounded = _wants_tcp_bound(host, spec) and host.machine.tcp_bound_now() == "off"
     outdated = host.files.read(host.paths.channel_drop_in) != units.drop_in(node.address)
+    address_step = f"set the channel's address to [{node.address}]:{CHANNEL_PORT}"
     return Plan.of(
-        (bool(differences), "raise", wanted.interface, differences),
-        (True, "load-firewall", "inet keel", "in one piece, as every time"),
+        (bool(interface_step), "raise", wanted.interface, interface_step),
+        (True, "load-firewall", "inet keel", "load the nftables table inet keel"),
         *((True, *_describe(change, names)) for change in changes),
-        (unbounded, "bound-tcp", "this host", "after a cut TCP would stay silent for long"),
-        (outdated, "write-channel-address", str(node.address), "where the members ask this node"),
+        (unbounded, "bound-tcp", "this host", "limit this host's TCP retransmissions"),
+        (outdated, "write-channel-address", str(node.address), address_step),
     )
 
 
-def _differences(spec: Spec, node: Node, device: WgDevice | None) -> str:
+def _describe_interface_step(spec: Spec, node: Node, device: WgDevice | None) -> str:
+    """Return "" if the interface needs no change."""
     wanted = spec.network.wireguard
     if device is None:
-        return "it is not there"
+        return f"bring up the WireGuard interface {wanted.interface}"
     pairs = (
         ("key", device.key, node.identity.wireguard.public),
         ("port", device.port, wanted.port),
@@ -75,7 +89,7 @@ def _differences(spec: Spec, node: Node, device: WgDevice | None) -> str:
         ("address", device.addresses, (node.address,)),
     )
     names = ", ".join(name for name, actual, expected in pairs if actual != expected)
-    return names and f"not as the state says: {names}"
+    return names and f"correct the settings of the WireGuard interface {wanted.interface}: {names}"
 
 
 def peer_names(node: Node, invites: Invites, now: datetime) -> Mapping[WgKey, str]:
@@ -88,12 +102,14 @@ def peer_names(node: Node, invites: Invites, now: datetime) -> Mapping[WgKey, st
 
 def _describe(change: wgconf.Change, names: Mapping[WgKey, str]) -> tuple[str, str, str]:
     if isinstance(change, WgPeer):
-        return "set-peer", names[change.key], "not there as the records say"
-    return "remove-peer", names.get(change, change), "no record has it as it is"
+        name = names[change.key]
+        return "set-peer", name, f"configure the WireGuard peer for {name}"
+    name = names.get(change, change)
+    return "remove-peer", name, f"remove the WireGuard peer for {name}"
 
 
 def update_peers(host: Host, spec: Spec, node: Node) -> None:
-    """Update the peers after new records or invites, if the interface exists. Hold the lock."""
+    """Update the peers, if the interface exists. The caller holds the lock."""
     device = host.wireguard.show(spec.network.wireguard.interface)
     if device is not None:
         peers = wanted_peers(spec, node, load_invites(host), host.clock.now())
@@ -101,7 +117,7 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
 
 
 def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None:
-    """A peer that WireGuard rejects must not keep the others from being set."""
+    """Add, change and remove peers. An error is only logged (U5)."""
     for change in wgconf.plan_peers(peers, device.peers):
         try:
             if isinstance(change, WgPeer):
@@ -109,13 +125,13 @@ def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None
             else:
                 host.wireguard.remove_peer(device.name, change)
         except KeelError as error:
-            host.console.say(f"a peer of {device.name} could not be changed: {error.summary()}")
+            host.console.say(f"Failed to change a peer of {device.name}: {error.summary()}")
 
 
 def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tuple[WgPeer, ...]:
-    """Members, joiners and invites. Where a key or an address comes twice, the first has it."""
+    """Return the peers for the members, the joining nodes and the invites (U4)."""
     if node.wireguard_key_owner is not None:
-        return ()  # every handshake would take a tunnel away from the key's owner
+        return ()  # Every handshake would take a tunnel away from the key's owner (U6).
     keepalive = spec.network.wireguard.keepalive
     candidates = [
         WgPeer(
@@ -127,8 +143,8 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
         for member in store.others(node)
         if member.wireguard is not None
     ]
-    # A joiner gets no endpoint: it cannot answer before it has switched to its own key, and
-    # handshakes from both ends at once delay each other.
+    # (U3) A joining node cannot respond before it has switched to its own key, and handshakes from
+    # both ends at once delay each other.
     for address, claim in claimed_members(invites, now).items():
         candidates.append(WgPeer(key=claim.wireguard, allowed=address, keepalive_seconds=keepalive))
     candidates += [temporary_peer(node, invite) for invite in invites]
@@ -142,7 +158,7 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
 
 
 def temporary_peer(node: Node, invite: InviteState) -> WgPeer:
-    """The peer through which whoever has the token makes first contact."""
+    """Return the peer through which a node with the token makes its first contact."""
     keys = invite.keys(node.mesh, node.prefix)
     return WgPeer(
         key=keys.pair.public, allowed=keys.address, keepalive_seconds=0, preshared=keys.preshared
@@ -157,11 +173,11 @@ def _wants_tcp_bound(host: Host, spec: Spec) -> bool:
 def merge_records(
     host: Host, spec: Spec, records: tuple[bytes, ...], sender: SigningKey | None = None
 ) -> tuple[Node, tuple[RecordHash, ...]]:
-    """Merge received records and update the peers. Return the node and the new records' hashes."""
+    """Merge received records and update the peers. Return the node and the new hashes."""
     with store.locked(host):
         node, merged = store.merge_locked(host, store.require(host), records)
         if merged.added and sender in node.view.removed:
-            # The sender is leaving, and needs its peer for this answer. The sync removes it.
+            # The sender is leaving, and needs its peer for this answer. The sync removes the peer.
             units.kick_sync(host)
         elif merged.added:
             update_peers(host, spec, node)

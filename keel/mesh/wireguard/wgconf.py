@@ -1,4 +1,12 @@
-"""Parses the output of `wg` and `ip`, and plans the changes to an interface's peers."""
+"""Parses the output of `wg` and `ip`, and plans the changes to an interface's peers. Pure.
+
+Invariants:
+(G1) A peer has exactly one allowed address, a /128.
+(G2) Removals come first. So no step takes an address away from another peer.
+(G3) A peer that is correct is not touched, and keeps its session.
+(G4) A plan never replaces an endpoint that WireGuard knows, because WireGuard follows a peer that
+     moves.
+"""
 
 import json
 from collections.abc import Iterable
@@ -13,7 +21,7 @@ from keel.record_types import replace
 from keel.spec.model import MIN_MTU
 from keel.types import Endpoint, WgKey, parse_wg_key
 
-FULL_PACKET = MIN_MTU + 80  # on the underlay, with the headers of WireGuard, UDP and IPv6
+FULL_PACKET = MIN_MTU + 80  # The size on the underlay, with the WireGuard, UDP and IPv6 headers.
 
 _NONE = "(none)"
 
@@ -21,22 +29,22 @@ _NONE = "(none)"
 class LinkFacts(Struct, frozen=True, kw_only=True):
     mtu: int
     up: bool
-    kind: str  # `wireguard` in the kernel, `tun` with wireguard-go
-    addresses: tuple[IPv6Interface, ...]  # the global ones
+    kind: str  # This is `wireguard` for the kernel's interface, and `tun` for wireguard-go.
+    addresses: tuple[IPv6Interface, ...]  # Only the global addresses are listed.
 
 
 Change = WgPeer | WgKey
-"""A peer to set (an endpoint of None keeps the present one), or the key of a peer to remove."""
+"""A peer to set, or the key of a peer to remove. An endpoint of None keeps the current endpoint."""
 
 
 def parse_dump(text: str) -> tuple[WgKey | None, int, tuple[WgPeerState, ...]]:
-    """The public key, port and peers in `wg show NAME dump`. The private key is dropped."""
+    """Return the public key, port and peers from `wg show NAME dump`, without the private key."""
     try:
         (_, public, port, _), *peers = (line.split("\t") for line in text.splitlines())
         key = None if public == _NONE else parse_wg_key(public)
         return key, int(port), tuple(map(_parse_peer, peers))
     except ValueError as error:
-        raise BadValue("wg", "not what `wg show NAME dump` prints") from error
+        raise BadValue("wg", "cannot parse the output of `wg show NAME dump`") from error
 
 
 def parse_link(text: str) -> LinkFacts:
@@ -54,7 +62,7 @@ def parse_link(text: str) -> LinkFacts:
             ),
         )
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise BadValue("ip", "not what `ip -j address show` prints") from error
+        raise BadValue("ip", "cannot parse the output of `ip -j address show`") from error
 
 
 def find_peer(device: WgDevice | None, key: WgKey | None) -> WgPeerState | None:
@@ -62,11 +70,7 @@ def find_peer(device: WgDevice | None, key: WgKey | None) -> WgPeerState | None:
 
 
 def plan_peers(wanted: Iterable[WgPeer], current: Iterable[WgPeerState]) -> tuple[Change, ...]:
-    """The changes that lead to the wanted peers, which all differ in key and address.
-
-    Removals come first, so that no step takes an address from another peer. A peer that is right is
-    left alone and keeps its session. A known endpoint is kept: WireGuard follows a peer that moves.
-    """
+    """Return the changes that lead to the wanted peers, which must differ in key and address."""
     peers = tuple(wanted)
     owners = {_allowed(peer): peer.key for peer in peers}
     present = {peer.key: peer for peer in current}
@@ -81,7 +85,7 @@ def plan_peers(wanted: Iterable[WgPeer], current: Iterable[WgPeerState]) -> tupl
         state = present.get(peer.key)
         if state is None:
             changes.append(peer)
-        elif peer.key in removed:  # only because another peer gets its address
+        elif peer.key in removed:  # It was removed only because another peer gets its address.
             changes.append(replace(peer, endpoint=state.endpoint or peer.endpoint))
         elif not _matches(peer, state):
             changes.append(replace(peer, endpoint=None) if state.endpoint else peer)
@@ -103,7 +107,7 @@ def _allowed(peer: WgPeer) -> str:
 
 def _parse_peer(fields: list[str]) -> WgPeerState:
     public, preshared, endpoint, allowed, handshake, received, _sent, keepalive = fields
-    known = endpoint != _NONE and "%" not in endpoint  # link-local means nothing to anybody else
+    known = endpoint != _NONE and "%" not in endpoint  # A link-local endpoint is of no use.
     return WgPeerState(
         key=parse_wg_key(public),
         endpoint=Endpoint.parse(endpoint) if known else None,

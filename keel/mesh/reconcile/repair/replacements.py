@@ -1,8 +1,13 @@
-"""Replaces a damaged state file. It is set aside, and status warns until the operator deletes it.
+"""Replaces a damaged state file. The status warns until the operator deletes the damaged copy.
 
-What another member has is fetched again, and what follows from other state is rebuilt. Anything
-else is dropped only if its loss admits, trusts and starts nothing; a guard against the loss is on
-disk before the file goes. This node's keys and the root's cannot be replaced.
+Invariants:
+(R1) A damaged file is moved aside with a note, not deleted.
+(R2) Data that another member has is fetched again, and data that follows from other state is
+     rebuilt. Other data is dropped only if its loss admits no member, trusts no key and starts no
+     etcd.
+(R3) Where the loss needs a guard, such as a pause in signing, the guard is on disk before the
+     damaged file is moved.
+(R4) This node's keys and the root's key are never replaced.
 """
 
 import contextlib
@@ -26,11 +31,11 @@ from keel.record_types import replace
 from keel.types import Secret
 
 Rebuild = Callable[[Host, StateCorrupt], bytes | None]
-"""Returns the file's new content, None for no file. Raises the error if it cannot."""
+"""Returns the file's new content, or None to remove the file. Raises the error if it cannot."""
 
 
 def replace_file(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
-    """Hold the lock. `tried`: the files that wait for this one to be rebuilt."""
+    """Replace a file. The caller holds the lock. `tried` has the files that depend on this one."""
     rules = [rule for pattern, rule in REPLACEMENTS.items() if damage.path.match(pattern)]
     if damage.path in tried or not rules:
         raise damage
@@ -40,11 +45,11 @@ def replace_file(host: Host, damage: StateCorrupt, tried: set[Path]) -> None:
         try:
             content = rebuild(host, damage) if rebuild else None
             break
-        except StateCorrupt as other:  # the file that it is rebuilt from is damaged too
+        except StateCorrupt as other:  # The source for the rebuild is damaged too.
             replace_file(host, other, tried)
-    became = f"{damage.problem}; {text}"
+    became = f"{damage.problem}. {text}"
     set_aside.set_aside(host, damage.path, became=became, instead=content)
-    host.console.say(f"{damage.path} was set aside: {became}")
+    host.console.say(f"Moved the damaged file {damage.path} aside: {became}.")
 
 
 def _from_copy(host: Host, damage: StateCorrupt) -> bytes:
@@ -55,7 +60,7 @@ def _from_copy(host: Host, damage: StateCorrupt) -> bytes:
 
 
 def _catch_up(host: Host, _damage: StateCorrupt) -> None:
-    """The lost record may be a removal, so obey nobody until rosters were exchanged."""
+    """The lost record may be a removal. So refuse requests until rosters were exchanged."""
     catch_up.mark_behind(host)
 
 
@@ -73,8 +78,9 @@ def _restart_catch_up(host: Host, _damage: StateCorrupt) -> bytes:
 
 
 def _statement(host: Host, _damage: StateCorrupt) -> bytes | None:
-    """The roster's newest statement that a trusted root signed."""
-    node, roots = store.require(host), files.load_roots(host)
+    """Return the roster's newest signer statement that a trusted root has signed."""
+    node = store.require(host)
+    roots = files.load_roots(host)
     signed = []
     for raw in node.roster.raws.values():
         with contextlib.suppress(Refused):
@@ -83,7 +89,7 @@ def _statement(host: Host, _damage: StateCorrupt) -> bytes | None:
 
 
 def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
-    """The roster's copy. If the record never got there, the signer must not guess it."""
+    """Return the roster's copy. If the roster has none, the signer must not guess the record."""
     raw = signer_record.newest_published(host, store.require(host))
     if raw is None:
         raise damage
@@ -91,7 +97,7 @@ def _signing_record(host: Host, damage: StateCorrupt) -> bytes:
 
 
 def _pin_root(host: Host, _damage: StateCorrupt) -> None:
-    """Accept only the statement's root with the next grant. Without one the token's pin stays."""
+    """Pin the statement's root for the next grant. Without a statement, the token's pin stays."""
     with contextlib.suppress(StateCorrupt):
         if statement := signer.current_statement(State(host)):
             newest = max(statement.generations, key=lambda root: root.number)
@@ -111,9 +117,13 @@ def _drop_certificate(host: Host, damage: StateCorrupt) -> None:
 
 
 def _cluster(host: Host, _damage: StateCorrupt) -> bytes:
-    """Rebuild from the record and the data marker, as FORMED: in that stage etcd never starts over
-    an empty directory. A marker without its record stops the start by itself."""
-    raw, marker = files.load_record(host), files.load_marker(host)
+    """Rebuild cluster.json from the cluster record and the data marker.
+
+    The stage is FORMED, because in that stage etcd never starts with an empty directory. If the
+    marker has no matching record, the start guard refuses the start anyway.
+    """
+    raw = files.load_record(host)
+    marker = files.load_marker(host)
     if raw is None or marker is None:
         return codec.dumps(Cluster())
     record = savereceived.parse_record(raw)
@@ -124,18 +134,18 @@ def _cluster(host: Host, _damage: StateCorrupt) -> bytes:
 
 
 def _marker(host: Host, _damage: StateCorrupt) -> bytes | None:
-    """Only a formed member knows whose data it has. Without a marker etcd does not start."""
+    """Only a member of a formed cluster knows whose data it has. etcd needs a marker to start."""
     cluster = files.load_cluster(host)
     return codec.dumps(etcdstate.marker_for(cluster)) if cluster.stage is Stage.FORMED else None
 
 
 def _disk_age(host: Host, _damage: StateCorrupt) -> bytes:
-    """Without a spare copy it is 0, and the disk is taken for one that was put back."""
+    """Without a spare copy the age is 0, so the disk counts as restored from a backup."""
     return codec.dumps(store.load_hint(host, Lived, host.paths.disk_age_copy) or Lived())
 
 
 def _reset(host: Host, _damage: StateCorrupt) -> bytes | None:
-    """Without a spare copy the reset counts as interrupted before the signer's answer came."""
+    """Without a spare copy, the reset counts as interrupted before the signer's answer."""
     try:
         begun = reset.load_begun(host, host.paths.etcd_reset_copy)
     except StateCorrupt as error:
@@ -145,48 +155,58 @@ def _reset(host: Host, _damage: StateCorrupt) -> bytes | None:
     return None if begun is None else codec.dumps(begun)
 
 
-ASKED_AGAIN = "it is asked for again"
-NEW_KEY = "a new one is made, and its certificate asked for"
-SIGNER_ASKS = "this signer signs nothing until the members showed what it had signed"
+FETCHED = "keel fetches the content again"
+FROM_COPY = "keel restored the file from its spare copy"
+FROM_ROSTER = "keel restores the file from the mesh's records"
+EMPTIED = "keel starts again with an empty file"
+NEW_KEY = "keel creates a new key and requests a certificate for it"
+SIGNING_PAUSED = "Signing is paused until the other members have reported what this node signed"
 RESET_AGAIN = (
-    "its spare copy is used, if there is one. If a reset was interrupted here and etcd does not"
-    " start, run `keel mesh etcd reset` again"
+    "keel uses the spare copy, if there is one. If a reset was interrupted on this node and etcd"
+    " does not start, run `keel mesh etcd reset` again"
 )
 
 REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
-    "keel/mesh/genesis": (_from_copy, "its copy was put in its place"),
-    "keel/mesh/trust.json": (_from_copy, "its copy was put in its place"),
-    "keel/mesh/roster/*": (_catch_up, "the next sync fetches it from the other members"),
-    "keel/mesh/invites/*": (None, "that invite's token no longer works: make a new one"),
-    "keel/mesh/pending-join/*/*": (None, "the inviter gives the same answer again"),
-    "keel/mesh/window.json": (None, "the change to the network that waited is undone"),
-    "keel/mesh/network.json": (None, "port, MTU and endpoints are those of the spec"),
-    "keel/mesh/clock.json": (None, "the clock is judged by the members and NTP alone for now"),
-    "keel/etcd/grants.jsonl": (_whole_lines, SIGNER_ASKS),
-    "keel/etcd/formation.json": (_pause_signing, SIGNER_ASKS),
-    "keel/etcd/growth.json": (_pause_signing, SIGNER_ASKS),
-    "keel/etcd/restored.json": (_restart_catch_up, SIGNER_ASKS),
-    "keel/etcd/holder": (_statement, "the roster has it as well"),
-    "keel/etcd/signing": (_signing_record, "the roster has it as well"),
-    "keel/etcd/trust.pem": (_pin_root, ASKED_AGAIN),
-    "keel/etcd/roots/*/root.pem": (_own_root, "the trusted roots have it as well"),
-    "keel/etcd/*/*/cert.pem": (None, ASKED_AGAIN),
+    "keel/mesh/genesis": (_from_copy, FROM_COPY),
+    "keel/mesh/trust.json": (_from_copy, FROM_COPY),
+    "keel/mesh/roster/*": (_catch_up, "The next sync fetches the record from the other members"),
+    "keel/mesh/invites/*": (None, "The invite's token is invalid, so create a new invite"),
+    "keel/mesh/pending-join/*/*": (None, "The inviter sends the same answer again"),
+    "keel/mesh/window.json": (None, "The pending network change is undone"),
+    "keel/mesh/network.json": (None, "keel uses the port, the MTU and the endpoints of the spec"),
+    "keel/mesh/clock.json": (None, "keel checks the clock only against the members and NTP"),
+    "keel/etcd/grants.jsonl": (_whole_lines, SIGNING_PAUSED),
+    "keel/etcd/formation.json": (_pause_signing, SIGNING_PAUSED),
+    "keel/etcd/growth.json": (_pause_signing, SIGNING_PAUSED),
+    "keel/etcd/restored.json": (_restart_catch_up, SIGNING_PAUSED),
+    "keel/etcd/holder": (_statement, FROM_ROSTER),
+    "keel/etcd/signing": (_signing_record, FROM_ROSTER),
+    "keel/etcd/trust.pem": (_pin_root, FETCHED),
+    "keel/etcd/roots/*/root.pem": (_own_root, "keel restored the file from the trusted roots"),
+    "keel/etcd/*/*/cert.pem": (None, "keel requests the certificate again"),
     "keel/etcd/intermediate/*/key.pem": (_drop_certificate, NEW_KEY),
     "keel/etcd/server/*/key.pem": (_drop_certificate, NEW_KEY),
-    "keel/etcd/leaf/*/*.pem": (None, "a new one is issued"),
-    "keel/etcd/cluster.json": (_cluster, "it is rebuilt, if cluster record and data marker exist"),
+    "keel/etcd/leaf/*/*.pem": (None, "keel issues a new certificate"),
+    "keel/etcd/cluster.json": (
+        _cluster,
+        "keel rebuilds the file if the cluster record and the data marker exist",
+    ),
     "keel/etcd/reset.json": (_reset, RESET_AGAIN),
-    "keel/etcd/record": (None, "the signer sends it again"),
-    "keel/etcd/lived": (_disk_age, "its copy, if it has one, was put in its place"),
-    "keel/etcd/queue.json": (None, "the tend asks again; type again any command that was waiting"),
+    "keel/etcd/record": (None, "The signer sends the cluster record again"),
+    "keel/etcd/lived": (_disk_age, "keel uses the spare copy, if there is one"),
+    "keel/etcd/queue.json": (
+        None,
+        "The etcd timer repeats its requests. If a command was waiting, run that command again",
+    ),
     "keel/etcd/credentials/*/*.pem": (None, NEW_KEY),
-    "keel/etcd/credentials/*/note.json": (None, "make that program's credentials again"),
-    "keel/etcd/pinned": (None, ASKED_AGAIN),
-    "keel/etcd/crl.der": (None, ASKED_AGAIN),
-    "keel/etcd/forming.json": (None, "it starts empty"),
-    "keel/etcd/failures.json": (None, "it starts empty"),
-    "keel/etcd/alerts.json": (None, "it starts empty"),
-    "keel/snapshots/*": (None, "the next snapshot writes it again"),
-    "keel-etcd/marker.json": (_marker, "it is rebuilt if the cluster was formed"),
+    "keel/etcd/credentials/*/note.json": (None, "Create the credentials of that program again"),
+    "keel/etcd/pinned": (None, FETCHED),
+    "keel/etcd/crl.der": (None, FETCHED),
+    "keel/etcd/forming.json": (None, EMPTIED),
+    "keel/etcd/failures.json": (None, EMPTIED),
+    "keel/etcd/alerts.json": (None, EMPTIED),
+    "keel/snapshots/*": (None, "The next snapshot writes the file again"),
+    "keel-etcd/marker.json": (_marker, "keel rebuilds the marker if the cluster was formed"),
 }
-"""Path pattern below /var/lib, how to rebuild the file (None: drop it), and the text for status."""
+"""For each path pattern below /var/lib: the function that rebuilds the file, or None to remove the
+file, and the sentence that the status shows."""

@@ -1,4 +1,4 @@
-"""Retries a pass that met a damaged state file, after replacing that file."""
+"""Retries a pass that found a damaged state file, after replacing that file."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -12,8 +12,11 @@ T = TypeVar("T")
 
 
 def run_with_repair(host: Host, run: Callable[[], T]) -> T:
-    """Return `run()`. Raises StateCorrupt for a file that cannot be replaced. Another process may
-    have met the same damage and repaired it, so only bytes that fail a second run are replaced."""
+    """Return the result of `run`. Raises StateCorrupt for a file that cannot be replaced.
+
+    Another process may have found the same damage and repaired it. So a file is replaced only if a
+    second run fails too, and the file's content has not changed.
+    """
     suspect: dict[Path, bytes | None] = {}
     tried: set[Path] = set()
     while True:
@@ -25,9 +28,8 @@ def run_with_repair(host: Host, run: Callable[[], T]) -> T:
             if error.path not in suspect:
                 suspect[error.path] = set_aside.readable(host, error.path)
                 continue
-            from keel.mesh.reconcile.repair import (
-                replacements,  # seldom needed, and loads most of keel
-            )
+            # This module is seldom needed, and imports most of keel.
+            from keel.mesh.reconcile.repair import replacements
 
             tried.add(error.path)
             with store.locked(host):
