@@ -348,16 +348,3 @@ TARGETS: Mapping[str, tuple[str, str, str]] = {
     Action.MARK_FORMED: ("cluster.json", "etcd.cluster", "recorded as formed"),
 }
 """Each step's subject in a plan, followed by its name and its wanted value in `keel diff`."""
-
-FOUND: Mapping[str, str] = {
-    Action.REMOVE_STRAY: "empty data of etcd-server",
-    Action.ISSUE_LEAF: "missing or outdated",
-    Action.ENABLE_SPEC: "not enabled",
-    Action.SET_DATA_ASIDE: "abandoned data",
-    Action.MARK_DATA: "missing",
-    Action.WRITE_DROP_IN: "drop-in missing or outdated",
-    Action.INSTALL_FILES: "missing or outdated",
-    Action.START_ETCD: "stopped, disabled or not set up by keel",
-    Action.MARK_FORMED: "recorded as starting",
-}
-"""The current value in `keel diff` while a step is needed."""
