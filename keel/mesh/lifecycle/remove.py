@@ -5,12 +5,15 @@ A signed record cannot be undone, so it waits for the confirmation. It is stored
 change ends, so that a crash in between leaves the member out.
 """
 
+import contextlib
+from collections.abc import Collection
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel.errors import Refused
-from keel.mesh.channel import broadcast
+from keel.errors import KeelError, Refused
+from keel.mesh.channel import broadcast, exchange, rpc
+from keel.mesh.channel.exchange import ROSTER, RosterAnswer
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import signer
@@ -24,7 +27,7 @@ from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import removed, store
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node, others
-from keel.mesh.wireguard import commit_confirm
+from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
 from keel.record_types import replace
@@ -86,7 +89,7 @@ def remove(
     if view.blocked:  # its peer is gone already
         with commit_confirm.changing(host) as node:
             node, records = _sign_or_block(host, node, removing)
-        return _announce(host, node, removing, records)
+        return _announce(host, spec, node, removing, records)
     return _drop_peer(host, spec, removing)
 
 
@@ -115,7 +118,7 @@ def carry_out(
     """Finish a removal that was confirmed."""
     with commit_confirm.committing(host, spec, pending) as node:
         node, records = _sign_or_block(host, node, removing)
-    return _announce(host, node, removing, records)
+    return _announce(host, spec, node, removing, records)
 
 
 def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
@@ -166,18 +169,50 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
 
 
 def _announce(
-    host: Host, node: Node, removing: PeerRemoval, records: tuple[bytes, ...]
+    host: Host, spec: Spec, node: Node, removing: PeerRemoval, records: tuple[bytes, ...]
 ) -> Done[Removed]:
     """Send the records, of which a block has none, and do etcd's part."""
     told, not_told = (
         broadcast.push_records(host, node, others(node), records) if records else ((), ())
     )
+    if removing.means is Means.VOTE:
+        node = _recount(host, spec, removing.subject, told)
     result = _result(node, removing)
     enforced = member_removal.finish_removal(host, node, removing.subject, removing.name)
     stays = removing.address in member_removal.recorded(State(host)) and not result.counts
     etcd = "it stays a member of etcd, which counts it: this removal is local" if stays else ""
     result = replace(result, told=told, not_told=not_told, etcd=etcd, enforced=enforced)
     return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))
+
+
+def _recount(host: Host, spec: Spec, subject: SigningKey, reachable: Collection[str]) -> Node:
+    """Return this node's state with the votes that other members have cast at the same time.
+
+    Such a vote has either arrived through the channel, or is still on the member that cast it.
+    """
+    node = store.require(host)
+    if subject in node.view.removed:
+        return node
+    peers = [member for member in others(node) if member.display in reachable]
+    # This node's vote is stored and sent. After a failure here, the next sync fetches the others.
+    with contextlib.suppress(KeelError):
+        if records := _fetch_missing_records(host, node, peers):
+            tunnel.merge_records(host, spec, records)
+    return store.require(host)
+
+
+def _fetch_missing_records(host: Host, node: Node, peers: Collection[Member]) -> tuple[bytes, ...]:
+    """Ask the peers which records they have, and then for those that this node lacks."""
+    timeout = broadcast.PUSH_SECONDS
+    first = exchange.first_request(node.roster)
+    offers = rpc.poll(host, node, peers, first, ROSTER, RosterAnswer, timeout_seconds=timeout)
+    requests = {
+        member: request
+        for member, offer in offers.items()
+        if (request := exchange.next_request(node.roster, offer))
+    }
+    replies = rpc.call_all(host, node, requests, ROSTER, RosterAnswer, timeout_seconds=timeout)
+    return tuple(record for answer in rpc.bodies(replies).values() for record in answer.records)
 
 
 def _result(node: Node, removing: PeerRemoval) -> Removed:
