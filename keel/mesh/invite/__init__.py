@@ -1,1 +1,1 @@
-"""Invites and the join protocol's messages: tokens, their keys, and the inviter's checks."""
+"""Invites and the join protocol: tokens, their keys, the messages and the inviter's checks."""

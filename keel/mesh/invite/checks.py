@@ -1,7 +1,16 @@
-"""The inviter's checks of a request to `/v1/join`.
+"""The inviter's checks of a request to `/v1/join`. Pure.
 
-Whoever fails `authenticate` learns nothing. Whoever passes it has the invite's secret, and is told
-why `validate` refuses.
+The refusals are printed on the joining node. In their texts, "this node" is that node.
+
+Invariants:
+(J1) A sender that fails `authenticate` learns nothing about the cause. A sender that passes it has
+     the invite's secret, and is told why `validate` refuses.
+(J2) A request must be signed by the key that it asks to admit.
+(J3) An invite admits one key. Only that key may repeat the request, and only while the invite is
+     open.
+(J4) A new claim cannot use a removed key, or the name or WireGuard key of another member or claim.
+(J5) A request is refused if the two clocks differ by more than MAX_CLOCK_SKEW. The refusal claims
+     nothing, so the token can be used again.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,17 +35,17 @@ from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import View
 from keel.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
 
-NEW_INVITE = "make a new invite with `keel mesh invite` on a member and join with its token"
+NEW_INVITE = "run `keel mesh invite` on a member, and join with the new token"
 SET_CLOCK = (
-    "set the wrong clock right (`timedatectl set-ntp true`), then run the same command again; the"
-    " invite is still open"
+    "run `timedatectl set-ntp true` on the machine whose clock is wrong, then run the same command"
+    " again. This attempt has not used up the token"
 )
 
 
 def authenticate(
     raw: bytes, *, source: IPv6Address, invites: Sequence[InviteState], mesh: MeshId
 ) -> tuple[InviteState, RequestFrame] | None:
-    """The invite with this temporary address, if the request has a MAC by its secret."""
+    """Return the invite with this temporary address, if the request's MAC is valid for it."""
     for invite in invites:
         if invite.address == source:
             frame = open_request(raw, invite.keys(mesh, prefix_of(mesh)))
@@ -53,7 +62,7 @@ def validate(
     view: View,
     now: datetime,
 ) -> JoinRequest:
-    """The request, if it may claim the invite or has claimed it before; else Refused."""
+    """Return the request if it may claim the invite or has claimed it before, or raise Refused."""
     key, payload = _verify_signature(frame)
     closed = _why_closed(invite, key, now)
     try:
@@ -62,7 +71,8 @@ def validate(
         raise closed or malformed from None
     if closed is not None:
         if invite.phase in OPEN and request.time < invite.expires <= now:
-            _check_clock(request, now)  # only this node's clock says expired, and it may be ahead
+            # The invite has expired only by the inviter's clock, which may be ahead.
+            _check_clock(request, now)
         raise closed
     if invite.claim is None:
         _check_conflicts(request, frame.keys, open_claims(invites, now), view)
@@ -71,7 +81,7 @@ def validate(
 
 
 def _verify_signature(frame: RequestFrame) -> tuple[SigningKey, bytes]:
-    """The key and the payload. `_parse` checks that this is the key that asks to be admitted."""
+    """Return the key and the payload. `_parse` checks that the request names this key (J2)."""
     try:
         envelope = dsse.decode(frame.envelope, max_bytes=MAX_REQUEST_BYTES)
         (signature,) = envelope.signatures
@@ -80,54 +90,61 @@ def _verify_signature(frame: RequestFrame) -> tuple[SigningKey, bytes]:
     except (BadValue, BadSignature, ValueError) as error:
         raise Refused(
             "join-possession",
-            "the request is not signed by the key that asks to be admitted",
-            "run the same `keel mesh join` again",
+            "the join request is not signed with the new node's key",
+            "run the same `keel mesh join` command again",
         ) from error
 
 
 def _why_closed(invite: InviteState, key: SigningKey, now: datetime) -> Refused | None:
     claim = invite.claim
-    by = "this node" if claim and claim.ed25519 == key else f"node {claim.name}" if claim else ""
     if invite.phase is InvitePhase.CANCELLED:
         return Refused("join-cancelled", "the invite was cancelled", NEW_INVITE)
     if invite.phase is InvitePhase.SPENT:
-        return spent(by)
+        return spent(_claimant(claim, key))
     if invite.phase is InvitePhase.EXPIRED or now >= invite.expires:
-        ended = codec.format_time(invite.expires)
-        return Refused("join-expired", f"the invite expired at {ended}", NEW_INVITE)
+        expires = codec.format_time(invite.expires)
+        return Refused("join-expired", f"the invite expired at {expires}", NEW_INVITE)
     if invite.frozen:
-        return Refused("join-frozen", "the invite is frozen after ten bad MACs", NEW_INVITE)
+        text = "the invite was locked after ten invalid requests"
+        return Refused("join-frozen", text, NEW_INVITE)
     if claim and claim.ed25519 != key:
         return Refused(
             "join-claimed",
-            f"the invite was claimed by {by} before",
-            f"{NEW_INVITE}; if it was this node, before its join was discarded, first `keel mesh"
-            f" invite --cancel {invite.invite}` on the inviter",
+            f"the invite was already claimed by {_claimant(claim, key)}",
+            f"{NEW_INVITE}. If the claim is from a discarded join of the same machine, first run"
+            f" `keel mesh invite --cancel {invite.invite}` on the inviter",
         )
     return None
 
 
+def _claimant(claim: Claim | None, key: SigningKey) -> str:
+    """Name the node that claimed an invite, for a reader on the node that has `key`."""
+    if claim is None:
+        return "another node"
+    return "this node" if claim.ed25519 == key else f"node {claim.name}"
+
+
 def spent(by: str) -> Refused:
-    return Refused("join-spent", f"the invite was used already, by {by}", NEW_INVITE)
+    return Refused("join-spent", f"the invite was already used by {by}", NEW_INVITE)
 
 
 def _parse(payload: bytes, frame: RequestFrame, key: SigningKey, mesh: MeshId) -> JoinRequest:
-    again = "run the same `keel mesh join` again; both nodes should run the same version of keel"
+    again = "check that both nodes have the same version of keel, then run the same command again"
     try:
         request = codec.loads(JoinRequest, payload, max_bytes=MAX_REQUEST_BYTES)
     except BadValue as error:
-        at = error.path or "its top"
-        raise Refused("join-form", f"the request makes no sense at {at}", again) from error
+        where = f" at {error.path}" if error.path else ""
+        raise Refused("join-form", f"the join request is malformed{where}", again) from error
     if request.mesh != mesh:
-        raise Refused("join-mesh", "the request is for another mesh", NEW_INVITE)
+        raise Refused("join-mesh", "the join request is for another mesh", NEW_INVITE)
     if request.version != PROTOCOL:
         raise Refused(
             "join-version",
-            f"the request is of protocol {request.version}, this node speaks {PROTOCOL}",
+            f"the new node uses join protocol {request.version}, but the inviter uses {PROTOCOL}",
             "install the same version of keel on both nodes",
         )
     if (request.ed25519, request.invite, request.nonce) != (key, frame.keys.invite, frame.nonce):
-        raise Refused("join-form", "the request's frame and its inside differ", again)
+        raise Refused("join-form", "the header of the join request does not match its body", again)
     return request
 
 
@@ -145,40 +162,46 @@ def _check_conflicts(
     if key in view.removed:
         raise Refused(
             "join-key-removed",
-            "a node with this key was removed from the mesh for good",
-            "run `keel mesh leave` on the joining node, which gives it new keys, then join again",
+            "this node's key was removed from the mesh, and cannot be admitted again",
+            # Only a node without a mesh prints this. A former member replaces the remedy.
+            "run `keel mesh join --discard-pending` on the new node to discard the key, then join"
+            " again with the same token",
         )
     if peers.get(request.wireguard, key) != key or request.wireguard == keys.pair.public:
         raise Refused(
             "join-wireguard-key",
-            "another node has this WireGuard key",
-            "a join's keys were copied: `keel mesh join --discard-pending` here makes new ones",
+            "another node already has the new node's WireGuard key",
+            "run `keel mesh join --discard-pending` on the new node to discard the copied keys,"
+            " then join again with the same token",
         )
     if any(endpoint.host in prefix_of(request.mesh) for endpoint in request.endpoints):
         raise Refused(
             "join-endpoint",
-            "an endpoint lies inside the mesh's own prefix",
-            "set network.wireguard.endpoints to the node's underlay addresses",
+            "an endpoint of the new node is an address inside the mesh",
+            "set network.wireguard.endpoints in /etc/keel/spec.yaml on the new node to its"
+            " addresses outside the mesh",
         )
 
 
 def _name_taken(name: NodeName, invite: InviteId | None) -> Refused:
-    """Most often the other node is this one, before it was installed again or gave up a join."""
-    command = f"`keel mesh remove {name}` on a member"
-    text = f"another node is called {name}"
+    """Most often the other node is the same machine, before a reinstall or a discarded join."""
+    text = f"the mesh already has a member named {name}"
+    command = f"`keel mesh remove {name}` on the member that invited {name}"
     if invite is not None:
+        text = f"another node named {name} has claimed invite {invite}, and has not joined yet"
         command = f"`keel mesh invite --cancel {invite}` on the inviter"
-        text += f": it claimed invite {invite} and has not confirmed yet"
     return Refused(
         "join-name",
         text,
-        f"if that was this machine before a reinstall or a discarded join: {command}, then the"
-        " same command again; else choose another name: set node.name in the spec",
+        "set node.name in /etc/keel/spec.yaml to another name. If that node was this machine before"
+        f" a reinstall or a discarded join, run {command} instead. Then join again",
     )
 
 
 def _check_clock(request: JoinRequest, now: datetime) -> None:
     if abs(request.time - now) > MAX_CLOCK_SKEW:
-        ours, theirs = codec.time_text(now), codec.time_text(request.time)
-        text = f"the clocks differ: the inviter's says {ours}, this node's {theirs}"
+        text = (
+            f"the clocks differ: the inviter's clock shows {codec.time_text(now)}, and the new"
+            f" node's clock shows {codec.time_text(request.time)}"
+        )
         raise Refused("join-clock", text, SET_CLOCK)

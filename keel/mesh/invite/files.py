@@ -1,4 +1,4 @@
-"""On disk: the inviter's invites, and the joiner's unfinished join, beside its new keys."""
+"""Reads and writes the invites on an inviter, and the unfinished join on a new node."""
 
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from keel.types import InviteId, MeshId, SigningKey
 
 
 def load_invites(host: Host) -> tuple[InviteState, ...]:
-    """Open and closed ones, the oldest first."""
+    """Return all open and closed invites, oldest first."""
     directory = host.paths.invites
     invites = [_parse(directory / name, raw) for name, raw in read_all(host, directory)]
     return tuple(sorted(invites, key=lambda invite: (invite.made, invite.invite)))
@@ -31,11 +31,13 @@ def save_invite(host: Host, invite: InviteState) -> None:
 def _parse(path: Path, raw: bytes) -> InviteState:
     invite = codec.read_state(InviteState, path, raw)
     if invite is None or path.name != f"{invite.invite}.json":
-        raise StateCorrupt(path, "not the invite that its name says")
+        raise StateCorrupt(path, "the file does not contain the invite that its name refers to")
     return invite
 
 
 class PendingJoin(StateRecord, frozen=True, kw_only=True):
+    """An unfinished join. `admitted` is the inviter's answer, once it has arrived."""
+
     invite: InviteId
     inviter: SigningKey
     admitted: Admitted | None = None

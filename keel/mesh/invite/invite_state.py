@@ -1,11 +1,14 @@
-"""An invite's state on the inviter, `invites/<id>.json`.
+"""The state of an invite on the inviter, which is stored in `invites/<id>.json`.
 
-(I1) It goes from unused to claimed to spent, or from either open phase to cancelled. Nothing goes
-     back, and a claim never changes hands.
-(I2) Expiry follows from the inviter's clock at once, but is stored only while that clock is not in
-     doubt: one that ran ahead ends nothing for good, and one that goes back opens nothing again.
-(I3) The invite is kept for a day after its end, with its secret, so that a late joiner is told why
-     it is refused.
+Invariants:
+(I1) An invite goes from unused to claimed to spent. An unused or claimed invite can also be
+     cancelled, or expire. No step is ever reversed, and a claim never passes to another key.
+(I2) The inviter's clock decides whether an invite has expired. The expiry is stored only while that
+     clock is trustworthy. So a clock that runs ahead closes no invite permanently, and a clock that
+     goes back does not reopen a closed invite.
+(I3) A closed invite and its secret are kept for one day, so that a node that comes too late learns
+     why it is refused.
+(I4) At most MAX_OPEN invites are open at the same time.
 """
 
 from collections.abc import Iterable, Mapping
@@ -38,7 +41,7 @@ OPEN = frozenset({InvitePhase.UNUSED, InvitePhase.CLAIMED})
 
 
 class Claim(StateRecord, frozen=True, kw_only=True):
-    """Who claimed an invite and what it was given; a repeated request gets exactly this again."""
+    """The node that claimed an invite, and the answer that it gets to every repeated request."""
 
     ed25519: SigningKey
     wireguard: WgKey
@@ -53,7 +56,7 @@ class Claim(StateRecord, frozen=True, kw_only=True):
 
 
 class InviteState(StateRecord, frozen=True, kw_only=True):
-    """`address` is the temporary one; `closed` is when the invite was spent or cancelled."""
+    """`address` is the invite's temporary address. `closed` is when the invite was closed."""
 
     invite: InviteId
     secret: bytes
@@ -69,7 +72,8 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
 
     @property
     def frozen(self) -> bool:
-        return self.extra.get("bad_macs") == 10  # only the last release counts them, up to ten
+        """Whether keel 0.1 locked the invite after ten requests with a bad MAC."""
+        return self.extra.get("bad_macs") == 10
 
     def keys(self, mesh: MeshId, prefix: IPv6Network) -> InviteKeys:
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)
@@ -92,17 +96,18 @@ def new_invite(
     if sum(open_at(other, now) for other in others) >= MAX_OPEN:
         raise Refused(
             "invite-too-many",
-            f"{MAX_OPEN} invites are open already",
-            "look at `keel mesh invite --list`: `keel mesh invite --cancel ID` ends an unused one",
+            f"this node already has {MAX_OPEN} open invites, which is the limit",
+            "find an unused invite with `keel mesh invite --list`, and cancel it with"
+            " `keel mesh invite --cancel ID`",
         )
     if not timedelta(seconds=1) <= life <= LIFE:
         raise Refused(
             "invite-life",
-            "an invite lives between a second and 24 hours",
-            "leave the life of the invite out, or give one of at most 24 hours",
+            "the lifetime of an invite must be between 1 second and 24 hours",
+            "give a lifetime such as `--life 30m`, or omit --life for 24 hours",
         )
     keys = derive(secret, mesh=mesh, invite=invite, prefix=prefix)
-    made = now.replace(microsecond=0)  # a token has whole seconds
+    made = now.replace(microsecond=0)  # a token stores whole seconds
     return InviteState(
         invite=invite,
         secret=secret.reveal(),
@@ -113,17 +118,18 @@ def new_invite(
 
 
 def find_invite(invites: Iterable[InviteState], prefix: str) -> InviteState:
-    """The one invite whose ID starts with `prefix`."""
+    """Return the only invite whose ID starts with `prefix`, or raise Refused."""
     matches = [state for state in invites if prefix and state.invite.startswith(prefix)]
     if not matches:
-        text = f"no invite {prefix or '<none>'} is known here"
-        raise Refused("invite-unknown", text, "look at `keel mesh invite --list`")
+        text = f"this node has no invite whose ID starts with {prefix or '<none>'}"
+        remedy = "run `keel mesh invite --list` on the member that created the invite"
+        raise Refused("invite-unknown", text, remedy)
     if len(matches) > 1:
         ids = ", ".join(state.invite for state in matches)
         raise Refused(
             "invite-ambiguous",
-            f"{prefix} is the start of several invites: {ids}",
-            "give as much of the ID as only one has: `keel mesh invite --list` says what each is",
+            f"several invite IDs start with {prefix}: {ids}",
+            "give more characters of the ID. `keel mesh invite --list` shows all invites",
         )
     return matches[0]
 
@@ -132,8 +138,9 @@ def cancel_invite(invite: InviteState, now: datetime) -> InviteState:
     if not open_at(invite, now):
         raise Refused(
             "invite-closed",
-            f"invite {invite.invite} is not open any more",
-            "look at `keel mesh invite --list`; a member goes by `keel mesh leave` on itself",
+            f"invite {invite.invite} is already used, expired or cancelled",
+            "run `keel mesh invite --list` to see its state. To remove a node that has joined, run"
+            " `keel mesh leave` on that node",
         )
     return replace(invite, phase=InvitePhase.CANCELLED, closed=now)
 
@@ -143,7 +150,7 @@ def may_forget(invite: InviteState, now: datetime) -> bool:
 
 
 def claimed_members(invites: Iterable[InviteState], now: datetime) -> Mapping[IPv6Address, Claim]:
-    """The joiners that have not confirmed yet, by their overlay address."""
+    """Return the claims of the nodes that have not confirmed their join, by overlay address."""
     return {claim.address: claim for claim in open_claims(invites, now).values()}
 
 

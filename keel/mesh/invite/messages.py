@@ -1,11 +1,15 @@
-"""What a join sends, and what the inviter answers.
+"""Encodes and verifies the request of a joining node, and the inviter's answer.
 
 request: magic line, invite ID (16 bytes), nonce (16), MAC (32), DSSE envelope
 answer:  magic line, MAC (32), DSSE envelope
 
-The MACs prove the invite's secret, with a key for each direction; the answer's covers the request
-too. The joiner signs the request with the key that is to be admitted. The inviter signs the answer
-with the key that the token names.
+Invariants:
+(M1) Each MAC proves that the sender has the invite's secret. Requests and answers use different
+     keys, so neither can pass for the other.
+(M2) The answer's MAC and its signed body both cover the exact request.
+(M3) The joining node signs the request with the key that is to be admitted. The inviter signs the
+     answer with the key that the token names.
+(M4) Only a refusal with a valid MAC and signature is reported as the inviter's refusal.
 """
 
 import hashlib
@@ -33,8 +37,8 @@ from keel.types import (
     WgKey,
 )
 
-MAX_REQUEST_BYTES = 64 << 10  # an enrolment is below 4 KiB
-MAX_ANSWER_BYTES = 1 << 20  # a roster of 200 members fits
+MAX_REQUEST_BYTES = 64 << 10  # the largest field, the enrolment, is smaller than 4 KiB
+MAX_ANSWER_BYTES = 1 << 20  # enough for the roster of 200 members
 MAX_ENDPOINTS = 8
 PROTOCOL = 1
 REQUEST_KIND = "join-request"
@@ -46,7 +50,7 @@ _ANSWER_MAGIC = b"keel/1 join-answer\n"
 
 
 class JoinRequest(Struct, frozen=True, kw_only=True):
-    """`enrolment` asks for etcd's certificates, if the joiner can run etcd. It is opaque here."""
+    """`enrolment` requests an etcd certificate, if the node can run etcd. It is opaque here."""
 
     mesh: MeshId
     invite: InviteId
@@ -62,11 +66,11 @@ class JoinRequest(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if len(self.endpoints) > MAX_ENDPOINTS:
-            raise ValueError(f"a node has at most {MAX_ENDPOINTS} endpoints")
+            raise ValueError(f"a node may have at most {MAX_ENDPOINTS} endpoints")
 
 
 class EtcdPart(Struct, frozen=True, kw_only=True):
-    """The answer's etcd part. Its envelopes are opaque here; no join fails because of them."""
+    """The part of the answer that concerns etcd. The join never reads it or fails over it."""
 
     state: EtcdHint = EtcdHint.NONE
     holder: SigningKey | None = None
@@ -76,8 +80,10 @@ class EtcdPart(Struct, frozen=True, kw_only=True):
 
 
 class Admitted(Struct, frozen=True, kw_only=True):
-    """The signed records that make the joiner a member. `roster` has the inviter's own chain of
-    admissions, and as much of the rest as fits."""
+    """The signed records that make the new node a member.
+
+    `roster` has the inviter's own chain of admissions, and as many other records as fit.
+    """
 
     admission: bytes
     genesis: bytes
@@ -86,7 +92,7 @@ class Admitted(Struct, frozen=True, kw_only=True):
 
 
 class JoinAnswer(Struct, frozen=True, kw_only=True):
-    """`admitted` or `refusal`. `time` is the inviter's clock."""
+    """An answer has either `admitted` or `refusal`. `time` is the inviter's clock."""
 
     mesh: MeshId
     invite: InviteId
@@ -116,7 +122,7 @@ def frame_request(envelope: bytes, keys: InviteKeys, nonce: Nonce) -> bytes:
 
 
 def open_request(raw: bytes, keys: InviteKeys) -> RequestFrame | None:
-    """None unless the sender has the invite's secret."""
+    """Return the request's frame, or None if the sender does not have the invite's secret."""
     if not _REQUEST_HEAD.size < len(raw) <= MAX_REQUEST_BYTES:
         return None
     _, _, nonce, _ = _REQUEST_HEAD.unpack_from(raw)
@@ -152,12 +158,13 @@ def frame_answer(envelope: bytes, keys: InviteKeys, request: bytes) -> bytes:
 
 
 def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: bytes) -> Admitted:
-    """Raises Refused with the inviter's reason, or PeerError if the answer proves nothing."""
+    """Return the admission. Raise the inviter's refusal, or PeerError for an invalid answer."""
     body = raw[len(_ANSWER_MAGIC) + 32 :]
     if not raw.startswith(_ANSWER_MAGIC) or not body or len(raw) > MAX_ANSWER_BYTES:
         plain = parse_plain(raw)
-        text = f"it said only: {plain.summary}" if plain else "its answer is not a join answer"
-        raise _bad("unproven", text)
+        if plain is None:
+            raise _bad("unproven", "the answer is not in the format of a join answer")
+        raise _bad("unproven", f"the answer is an unsigned error: {plain.summary}")
     if not hmac.compare_digest(frame_answer(body, keys, request), raw):
         raise _bad("answer-mac", "the answer does not belong to this invite and request")
     try:
@@ -166,14 +173,14 @@ def open_answer(raw: bytes, keys: InviteKeys, *, inviter: SigningKey, request: b
     except BadSignature as error:
         raise _bad("answer-signature", "the answer is not signed by the inviter") from error
     except BadValue as error:
-        raise _bad("answer-form", f"the answer makes no sense: {error.summary()}") from error
-    # Whoever has the token can put a new MAC around an answer that was signed for another.
+        raise _bad("answer-form", f"the answer is malformed: {error.summary()}") from error
+    # Anyone who has the token can put a new MAC on an answer that was signed for another request.
     if (answer.invite, answer.request) != (keys.invite, message_hash(request)):
         raise _bad("answer-other", "the answer belongs to another request or invite")
     if answer.refusal is not None:
         raise answer.refusal.as_error()
     if answer.admitted is None:
-        raise _bad("answer-form", "the answer neither admits nor refuses")
+        raise _bad("answer-form", "the answer contains neither an admission nor a refusal")
     return answer.admitted
 
 
@@ -183,5 +190,5 @@ def _mac(key: Secret, *fields: bytes) -> bytes:
 
 
 def _bad(reason: str, text: str) -> PeerError:
-    remedy = "run the same `keel mesh join` again; if it stays, make a new invite"
+    remedy = "run the same `keel mesh join` command again. If the error persists, use a new invite"
     return PeerError("the inviter", reason, text, remedy=remedy)

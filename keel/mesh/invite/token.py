@@ -1,10 +1,17 @@
-"""The invite's token, and the keys that both sides derive from its secret.
+"""Encodes and parses an invite's token, and derives the keys of a join from the token's secret.
 
-A token is `keel1.` and the base64url of these fields (sizes in bytes, integers big-endian): version
-(1), mesh ID (16), invite ID (16), secret (32), Ed25519 key (32), WireGuard key (32), overlay
-address (16), expiry in Unix seconds (8), etcd hint (1), flags (1), root fingerprint (32, with flag
-1), number of endpoints (1) and for each its family (1), address and port (2), length (1) and text
-of the signer's name, checksum (4). The checksum only detects a damaged copy.
+A token is `keel1.` followed by the base64url encoding of these fields. Sizes are in bytes, and
+integers are big-endian.
+
+    version (1), mesh ID (16), invite ID (16), secret (32)
+    the inviter's Ed25519 key (32), WireGuard key (32) and overlay address (16)
+    expiry in Unix seconds (8), etcd hint (1), flags (1)
+    fingerprint of etcd's root (32), only if flag 1 is set
+    number of endpoints (1), and for each its family (1), address (4 or 16) and port (2)
+    length (1) and text of the signer's name
+    checksum (4)
+
+The checksum only detects a damaged copy. It does not protect against a deliberate change.
 """
 
 import base64
@@ -40,13 +47,13 @@ from keel.types import (
 PREFIX = "keel1."
 VERSION = 1
 MAX_ENDPOINTS = 4
-MAX_TEXT = 4096  # far more than any token, even with a blank after each character
-MAX_STARTS = 16  # places in a text that are searched for a token
+MAX_TEXT = 4096  # far longer than any token, even with a space after each character
+MAX_STARTS = 16  # at most this many occurrences of the prefix are tried in one text
 
-_START = re.compile(r"[Kk]eel1\.")  # a phone capitalizes the first letter
-_QUOTES = frozenset("\"'`<>()[]*")  # of mails, chats and shells
+_START = re.compile(r"[Kk]eel1\.")  # a phone may capitalize the first letter
+_QUOTES = frozenset("\"'`<>()[]*")  # characters that mail, chat and shell quoting add
 _HYPHENS = str.maketrans({**dict.fromkeys("\u2010\u2011\u2012\u2013\u2212", "-"), "\u2014": "--"})
-_COPY = "copy the whole line that `keel mesh invite` printed and try again"
+_COPY = "copy the whole line that `keel mesh invite` printed, and try again"
 
 _CHECK_BYTES = 4
 _HEAD = struct.Struct(">B16s16s32s32s32s16sQBB")
@@ -54,7 +61,7 @@ _HAS_ROOT = 1
 
 
 class EtcdHint(StrEnum):
-    """The etcd cluster's state as the inviter knows it. A token has the position in this list."""
+    """The state of etcd as the inviter knows it. A token stores the position in this list."""
 
     NONE = "none"
     FORMS = "forms"
@@ -63,7 +70,10 @@ class EtcdHint(StrEnum):
 
 
 class Token(Struct, frozen=True, kw_only=True):
-    """All that a joiner needs. The expiry and the etcd state are hints: the inviter decides."""
+    """Everything that a new node needs to join.
+
+    The expiry and the state of etcd are only hints. The inviter decides both.
+    """
 
     mesh: MeshId
     invite: InviteId
@@ -79,7 +89,7 @@ class Token(Struct, frozen=True, kw_only=True):
 
 
 class InviteKeys(Struct, frozen=True, kw_only=True):
-    """The keys of the two MACs, and the joiner's temporary WireGuard identity."""
+    """The keys of the two MACs, and the new node's temporary WireGuard key and address."""
 
     invite: InviteId
     request: Secret
@@ -91,9 +101,9 @@ class InviteKeys(Struct, frozen=True, kw_only=True):
 
 def encode_token(token: Token) -> str:
     if len(token.endpoints) > MAX_ENDPOINTS:
-        raise ValueError(f"a token carries at most {MAX_ENDPOINTS} endpoints")
+        raise ValueError(f"a token may have at most {MAX_ENDPOINTS} endpoints")
     if token.expires.microsecond:
-        raise ValueError("a token's expiry is in whole seconds")
+        raise ValueError("a token's expiry must be in whole seconds")
     fields = _HEAD.pack(
         VERSION,
         bytes.fromhex(token.mesh),
@@ -115,21 +125,23 @@ def encode_token(token: Token) -> str:
 
 
 def parse_token(text: str) -> Token:
-    """Parse a pasted token, or raise Refused. White space, quotes, invisible characters and
-    typographic hyphens do no harm. Nor does text around the token, such as the rest of a mail or of
-    the output of `keel mesh invite`."""
+    """Parse a pasted token, or raise Refused.
+
+    White space, quotes, invisible characters and typographic hyphens are accepted. So is text
+    around the token, such as the rest of a mail or of the output of `keel mesh invite`.
+    """
     text = text.translate(_HYPHENS)
     starts = [match.start() for match in islice(_START.finditer(text), MAX_STARTS)]
     tokens = {_token_at(text[start : start + MAX_TEXT]) for start in starts} - {""}
     if len(tokens) > 1:
-        raise Refused("token-several", "there are several tokens in the input", _COPY)
+        raise Refused("token-several", "the input contains more than one token", _COPY)
     if tokens:
         return _parse_alone(tokens.pop())
     return _parse_alone(PREFIX + text[starts[0] + len(PREFIX) :] if starts else text)
 
 
 def _token_at(text: str) -> str:
-    """The token that the text begins with, or "". The checksum shows at which word it ends."""
+    """Return the token at the start of the text, or "". The checksum shows where it ends."""
     body: str = ""
     for word in re.findall("[A-Za-z0-9_-]+", text[len(PREFIX) :]):
         body += word
@@ -145,22 +157,24 @@ def _from_base64(body: str) -> bytes:
 
 
 def _parse_alone(text: str) -> Token:
-    """Parse a text that should be nothing but a token, and name the cause if it is none."""
+    """Parse a text that should contain only a token. Raise Refused with the specific cause."""
     compact = "".join(filter(_is_significant, text[: MAX_TEXT + 1]))
     if not compact:
-        raise Refused("token-empty", "there is no token in the input", _COPY)
+        raise Refused("token-empty", "the input contains no token", _COPY)
     if not re.match(r"keel[0-9]+\.", compact):
-        raise Refused("token-prefix", f"a token starts with {PREFIX}", _COPY)
+        text = f'the input is not a token: a token starts with "{PREFIX}"'
+        raise Refused("token-prefix", text, _COPY)
     if not compact.startswith(PREFIX):
         raise _other_version()
     body = compact.removeprefix(PREFIX)
     if not re.fullmatch(r"[A-Za-z0-9_-]*", body):
-        raise Refused("token-characters", "the token holds characters that no token has", _COPY)
+        raise Refused("token-characters", "the token contains invalid characters", _COPY)
     try:
         raw = _from_base64(body)
-    except binascii.Error as error:  # a length that base64 never has
+    except binascii.Error as error:  # the length is impossible for base64
         raise _damaged() from error
-    fields, check = raw[:-_CHECK_BYTES], raw[-_CHECK_BYTES:]
+    fields = raw[:-_CHECK_BYTES]
+    check = raw[-_CHECK_BYTES:]
     if len(text) > MAX_TEXT or not fields or check != _checksum(fields):
         raise _damaged()
     if fields[0] != VERSION:
@@ -169,8 +183,8 @@ def _parse_alone(text: str) -> Token:
         token = _unpack(fields)
         canonical = encode_token(token)
     except (ValueError, LookupError, OverflowError, struct.error) as error:
-        remedy = "make a new one with `keel mesh invite` on a member"
-        raise Refused("token-fields", "the token makes no sense", remedy) from error
+        remedy = "run `keel mesh invite` on a member to create a new token"
+        raise Refused("token-fields", "the token contains invalid values", remedy) from error
     if canonical != compact:  # a truncated field, trailing bytes or unknown flags
         raise _damaged()
     return token
@@ -183,7 +197,10 @@ def _is_significant(char: str) -> bool:
 
 
 def derive(secret: Secret, *, mesh: MeshId, invite: InviteId, prefix: IPv6Network) -> InviteKeys:
-    """HKDF-SHA256 with the mesh ID as salt, spelled out so that a sync loads no cryptography."""
+    """Derive the keys with HKDF-SHA256, using the mesh ID as the salt.
+
+    HKDF is written out here so that a sync does not have to import `cryptography`.
+    """
     extracted = hmac.digest(bytes.fromhex(mesh), secret.reveal(), "sha256")
 
     def expand(label: bytes) -> Secret:
@@ -208,17 +225,17 @@ def _checksum(fields: bytes) -> bytes:
 def _other_version() -> Refused:
     return Refused(
         "token-version",
-        "the token was made by another version of keel",
+        "the token was created by another version of keel",
         "install the same version of keel on both nodes, then run `keel mesh invite` again",
     )
 
 
 def _damaged() -> Refused:
-    return Refused("token-damaged", "the token was damaged while it was copied", _COPY)
+    return Refused("token-damaged", "the token is incomplete or damaged", _COPY)
 
 
 def _unpack(fields: bytes) -> Token:
-    """Lenient: `parse_token` checks the result by encoding it again."""
+    """Read the fields leniently. The caller checks the result by encoding it again."""
     rest = io.BytesIO(fields)
     _, mesh, invite, secret, inviter, wireguard, address, expires, hint, flags = _HEAD.unpack(
         rest.read(_HEAD.size)
@@ -245,5 +262,5 @@ def _unpack_endpoint(rest: io.BytesIO) -> Endpoint:
     host = ip_address(rest.read({4: 4, 6: 16}[rest.read(1)[0]]))
     port = int.from_bytes(rest.read(2), "big")
     if port == 0:
-        raise ValueError("an endpoint without a port")
+        raise ValueError("an endpoint has no port")
     return Endpoint(host=host, port=port)

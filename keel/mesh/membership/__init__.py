@@ -1,1 +1,1 @@
-"""Signed membership: the records that every node holds, and who is a member by them. Pure."""
+"""The signed records that every node keeps, and which keys are members by them. Pure."""

@@ -1,4 +1,7 @@
-"""The mesh's ID, its prefix and its members' addresses. All of them are hashes."""
+"""Derives the mesh's ID, its IPv6 prefix and the members' addresses.
+
+Each of them is a hash. So no member assigns addresses, and no member can choose its own.
+"""
 
 import hashlib
 from ipaddress import IPv6Address, IPv6Network
@@ -14,13 +17,13 @@ def mesh_id_of(genesis: Envelope) -> MeshId:
 
 
 def prefix_of(mesh: MeshId) -> IPv6Network:
-    """The mesh's /64, a unique local one (RFC 4193)."""
+    """Return the mesh's /64, which is a unique local prefix (RFC 4193)."""
     unique = hashlib.sha256(bytes.fromhex(mesh)).digest()[:5]
     return IPv6Network((b"\xfd" + unique + bytes(10), 64))
 
 
 def address_of(mesh: MeshId, key: SigningKey) -> IPv6Address:
-    """A member's overlay address, which is never in the range of invites."""
+    """Return a member's overlay address. It is never in the range reserved for invites."""
     prefix = prefix_of(mesh).network_address.packed[:8]
     hashed = hashlib.sha256(b"keel/1 address\x00" + bytes.fromhex(mesh + key)).digest()
     while hashed.startswith(_INVITES):

@@ -1,4 +1,4 @@
-"""Groups members by who brought them in, so that a limit can cover a member and all it admitted.
+"""Groups members by admitter, so that one limit covers a member and all keys that it admitted.
 
 The trunk is a set of members, such as the founder. Each member that the trunk admitted is the head
 of a branch. Only the shortest chains of admissions count. So a member that admits an existing
@@ -18,7 +18,7 @@ def heads(
     *,
     trunk: Container[SigningKey],
 ) -> dict[SigningKey, set[SigningKey]]:
-    """For each admitted key, the heads of the branches that it is in."""
+    """Return, for each admitted key, the heads of the branches that contain the key."""
     admitters = nearest_admitters(distance, admissions)
     found: dict[SigningKey, set[SigningKey]] = {}
     for key in sorted(admitters, key=distance.__getitem__):
@@ -32,7 +32,7 @@ def heads(
 def nearest_admitters(
     distance: Mapping[SigningKey, int], admissions: Iterable[VerifiedRecord]
 ) -> defaultdict[SigningKey, set[SigningKey]]:
-    """Each key's admitters that lie on a shortest chain from the founder."""
+    """Return, for each key, the admitters that are on a shortest chain from the founder."""
     admitters: defaultdict[SigningKey, set[SigningKey]] = defaultdict(set)
     for entry in admissions:
         subject = entry.admission.ed25519

@@ -1,8 +1,13 @@
-"""Signed envelopes (DSSE), whose payload type names a kind and a version.
+"""Signs, encodes and verifies envelopes in the DSSE format.
 
-The type is signed with the payload, so a signature is valid for one kind and version only. A key ID
-is an Ed25519 key in hex, or `root:` and the fingerprint of etcd's root certificate. Signatures by
-the root are only carried here: keel.mesh.etcdmsg verifies them.
+An envelope's payload type names a kind and a version. A key ID is either an Ed25519 key in hex, or
+`root:` and the fingerprint of etcd's root certificate. This module only carries signatures by the
+root; keel.mesh.etcdmsg verifies them.
+
+Invariants:
+(D1) A signature covers the payload and its type. So it is valid for one kind and version only.
+(D2) An envelope has exactly one encoding, and `decode` rejects all others. So a sender cannot
+     multiply a record by encoding it in different ways.
 """
 
 import hashlib
@@ -19,8 +24,8 @@ from keel.types import Fingerprint, RecordHash, SigningKey
 
 T = TypeVar("T")
 
-MAX_SIGNATURES = 4  # today's kinds have one or two
-MAX_SIGNATURE_BYTES = 512  # RSA-4096
+MAX_SIGNATURES = 4  # every known kind has one or two
+MAX_SIGNATURE_BYTES = 512  # the size of an RSA-4096 signature
 
 
 _TYPE = re.compile(r"application/vnd\.keel\.([a-z][a-z0-9-]{0,39})\.v([1-9][0-9]{0,2})\+json")
@@ -34,7 +39,7 @@ class Signature(Struct, frozen=True, kw_only=True):
 
 
 class Envelope(Struct, frozen=True, kw_only=True):
-    """The field names are DSSE's. Decoding an envelope verifies no signature."""
+    """A signed payload, with the field names of DSSE. Decoding verifies no signature."""
 
     payload: bytes
     payloadType: str
@@ -46,8 +51,9 @@ def payload_type(kind: str) -> str:
 
 
 def message(envelope: Envelope) -> bytes:
-    """The bytes that are signed: DSSE's pre-authentication encoding."""
-    name, payload = envelope.payloadType.encode(), envelope.payload
+    """Return the bytes that are signed, in DSSE's pre-authentication encoding (D1)."""
+    name = envelope.payloadType.encode()
+    payload = envelope.payload
     return b"DSSEv1 %d %s %d %s" % (len(name), name, len(payload), payload)
 
 
@@ -71,40 +77,39 @@ def encode(envelope: Envelope) -> bytes:
 
 
 def decode(raw: bytes, *, max_bytes: int) -> Envelope:
-    """Parse an envelope, or raise BadValue. Only the bytes that `encode` makes are accepted, so
-    that nobody can send one record in endless spellings."""
+    """Parse an envelope, or raise BadValue. Only the output of `encode` is accepted (D2)."""
     envelope = codec.loads(Envelope, raw, max_bytes=max_bytes)
     kind_of(envelope)
     if not 1 <= len(envelope.signatures) <= MAX_SIGNATURES:
-        raise BadValue("signatures", f"expected 1 to {MAX_SIGNATURES} of them")
+        raise BadValue("signatures", f"expected 1 to {MAX_SIGNATURES} signatures")
     for signature in envelope.signatures:
         if not _KEY_ID.fullmatch(signature.keyid):
-            raise BadValue("signatures", "a key id is an Ed25519 key or root:FINGERPRINT")
+            raise BadValue("signatures", "a key ID must be an Ed25519 key or root:FINGERPRINT")
         if len(signature.sig) > MAX_SIGNATURE_BYTES:
             raise BadValue("signatures", "a signature is too long")
     if len({signature.keyid for signature in envelope.signatures}) != len(envelope.signatures):
-        raise BadValue("signatures", "one key signed twice")
+        raise BadValue("signatures", "the same key has signed twice")
     if encode(envelope) != raw:
-        raise BadValue("", "not in the one form an envelope has")
+        raise BadValue("", "the envelope is not in canonical form")
     return envelope
 
 
 def kind_of(envelope: Envelope) -> str:
-    """For instance `self`, or `self.v2` for a later version."""
+    """Return the kind, such as `self`. A later version has a suffix, as in `self.v2`."""
     match = _TYPE.fullmatch(envelope.payloadType)
     if match is None:
-        raise BadValue("payloadType", "not a type of keel's")
+        raise BadValue("payloadType", "not a keel payload type")
     kind, version = match.groups()
     return kind if version == "1" else f"{kind}.v{version}"
 
 
 def record_hash(envelope: Envelope) -> RecordHash:
-    """The hash leaves out the signatures: an author can make many for one payload."""
+    """Hash the payload and its type, but no signature: an author can create many valid ones."""
     return RecordHash(hashlib.sha256(message(envelope)).hexdigest())
 
 
 def signers(envelope: Envelope) -> tuple[SigningKey, ...]:
-    """The Ed25519 keys that the envelope names, unverified."""
+    """Return the Ed25519 keys that the envelope names, without verifying their signatures."""
     keys = (signature.keyid for signature in envelope.signatures)
     return tuple(SigningKey(key) for key in keys if not key.startswith(_ROOT))
 
@@ -118,11 +123,11 @@ def root_signatures(envelope: Envelope) -> tuple[tuple[Fingerprint, bytes], ...]
 
 
 def verified(envelope: Envelope, kind: str, key: SigningKey) -> bytes:
-    """The payload, if it is of this kind and signed by this key; else BadSignature."""
+    """Return the payload. Raise BadSignature unless it is of this kind and signed by this key."""
     if envelope.payloadType != payload_type(kind):
-        raise BadSignature(f"a message of another type in place of {kind}")
+        raise BadSignature("the message", f"is not of the expected type {kind}")
     if not signed_by(envelope, key):
-        raise BadSignature(f"the signature on {kind}")
+        raise BadSignature(f"the signature of the {kind} message")
     return envelope.payload
 
 
@@ -132,7 +137,7 @@ def signed_by(envelope: Envelope, key: SigningKey) -> bool:
 
 
 def open_as(cls: type[T], envelope: Envelope, kind: str, key: SigningKey) -> T:
-    """Verify, then parse strictly. Raises BadSignature or BadValue."""
+    """Verify the envelope, and parse its payload strictly. Raise BadSignature or BadValue."""
     payload = verified(envelope, kind, key)
     return codec.loads(cls, payload, max_bytes=len(payload))
 

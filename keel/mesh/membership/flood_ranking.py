@@ -5,6 +5,7 @@ Such a flood must not displace the records of other members: without its removal
 be a member again, and without its admission a member would be out. So records are counted by
 *branch*: a member together with all keys that it admitted, directly or not.
 
+Invariants:
 (B1) A record is charged to its author, and to every member on a shortest chain of admissions from
      the founder to the author. The founder is never charged, because its branch is the whole mesh.
 (B2) A member's *penalty* grows by one with each eighth of the limit that was charged to it, in
@@ -29,7 +30,7 @@ STEPS = 8
 
 
 class Branches:
-    """The accounts for one kind of record, whose limits are `max_records` and `max_bytes`."""
+    """Counts the records of one kind for each branch. `max_records` and `max_bytes` are limits."""
 
     def __init__(
         self,
@@ -57,7 +58,7 @@ class Branches:
         self._penalty_cache: dict[SigningKey, int] = {}
 
     def rank(self, entries: Iterable[VerifiedRecord]) -> list[VerifiedRecord]:
-        """Charge these records, and return them with the first to keep first (B4)."""
+        """Charge these records, and return them in the order in which they are kept (B4)."""
         outward = sorted(entries, key=lambda entry: (self._distance[entry.signer], entry.record))
         ranks = {}
         for entry in outward:
@@ -67,7 +68,7 @@ class Branches:
         return sorted(outward, key=lambda entry: ranks[entry.record])
 
     def _add_key(self, key: SigningKey) -> None:
-        """The key's admitters have been added before."""
+        """Add a key. The key's admitters must have been added before."""
         distance = self._distance[key]
         self._charged_to[key] = {key} if 0 < distance <= MAX_DEPTH else set()
         self._counts_as[key] = {key} if distance <= MAX_DEPTH else set()
@@ -88,7 +89,7 @@ class Branches:
                 self._penalty_cache.clear()
 
     def _penalty(self, key: SigningKey) -> int:
-        """The penalty of a key within MAX_DEPTH (B2, B3)."""
+        """Return the penalty of a key within MAX_DEPTH (B2, B3)."""
         if key not in self._penalty_cache:
             inherited = min(map(self._penalty, self._admitters[key]), default=0)
             self._penalty_cache[key] = max(self._own_penalty[key], inherited)

@@ -1,7 +1,7 @@
-"""Key pairs: Ed25519 for signatures, X25519 for WireGuard.
+"""Key pairs: Ed25519 for signatures, and X25519 for WireGuard and for encryption.
 
-Only libsodium verifies Ed25519 signatures. Libraries differ on non-canonical signatures and on keys
-of small order, and all nodes have to agree.
+keel verifies Ed25519 signatures only with libsodium. Libraries differ on non-canonical signatures
+and on keys of small order, and all nodes must agree on which records are valid.
 """
 
 import base64
@@ -35,7 +35,7 @@ def signing_pair(seed: Secret) -> SigningPair:
 
 
 def wg_pair(private: Secret) -> WgPair:
-    """The private key is clamped as the kernel does it, so that it equals what `wg` shows."""
+    """Return the pair, with the private key clamped as by the kernel so that it matches `wg`."""
     _check_length(private)
     scalar = bytearray(private.reveal())
     scalar[0] &= 248
@@ -50,7 +50,7 @@ def passphrase_pair(passphrase: Secret, salt: bytes) -> WgPair:
         passphrase.reveal(),
         salt,
         opslimit=pwhash.argon2id.OPSLIMIT_MODERATE,
-        memlimit=64 << 20,  # even a small server has that much
+        memlimit=64 << 20,  # 64 MiB, which even a small server can spare
     )
     return wg_pair(Secret(seed))
 
@@ -60,11 +60,11 @@ def seal(recipient: WgKey, data: bytes) -> bytes:
 
 
 def unseal(private: Secret, data: bytes) -> bytes:
-    """Decrypt. Raises BadSignature if the data is damaged, or for another key."""
+    """Decrypt the data. Raise BadSignature if it is damaged or was encrypted for another key."""
     try:
         return public.SealedBox(public.PrivateKey(private.reveal())).decrypt(data)
     except (nacl.exceptions.CryptoError, ValueError, TypeError) as error:
-        raise BadSignature("what was encrypted, with this key,") from error
+        raise BadSignature("the data", "cannot be decrypted with this key") from error
 
 
 def sign(pair: SigningPair, message: bytes) -> bytes:
@@ -72,7 +72,7 @@ def sign(pair: SigningPair, message: bytes) -> bytes:
 
 
 def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
-    """Malformed input gives False, too."""
+    """Return whether the signature is valid. A malformed key or signature gives False."""
     try:
         key = nacl.signing.VerifyKey(bytes.fromhex(parse_hex(public, size=KEY_BYTES)))
         key.verify(message, signature)
@@ -83,4 +83,4 @@ def verify(public: SigningKey, message: bytes, signature: bytes) -> bool:
 
 def _check_length(secret: Secret) -> None:
     if len(secret.reveal()) != KEY_BYTES:
-        raise BadValue("", f"a key has {KEY_BYTES} bytes")
+        raise BadValue("", f"a key must have {KEY_BYTES} bytes")

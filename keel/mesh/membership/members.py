@@ -1,12 +1,17 @@
-"""The live members with their names and WireGuard keys, the same on all nodes with equal rosters.
+"""Computes the current members, with their names and WireGuard keys, from a roster.
 
+Nodes with equal rosters compute equal members.
+
+Invariants:
 (N1) A member's properties come from its self record with the highest counter, or from its admission
-     until it has one. Of two with the same counter the lower hash wins, with the warning `clone`.
-(N2) Of two members that claim one WireGuard key, the one that had it first keeps it
-     (`_claim_rank`). The other stays a member without a key. Every join makes a new key, so honest
-     members never collide.
-(N3) Two members with one name both stay, shown as name~hex. A member has every name that one of its
-     admitters gave it, so admitting it again under another name does not free the first.
+     if it has no self record yet. If two self records have that counter, the one with the lower
+     hash is used, and the warning `clone` is raised.
+(N2) If two members claim the same WireGuard key, the member that had the key first keeps it
+     (`_claim_rank`). The other one stays a member, without a WireGuard key. Every join creates a
+     new key, so honest members never collide.
+(N3) If two members have the same name, both stay members and are shown as name~hex. A member has
+     every name that one of its admitters gave it. So admitting a member again under another name
+     does not free the first name.
 """
 
 from collections import defaultdict
@@ -29,13 +34,13 @@ class Member(Struct, frozen=True, kw_only=True):
     address: IPv6Address
     admission: Admission | Genesis
     admission_hash: RecordHash
-    self_record: SelfRecord | None  # the newest
-    self_hashes: tuple[RecordHash, ...]  # that record's, and a clone's after it
+    self_record: SelfRecord | None  # the newest self record
+    self_hashes: tuple[RecordHash, ...]  # the hash of that record, then that of a clone's
     names: frozenset[NodeName]
-    remover: SigningKey | None  # the live admitter that may remove it
-    distance: int  # in admissions from the founder
-    display: str = ""  # its name, or name~hex (N3)
-    wireguard: WgKey | None = None  # None while the key that it claims is another's (N2)
+    remover: SigningKey | None  # the admitter that may remove this member
+    distance: int  # the number of admissions between the founder and this member
+    display: str = ""  # the name to show: the plain name, or name~hex (N3)
+    wireguard: WgKey | None = None  # None while another member owns the claimed key (N2)
 
     @property
     def name(self) -> NodeName:
@@ -66,7 +71,7 @@ class Member(Struct, frozen=True, kw_only=True):
         return self.self_record.lived if self.self_record else 0
 
     def speaks(self, kind: str) -> bool:
-        """Whether its keel knows this kind of record or message."""
+        """Return whether the member's version of keel supports this kind of record or message."""
         return self.self_record is not None and f"{kind}.v1" in self.self_record.versions
 
 
@@ -77,7 +82,10 @@ class RosterWarning(Struct, frozen=True):
 
 
 class View(Struct, frozen=True, kw_only=True):
-    """`members` are sorted by address. `removed` has the records that removed each key."""
+    """The result of a roster. `members` is sorted by address.
+
+    `removed` maps each removed key to the removals or votes that count against it.
+    """
 
     members: tuple[Member, ...]
     removed: Mapping[SigningKey, tuple[RecordHash, ...]]
@@ -120,7 +128,7 @@ def view(roster: Roster) -> View:
 
 
 def find(view: View, text: str) -> Member:
-    """The live member with this name, name~hex, address or signing key; else Refused."""
+    """Return the member with this name, name~hex, address or signing key, or raise Refused."""
     name, _, digits = text.partition("~")
     matches = [
         member
@@ -131,15 +139,15 @@ def find(view: View, text: str) -> Member:
     if not matches:
         raise Refused(
             "member-unknown",
-            f"no live member is called {text}",
-            "`keel mesh status` lists the members with their names and addresses",
+            f"{text} is not a member of this mesh",
+            "run `keel mesh status` to see the names and addresses of the members",
         )
     if len(matches) > 1:
-        which = ", ".join(f"{member.display} is {member.address.compressed}" for member in matches)
+        which = ", ".join(f"{member.display} ({member.address.compressed})" for member in matches)
         raise Refused(
             "member-ambiguous",
-            f"{len(matches)} members are called {text}: {which}",
-            "name the one you mean by its address",
+            f"{len(matches)} members are named {text}: {which}",
+            f"give the full name, such as {matches[0].display}, or the address of the member",
         )
     return matches[0]
 
@@ -148,27 +156,35 @@ def list_names(members: Iterable[Member]) -> str:
     return ", ".join(sorted(member.display for member in members))
 
 
+def join_names(names: Iterable[str]) -> str:
+    """Return the sorted names as they stand in a sentence: "a, b and c"."""
+    ordered = sorted(names)
+    if len(ordered) < 2:
+        return "".join(ordered)
+    return f"{', '.join(ordered[:-1])} and {ordered[-1]}"
+
+
 def name_of(roster: Roster, key: SigningKey) -> str:
-    """The name of a key, also after it was removed."""
+    """Return the name that belongs to a key, even if the key was removed."""
     founder = roster.founding.genesis
     names = {body.ed25519: body.name for body in roster.bodies(Admission)}
     return names.get(key, founder.name if founder.ed25519 == key else key[:8])
 
 
 def chain(roster: Roster, key: SigningKey) -> tuple[bytes, ...]:
-    """The genesis, and the admissions that lead from it to a live member."""
+    """Return the genesis, and the admissions that lead from the founder to a member."""
     resolution = resolve(roster)
     if key not in resolution.live:
         raise Refused(
             "member-unknown",
-            f"no live member has the key {key}",
-            "`keel mesh sync` asks the other members for what this node may lack",
+            f"no member has the key {key}",
+            "run `keel mesh sync` to fetch missing records from the other members",
         )
     return (roster.founding.raw, *(entry.raw for entry in resolution.chain(key)))
 
 
 def _live_members(roster: Roster, resolution: Resolution) -> Iterator[Member]:
-    """Each by its own records: `view` settles the names and WireGuard keys that collide."""
+    """Build each member from its own records. `view` resolves name and key conflicts."""
     self_records: dict[SigningKey, dict[RecordHash, SelfRecord]] = defaultdict(dict)
     for record, entry in sorted(roster.entries.items()):
         if isinstance(entry.body, SelfRecord):
@@ -190,13 +206,15 @@ def _live_members(roster: Roster, resolution: Resolution) -> Iterator[Member]:
 
 
 def _claim_rank(member: Member) -> tuple[object, ...]:
-    """The lowest claim to a WireGuard key wins.
+    """Rank a member's claim to its WireGuard key. The lowest rank wins (N2).
 
-    An admission beats a self record, because somebody else attests it. Its time counts only among
-    those of one admitter, who can write any. So a member can take another's key through a puppet
-    only if it could remove that one anyway (keel.mesh.membership.resolver, S4).
+    A key in an admission ranks before a key in a self record, because another member attests it. An
+    admitter can write any time into an admission, so times are compared only between admissions by
+    the same admitter. As a result, a member can take the key of another member only if it could
+    remove that member anyway (keel.mesh.membership.resolver, S4).
     """
-    admission, own = member.admission, member.self_record
+    admission = member.admission
+    own = member.self_record
     if own is None or own.wireguard == admission.wireguard:
         admitter = admission.admitted_by if isinstance(admission, Admission) else member.key
         return 0, member.distance, admitter, admission.time, member.admission_hash
@@ -216,16 +234,17 @@ def _warnings(members: Sequence[Member]) -> Iterator[RosterWarning]:
     for member in members:
         name = member.display
         if len(member.self_hashes) > 1:
-            text = f"{name} signed two self records of one number: two machines run with its key"
+            text = f"two machines have signed different records with the key of {name}"
             yield RosterWarning("clone", member.key, text)
         if member.wireguard is None:
-            text = f"{name} claims the WireGuard key of {owners[member.claimed]}"
+            text = f"{name} uses the WireGuard key of {owners[member.claimed]}"
             yield RosterWarning("wireguard-key-twice", member.key, text)
         if name != member.name:
-            text = f"{name} at {member.address.compressed} has the name of another member"
+            text = f"{name} at {member.address.compressed} has the same name as another member"
             yield RosterWarning("name-twice", member.key, text)
         for endpoint in member.endpoints:
             other = first_user.setdefault(endpoint, member)
-            if other is not member and endpoint.host.is_global:  # private ones repeat across sites
-                text = f"{other.display} has {endpoint}, too"
+            # Members at different sites may well have the same private address.
+            if other is not member and endpoint.host.is_global:
+                text = f"{other.display} also uses the endpoint {endpoint}"
                 yield RosterWarning("endpoint-twice", member.key, text)

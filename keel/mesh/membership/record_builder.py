@@ -1,4 +1,4 @@
-"""Signs removals and votes, and says who has the right to remove whom."""
+"""Builds and signs removals and votes, and decides which member may remove which."""
 
 from datetime import datetime
 from enum import StrEnum
@@ -12,7 +12,7 @@ from keel.types import Nonce, RecordHash, SigningKey
 
 
 class Right(StrEnum):
-    """Why a member may remove another from the whole mesh. With NONE it takes votes."""
+    """Why a member may remove another member from the mesh. With NONE, votes are needed."""
 
     SUBJECT = "subject"
     ADMITTER = "admitter"
@@ -62,7 +62,10 @@ def new_vote(
 
 
 def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> bytes | None:
-    """The voter's vote among today's members. One from before others left may never suffice."""
+    """Return the voter's vote on the subject, if it was cast among the current members.
+
+    An earlier vote is ignored. If members have left since, it may never become part of a majority.
+    """
     wanted = (voter, subject, _electorate(roster))
     for entry in roster.entries.values():
         vote = entry.body
@@ -71,14 +74,25 @@ def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> byte
     return None
 
 
+def majority_is_possible(roster: Roster, subject: SigningKey) -> bool:
+    """Return whether the subject would be removed if all other members voted.
+
+    The electorate includes the subject, and removed members that admitted a current member.
+    """
+    voted = {vote.voter for vote in roster.bodies(Vote) if vote.subject == subject}
+    voters = (resolve(roster).live | voted) - {subject}
+    return 2 * len(voters) > len(_electorate(roster))
+
+
 def _electorate(roster: Roster) -> tuple[RecordHash, ...]:
+    """Return the genesis, and the admissions on the chains to all current members."""
     resolution = resolve(roster)
     chains = {entry.record for key in resolution.live for entry in resolution.chain(key)}
     return tuple(sorted({roster.founding.record, *chains}))
 
 
 def _standing_records(roster: Roster, subject: SigningKey) -> tuple[RecordHash, ...]:
-    """What stays valid of the subject's records: its admissions, and its removals that count."""
+    """Return the subject's records that stay valid: its admissions, and its counting removals."""
     counting = {record for records in resolve(roster).removed.values() for record in records}
     return tuple(
         record
@@ -88,12 +102,13 @@ def _standing_records(roster: Roster, subject: SigningKey) -> tuple[RecordHash, 
 
 
 def _mutual_roots(roster: Roster, author: SigningKey, subject: SigningKey) -> tuple[bytes, ...]:
-    """The self records in which the two list each other as trust roots, if both do."""
+    """Return the two self records in which each lists the other as a trust root, or nothing."""
     trusts = {
         (entry.signer, root): entry.raw
         for entry in roster.entries.values()
         if isinstance(entry.body, SelfRecord)
         for root in entry.body.roots
     }
-    ours, theirs = trusts.get((author, subject)), trusts.get((subject, author))
+    ours = trusts.get((author, subject))
+    theirs = trusts.get((subject, author))
     return (ours, theirs) if ours and theirs else ()

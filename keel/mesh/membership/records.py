@@ -1,6 +1,7 @@
-"""The kinds of roster records: their fields and their limits.
+"""Defines the kinds of roster records, with their fields and their limits.
 
-A kind gains fields only as version 2, which is sent once every member lists it in `versions`.
+The fields of a kind never change. New fields need a version 2 of the kind, which may be sent only
+when every member lists that version in its self record.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,28 +34,32 @@ HOLDER = "holder"
 SIGNING = "signing"
 RESET = "reset"
 
-# No records, but messages that are sent only to members that list them in `versions`.
+# These are kinds of messages, not of records. Each is sent only to members that list it in
+# `versions`.
 RESTART = "restart"  # asks a voter whether this node may restart its etcd
 HANDOVER = "handover"  # moves the signer's keys to another member
-CREDENTIALS = "credentials"  # about the certificates of applications
-ROTATION = "rotation"  # asks a member how far it is with a new root
+CREDENTIALS = "credentials"  # requests or revokes the certificate of a program
+ROTATION = "rotation"  # asks for a member's progress in a rotation of the root
 TYPED = "typed"  # asks for a member's log of commands
 PACKAGE = "package"  # asks for the versions of a member's etcd package
 
 
 _KIB = 1024
 MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
-MAX_ENDPOINTS = 16  # more than one machine has; each is tried in turn
-MAX_ROOTS = 128  # each is chosen by an operator, by name
+MAX_ENDPOINTS = 16  # more addresses than a machine usually has; they are tried in turn
+MAX_ROOTS = 128  # trust roots; an operator adds each of them by hand
 MAX_VERSIONS = 64
-MAX_LISTED = 1024  # hashes in one list: the roster keeps at most 512 admissions of one signer
-MAX_CRL_BYTES = 48 * 1024  # about 1200 serials; more does not fit a message with its chain
+MAX_LISTED = 1024  # hashes in one list; the roster keeps at most 512 admissions of one author
+MAX_CRL_BYTES = 48 * 1024  # about 920 entries; a larger CRL and its chain fit in no message
 MAX_GENERATIONS = 16
-MAX_ROOT_BYTES = 4096  # an RSA one has about 1400
+MAX_ROOT_BYTES = 4096  # a root certificate with an RSA key has about 1400 bytes
 
 
 class Genesis(Struct, frozen=True, kw_only=True):
-    """The founder's admission of itself, whose hash is the mesh ID. `adopted` is always empty."""
+    """The record with which the founder admits itself. Its hash is the mesh ID.
+
+    `adopted` is always empty.
+    """
 
     name: NodeName
     ed25519: SigningKey
@@ -66,6 +71,8 @@ class Genesis(Struct, frozen=True, kw_only=True):
 
 
 class Admission(Struct, frozen=True, kw_only=True):
+    """The record with which the member `admitted_by` admits a new key."""
+
     mesh: MeshId
     name: NodeName
     ed25519: SigningKey
@@ -78,9 +85,14 @@ class Admission(Struct, frozen=True, kw_only=True):
 
 
 class Removal(Struct, frozen=True, kw_only=True):
-    """`standing` lists the subject's records that stay valid, so that it gains nothing by
-    backdating new ones. `grounds` are the self records in which the two list each other as trust
-    roots. They are embedded, or the subject could undo its removal with a newer self record."""
+    """The record with which the member `removed_by` removes `subject`.
+
+    `standing` lists the subject's records that stay valid. So the subject gains nothing by signing
+    new records with an earlier time.
+
+    `grounds` are the two self records in which the members list each other as trust roots. They are
+    embedded, because the subject could otherwise undo its removal with a newer self record.
+    """
 
     mesh: MeshId
     subject: SigningKey
@@ -93,11 +105,14 @@ class Removal(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         _check_hashes(self.standing, "standing records")
         if len(self.grounds) not in (0, 2):
-            raise ValueError("grounds are two self records, or none")
+            raise ValueError("grounds must be two self records, or empty")
 
 
 class Vote(Struct, frozen=True, kw_only=True):
-    """A vote to remove `subject`. `electorate`: the admissions of the members that `voter` knew."""
+    """A vote to remove `subject`.
+
+    `electorate` lists the admissions of the members that `voter` knew, and of their admitters.
+    """
 
     mesh: MeshId
     subject: SigningKey
@@ -113,8 +128,11 @@ class Vote(Struct, frozen=True, kw_only=True):
 
 
 class SelfRecord(Struct, frozen=True, kw_only=True):
-    """What a member publishes about itself; the highest `counter` wins. `roots` are the trust roots
-    that its operator added, `lived` is the age of its disk. `next_wireguard` is never written."""
+    """The record that a member publishes about itself. The one with the highest `counter` is used.
+
+    `roots` are the trust roots that the member's operator added. `lived` is the member's disk age.
+    keel never sets `next_wireguard`.
+    """
 
     mesh: MeshId
     ed25519: SigningKey
@@ -138,7 +156,7 @@ class SelfRecord(Struct, frozen=True, kw_only=True):
 
 
 class CrlRecord(Struct, frozen=True, kw_only=True):
-    """The CRL of etcd's root. Whoever installs it has to verify the root's signature in `der`."""
+    """The CRL of etcd's root. A member must verify the root's signature in `der` before use."""
 
     mesh: MeshId
     ed25519: SigningKey
@@ -161,7 +179,7 @@ class Generation(Struct, frozen=True, kw_only=True):
 
 
 class SignerRecord(Struct, frozen=True, kw_only=True):
-    """Names the first signer and its root. Signed by both."""
+    """Names the first signer and its root. Both the signer and the root sign this record."""
 
     mesh: MeshId
     ed25519: SigningKey
@@ -176,14 +194,15 @@ class SignerRecord(Struct, frozen=True, kw_only=True):
 class Direction(StrEnum):
     FORWARD = "forward"
     BACK = "back"
-    NOW = "now"  # forward without a time in which both roots are trusted
+    NOW = "now"  # forward, without a phase in which both roots are trusted
 
 
 class SigningRecord(Struct, frozen=True, kw_only=True):
-    """Names the signer once it has moved or the root was replaced. Signed by it and by the root.
+    """Names the signer and the roots, once the signer has moved or the root was replaced.
 
-    `roots` are the trusted ones (DER, newest first). `signs` is the generation that signs,
-    `programs` the one that signs applications' certificates, if that is another.
+    Both the signer and the root sign this record. `roots` are the trusted root certificates in DER,
+    newest first. `signs` is the generation that signs. `programs` is the generation that signs the
+    certificates of programs, if that is a different one.
     """
 
     mesh: MeshId
@@ -200,14 +219,17 @@ class SigningRecord(Struct, frozen=True, kw_only=True):
         in_range(self.signs, "signs")
         in_range(self.programs or 0, "programs")
         if len(self.roots) not in (1, 2):
-            raise ValueError("one root is trusted, or two")
+            raise ValueError("one or two roots must be trusted")
         for root in self.roots:
-            check_length(root, MAX_ROOT_BYTES, "bytes of a root")
+            check_length(root, MAX_ROOT_BYTES, "bytes in a root certificate")
 
 
 class ResetRecord(Struct, frozen=True, kw_only=True):
-    """The etcd cluster was reset to this formation: members of one with a lower epoch give theirs
-    up. Signed by the signer and by the root."""
+    """Announces that the etcd cluster was reset to this formation.
+
+    Members of a formation with a lower epoch abandon it. Both the signer and the root sign this
+    record.
+    """
 
     mesh: MeshId
     ed25519: SigningKey
@@ -223,7 +245,7 @@ Record = Genesis | Admission | Removal | Vote | SelfRecord | CrlRecord | RootSig
 
 
 class RecordKind(Struct, frozen=True, kw_only=True):
-    """A kind's type, its encoded size, and how many a roster keeps: of one author, and in all."""
+    """A kind's type, its maximum size, and how many a roster keeps per author and in total."""
 
     body: type[Record] | None
     max_bytes: int
@@ -232,26 +254,32 @@ class RecordKind(Struct, frozen=True, kw_only=True):
 
 
 KINDS: Mapping[str, RecordKind] = {
-    # stored separately
+    # The genesis is stored outside the roster.
     GENESIS: RecordKind(body=Genesis, max_bytes=4 * _KIB, per_signer=0, total=0),
-    # about 900 bytes, whatever it says; five meshes of 200, half of each by one inviter
+    # An admission always has about 900 bytes. The total is enough for five times 200 members, and
+    # one inviter may admit half of them.
     ADMISSION: RecordKind(body=Admission, max_bytes=4 * _KIB, per_signer=512, total=1024),
-    # 1024 hashes, and two self records that base64 made larger twice; half of what can be admitted
+    # A removal has room for 1024 hashes and two self records, which are base64-encoded twice.
+    # Half of all admitted keys can be removed.
     REMOVAL: RecordKind(body=Removal, max_bytes=136 * _KIB, per_signer=256, total=512),
-    # 128 roots; two of one counter prove a clone
+    # A self record has room for 128 trust roots. Two with the same counter prove a clone.
     SELF: RecordKind(body=SelfRecord, max_bytes=16 * _KIB, per_signer=2, total=1280),
-    # 1500 hashes; two votes in which all of 200 take part
+    # A vote has room for 1500 hashes. All of 200 members can vote on two removals.
     VOTE: RecordKind(body=Vote, max_bytes=136 * _KIB, per_signer=64, total=448),
     HOLDER: RecordKind(body=SignerRecord, max_bytes=16 * _KIB, per_signer=4, total=64),
-    # two roots; a member that was away needs each record to verify the next
+    # The record has room for two roots. Several records are kept, because a member that was
+    # offline needs each of them to verify the next.
     SIGNING: RecordKind(body=SigningRecord, max_bytes=16 * _KIB, per_signer=8, total=64),
     RESET: RecordKind(body=ResetRecord, max_bytes=4 * _KIB, per_signer=4, total=64),
-    # 48 KiB of DER, from present and former signers
+    # The record has room for 48 KiB of DER. The CRLs of former signers are kept, too.
     CRL: RecordKind(body=CrlRecord, max_bytes=96 * _KIB, per_signer=4, total=64),
 }
-"""In the order of sending: what decides membership goes first. Each record fits a channel message,
-and all totals together fit one list of hashes (keel.mesh.channel.exchange.MAX_HASHES): a roster
-that is too large to list could never be exchanged again."""
+"""The kinds in the order in which they are sent. Records that decide membership come first.
+
+Each record fits in one message of the channel. The sum of all totals fits in one list of hashes
+(keel.mesh.channel.exchange.MAX_HASHES), because a roster that is too large to list could never be
+exchanged again.
+"""
 UNKNOWN = RecordKind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
 """The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
@@ -272,4 +300,4 @@ def in_range(value: int, what: str) -> None:
 def _check_hashes(items: Sequence[RecordHash], what: str) -> None:
     check_length(items, MAX_LISTED, what)
     if len(set(items)) != len(items):
-        raise ValueError(f"{what} stand twice")
+        raise ValueError(f"the list of {what} has a duplicate")

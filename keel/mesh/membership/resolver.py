@@ -1,18 +1,25 @@
-"""Who is a member: admissions against removals and votes, whatever order they came in.
+"""Decides which keys are members, by weighing admissions against removals and votes.
 
-(S1) A key is *rooted* if a chain of standing admissions leads to it from the founder. It is *live*
-     if it is rooted and no removal counts against it.
-(S2) An admission or a removal *stands* if its author is rooted, and is either not removed, or
-     removed by at least one record that lists it as standing.
-(S3) A removal *counts* if it stands and its author is the subject, or the subject's admitter, or
-     proves that the two are each other's trust roots.
-(S4) Of several admitters that are not removed, only the nearest to the founder may remove, the
-     lower key among equals. Otherwise anybody could remove anybody, by admitting it again.
-(S5) Removals are ordered by their author's distance from the founder, then by hash. The first that
-     counts is applied, and the search starts over. So if two members remove each other, the nearer
-     one wins. The distance ignores removals, or the order would depend on itself.
-(S6) A majority of votes goes before all removals, or a founder that was voted out could remove the
-     voters. Who may vote is decided once, without votes.
+The result does not depend on the order in which the records arrived.
+
+Invariants:
+(S1) A key is *rooted* if a chain of standing admissions leads to it from the founder. A key is
+     *live*, and thus a member, if it is rooted and no removal counts against it.
+(S2) An admission or a removal *stands* if its author is rooted and not removed. A record of a
+     removed author stands only if at least one record that removed the author lists it as standing.
+(S3) A removal *counts* if it stands, and its author is the subject or the subject's admitter. It
+     also counts if it stands and proves that author and subject are trust roots of each other.
+(S4) If a key has several admitters that are not removed, only the one nearest to the founder may
+     remove it. At equal distance, the lower key may. Otherwise any member could remove any other
+     member by admitting it again.
+(S5) Removals are ordered by their author's distance from the founder, and then by hash. The first
+     removal that counts is applied, and the search starts again. So if two members remove each
+     other, the one nearer to the founder stays. The distance ignores removals, because the order
+     would otherwise depend on its own result.
+(S6) A majority of votes is applied before all removals. Otherwise a founder that was voted out
+     could remove the voters. Which keys may vote is decided once, without regard to votes.
+
+These rules do not contain a stolen member; see SECURITY.md.
 """
 
 from collections import defaultdict
@@ -26,7 +33,7 @@ from keel.types import SigningKey
 
 
 class Resolution:
-    """A roster with its removals applied, after the votes that `tallies` counts."""
+    """A roster after the votes in `tallies`, and then the removals, have been applied."""
 
     def __init__(self, roster: Roster, tallies: Mapping[SigningKey, votes.Tally]) -> None:
         self.tallies = tallies
@@ -49,13 +56,13 @@ class Resolution:
         self.live = self._rooted.keys() - self.removed.keys()
 
     def stands(self, entry: VerifiedRecord) -> bool:
-        """Whether an admission or a removal stands (S2)."""
+        """Return whether an admission or a removal stands (S2)."""
         if entry.signer not in self._rooted:
             return False
         return entry.signer not in self.removed or entry.record in self._listed[entry.signer]
 
     def chain(self, key: SigningKey) -> list[VerifiedRecord]:
-        """The admissions that lead from the founder to a rooted key."""
+        """Return the admissions that lead from the founder to a rooted key."""
         chain: list[VerifiedRecord] = []
         while entry := self._rooted[key]:
             chain.insert(0, entry)
@@ -63,7 +70,7 @@ class Resolution:
         return chain
 
     def admissions(self, key: SigningKey) -> list[VerifiedRecord]:
-        """Each admitter's newest standing admission of the key, the nearest admitter's first."""
+        """Return each admitter's newest standing admission of the key, nearest admitter first."""
         newest: dict[SigningKey, VerifiedRecord] = {}
         for entry in filter(self.stands, self._admissions_of(key)):
             if entry.admission.time > newest.setdefault(entry.signer, entry).admission.time:
@@ -71,14 +78,16 @@ class Resolution:
         return [newest[author] for author in sorted(newest, key=self._rank)]
 
     def remover(self, key: SigningKey, *, author: SigningKey | None = None) -> SigningKey | None:
-        """The admitter that may remove the key (S4). The `author` of a standing removal is a
-        candidate even if it was removed since."""
+        """Return the admitter that may remove the key (S4).
+
+        The `author` of a standing removal is a candidate even if it has been removed since.
+        """
         rooted = {entry.signer for entry in self._admissions_of(key)} & self._rooted.keys()
         candidates = (by for by in rooted if by == author or by not in self.removed)
         return min(candidates, key=self._rank, default=None)
 
     def _admissions_of(self, key: SigningKey) -> list[VerifiedRecord]:
-        """Whoever admits the founder again gains nothing by it."""
+        """Return the admissions of a key. Admissions of the founder are ignored."""
         return [] if key == self._founder else self._by_subject[key]
 
     def _rank(self, key: SigningKey) -> tuple[int, SigningKey]:

@@ -1,13 +1,16 @@
-"""The roster: all records of the mesh that this node has, and how they merge with another's.
+"""The roster: the mesh's records that this node has, and how received records are merged into it.
 
-(R1) A merge is a union. Records are kept as the bytes that were received.
-(R2) Superseded records are dropped. Of self records the highest counter stays (twice, as the proof
-     of a clone); of CRLs and the signer's records the newest few.
-(R3) A record whose author no admission reaches is dropped. If the author is a member, the record
-     comes again after its admission.
-(R4) Each kind is bounded, per author and in all. What is dropped depends on the records alone, so
-     that all nodes keep the same. A member that floods the roster, also through keys that it
-     admitted, displaces its own records first (keel.mesh.membership.flood_ranking).
+Invariants:
+(R1) A merge is a union. A record is never deleted because another member lacks it. Records are
+     kept as the bytes that were received.
+(R2) Superseded records are dropped. Of a member's self records, only those with the highest counter
+     are kept; two of them are the proof of a clone. Of CRLs and the signer's records, the newest
+     few are kept.
+(R3) A record is dropped if no chain of admissions leads to its author. If the author is a member,
+     a later exchange brings the record again, after the author's admission.
+(R4) Each kind is limited per author and in total. Which records are dropped depends only on the
+     records, so all nodes keep the same ones. A member that floods the roster, directly or through
+     keys that it admitted, displaces its own records first (keel.mesh.membership.flood_ranking).
 """
 
 import hashlib
@@ -32,15 +35,17 @@ from keel.mesh.membership.validation import Founding, VerifiedRecord, read, read
 from keel.types import MeshId, RecordHash, SigningKey
 
 T = TypeVar("T")
-MAX_BATCH = 8192  # records in one merge: a whole roster from disk fits
-MAX_KIND_BYTES = 4 << 20  # 200 members need a tenth of it, or half if each lists 128 roots
-MAX_AUTHOR_BYTES = MAX_KIND_BYTES // 4  # so that one author cannot push out the others' records
+MAX_BATCH = 8192  # records in one merge, enough for a whole roster that is read from disk
+MAX_KIND_BYTES = 4 << 20  # 200 members need a tenth of this, or half with 128 trust roots each
+MAX_AUTHOR_BYTES = MAX_KIND_BYTES // 4  # one author must not displace the other authors' records
 _KIND_ORDER = {kind: position for position, kind in enumerate(KINDS)}
 
 
 class Roster(Struct, frozen=True, kw_only=True):
-    """`entries` are all records but the genesis. `distance`: the number of admissions from the
-    founder to each key, ignoring removals."""
+    """`entries` has all records except the genesis.
+
+    `distance` is the number of admissions from the founder to each key. It ignores removals.
+    """
 
     founding: Founding
     entries: Mapping[RecordHash, VerifiedRecord]
@@ -65,19 +70,19 @@ class Merged(Struct, frozen=True, kw_only=True):
 
 
 def from_genesis(genesis_raw: bytes, mesh: MeshId | None = None) -> Roster:
-    """The roster of a genesis alone, which has to be that of `mesh` if that is given."""
+    """Return a roster with only the genesis. If `mesh` is given, the genesis must match it."""
     founding = read_genesis(genesis_raw)
     if mesh is not None and founding.mesh != mesh:
         raise Refused(
             "foreign-genesis",
-            f"the genesis of mesh {founding.mesh} came in place of {mesh}'s",
-            "check the mesh id on both nodes with `keel mesh status`",
+            f"received the first record of mesh {founding.mesh}, but expected mesh {mesh}",
+            "run `keel mesh status` on both nodes, and compare the mesh IDs",
         )
     return Roster(founding=founding, entries={}, distance={founding.genesis.ed25519: 0})
 
 
 def merge(roster: Roster, raws: Iterable[bytes]) -> Merged:
-    """Add received records. An invalid one lands in `refused`, and the others are still taken."""
+    """Add received records. An invalid record goes into `refused` and does not stop the rest."""
     known = roster.entries
     known_bytes = {entry.raw for entry in known.values()} | {roster.founding.raw}
     arrived: dict[RecordHash, VerifiedRecord] = {}
@@ -86,7 +91,7 @@ def merge(roster: Roster, raws: Iterable[bytes]) -> Merged:
         if raw in known_bytes:
             continue
         if number >= MAX_BATCH:
-            remedy = "send them in several messages"
+            remedy = "send the records in several messages"
             refused[raw] = Refused("batch-too-large", "too many records at once", remedy)
             break
         try:
@@ -115,8 +120,10 @@ def offered(roster: Roster) -> tuple[RecordHash, ...]:
 
 
 def missing(roster: Roster, theirs: Collection[RecordHash]) -> tuple[bytes, ...]:
-    """The records that are not in `theirs`. Admissions come first, from the founder outward, so
-    that any prefix can be merged (R3)."""
+    """Return the records that are not in `theirs`.
+
+    Admissions come first, from the founder outward, so that any prefix can be merged (R3).
+    """
     known = set(theirs)
     return tuple(entry.raw for entry in _in_order(roster) if entry.record not in known)
 
@@ -129,9 +136,9 @@ def _in_order(roster: Roster) -> list[VerifiedRecord]:
 
 
 def _prune(founding: Founding, entries: Sequence[VerifiedRecord]) -> Roster:
-    """The roster of what R2 to R4 leave of these records."""
+    """Return a roster of the records that the invariants allow to keep (R2 to R4)."""
     admissions = [entry for entry in entries if entry.kind == ADMISSION]
-    while True:  # an admission that is dropped takes along those that depend on it
+    while True:  # dropping an admission also drops the admissions that depend on it
         distance = _distances(founding.genesis.ed25519, admissions)
         reached = [entry for entry in admissions if entry.signer in distance]
         kept = _apply_bounds(reached, distance, admissions)
@@ -167,14 +174,15 @@ def _apply_bounds(
     distance: Mapping[SigningKey, int],
     admissions: Sequence[VerifiedRecord],
 ) -> list[VerifiedRecord]:
-    """Of records of one kind, those within its bounds: per author first, then in all."""
+    """Apply the limits of one kind to its records: first per author, then in total."""
     kind = KINDS.get(entries[0].kind, UNKNOWN) if entries else UNKNOWN
     counts: Counter[SigningKey] = Counter()
     sizes: Counter[SigningKey] = Counter()
     newest: dict[SigningKey, int] = {}
     kept = []
     for entry in sorted(entries, key=lambda entry: (-_sequence_number(entry), entry.record)):
-        author, body = entry.signer, entry.body
+        author = entry.signer
+        body = entry.body
         if isinstance(body, SelfRecord) and body.counter < newest.setdefault(author, body.counter):
             continue
         if counts[author] < kind.per_signer and sizes[author] + len(entry.raw) <= MAX_AUTHOR_BYTES:

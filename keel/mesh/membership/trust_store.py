@@ -1,8 +1,15 @@
-"""trust.json: this node's trust roots, which may ask it to act, and the members that it blocks.
+"""trust.json: this node's trust roots, and the members that this node blocks.
 
-A joiner's first root is its inviter. Only roots that the operator added are published in the self
-record, so only those can be mutual and give the right to remove. A block is local: the member is no
-peer of this node, and nobody else is told.
+A trust root is a member from which this node accepts an etcd root certificate that it does not know
+yet, and the requests of `keel mesh etcd form`. Most other requests are accepted from any member.
+
+Invariants:
+(T1) Trust never decides which keys are members. Only the roster does.
+(T2) A new node's first trust root is its inviter. All other trust roots are added by the operator.
+(T3) Only trust roots that the operator added are published in the self record. So only those can be
+     mutual, and give two members the right to remove each other.
+(T4) A block is local. The blocked member is not a WireGuard peer of this node and is not trusted,
+     and the block is not sent to any other member.
 """
 
 from datetime import datetime

@@ -1,7 +1,14 @@
 """Validates a single record before it enters a roster.
 
-A record of an unknown kind is checked for size, form and signatures, and then kept unread, so that
-a mesh can be upgraded node by node.
+Invariants:
+(C1) The size of a record is checked before it is parsed, and its Ed25519 signatures are verified
+     before its body is parsed.
+(C2) A record of a known kind belongs to this mesh, and is signed by exactly the author that its
+     body names.
+(C3) An admission gives a key the address that is derived from that key. No key admits itself,
+     except the founder's in the genesis.
+(C4) A record of an unknown kind is checked only for size, form and signatures. It is kept unread,
+     so that a mesh can be upgraded one node at a time.
 """
 
 import functools
@@ -19,7 +26,9 @@ from keel.types import MeshId, RecordHash, SigningKey
 
 SelfSigned = TypeVar("SelfSigned", records.Genesis, records.SelfRecord)
 
-_REMEDY = "compare `keel --version` on both nodes; if they are equal, do not trust the sender"
+_REMEDY = (
+    "run `keel --version` on both nodes. If the versions are equal, do not trust the sending node"
+)
 
 
 class Founding(Struct, frozen=True, kw_only=True):
@@ -56,18 +65,19 @@ def read_genesis(raw: bytes) -> Founding:
 
 
 def read(raw: bytes, mesh: MeshId) -> VerifiedRecord:
-    """Raises BadValue, BadSignature or Refused."""
+    """Validate a record of this mesh. Raise BadValue, BadSignature or Refused."""
     validate = _validate if len(raw) <= records.UNKNOWN.max_bytes else _validate.__wrapped__
     return validate(raw, mesh)
 
 
-@functools.lru_cache(maxsize=2048)  # or each new record would have the whole roster verified again
+# Without the cache, every new record would cause the whole roster to be verified again.
+@functools.lru_cache(maxsize=2048)
 def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
     envelope = dsse.decode(raw, max_bytes=records.MAX_RECORD_BYTES)
     name = dsse.kind_of(envelope)
     kind = records.KINDS.get(name, records.UNKNOWN)
     if len(raw) > kind.max_bytes:
-        text = f"a {name} record has {len(raw)} bytes, {kind.max_bytes} at most"
+        text = f"a record of kind {name} has {len(raw)} bytes, but the limit is {kind.max_bytes}"
         raise Refused("record-too-large", text, _REMEDY)
     author = _verify_signatures(envelope)
     if kind.body is None:
@@ -78,8 +88,8 @@ def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
     if origin != mesh:
         raise Refused(
             "foreign-mesh",
-            f"a record of mesh {origin} came to mesh {mesh}",
-            "find out which node sent it: it belongs to another mesh",
+            f"a record belongs to mesh {origin}, not to mesh {mesh}",
+            "find out which node sent the record, and check which mesh that node is in",
         )
     _check_author(body, envelope)
     if isinstance(body, records.Admission):
@@ -91,8 +101,11 @@ def _validate(raw: bytes, mesh: MeshId) -> VerifiedRecord:
 
 
 def record_names(raw: bytes) -> tuple[RecordHash, RecordHash]:
-    """A record's name where its kind is known, and where it is not. The second covers the
-    signatures too, or a copy with a damaged root signature would keep the good one out."""
+    """Return a record's hash for a node that knows its kind, and for a node that does not.
+
+    The second hash also covers the signatures. Otherwise a copy with a damaged root signature would
+    keep the intact record out of the roster.
+    """
     envelope = dsse.decode(raw, max_bytes=records.MAX_RECORD_BYTES)
     return dsse.record_hash(envelope), RecordHash(hashlib.sha256(raw).hexdigest())
 
@@ -108,7 +121,7 @@ def _verify_signatures(envelope: Envelope) -> SigningKey:
     """Verify every Ed25519 signature, and return the key of the first."""
     keys = dsse.signers(envelope)
     if not keys or not all(dsse.signed_by(envelope, key) for key in keys):
-        raise BadSignature(f"a {dsse.kind_of(envelope)} record")
+        raise BadSignature(f"the signature of a record of kind {dsse.kind_of(envelope)}")
     return keys[0]
 
 
@@ -124,14 +137,15 @@ def _check_author(body: records.Record, envelope: Envelope) -> None:
             author = body.ed25519
     roots = 1 if isinstance(body, records.RootSigned) else 0
     if dsse.signers(envelope) != (author,) or len(dsse.root_signatures(envelope)) != roots:
-        raise BadSignature(f"a {dsse.kind_of(envelope)} record, signed by others than it says,")
+        what = f"a record of kind {dsse.kind_of(envelope)}"
+        raise BadSignature(what, "is not signed by exactly the keys that it names")
 
 
 def _check_admission(body: records.Admission) -> None:
     if body.admitted_by == body.ed25519:
-        raise Refused("self-admission", "a key admits itself", _REMEDY)
+        raise Refused("self-admission", "an admission is signed by the key that it admits", _REMEDY)
     if body.address != addressing.address_of(body.mesh, body.ed25519):
-        text = f"an admission of {body.name} claims {body.address}, which its key does not give"
+        text = f"the address {body.address} in the admission of {body.name} does not match its key"
         raise Refused("address-not-of-key", text, _REMEDY)
 
 
@@ -145,5 +159,5 @@ def _check_mutual_roots(body: records.Removal) -> None:
         or body.subject not in remover.roots
         or body.removed_by not in subject.roots
     ):
-        text = "a removal names mutual roots that are not in its proof"
+        text = "a removal does not prove that the two members are trust roots of each other"
         raise Refused("grounds-do-not-hold", text, _REMEDY)

@@ -1,12 +1,13 @@
-"""Counting the votes to remove a member.
+"""Counts the votes to remove a member.
 
-(V1) A vote is valid if its electorate lists only standing admissions, among them the voter's, the
-     subject's, and the whole chain from the founder to each.
-(V2) Votes on one subject suffice if some set of them comes from more than half of the union of
-     their electorates.
-(V3) Such sets are searched within each electorate and within the union of each two. More votes only
-     add sets, so a majority is never lost. One across three different electorates is missed until
-     the voters vote again.
+Invariants:
+(V1) A vote is valid if its electorate lists only standing admissions. The electorate must include
+     the voter, the subject, and the whole chain from the founder to each listed key.
+(V2) The votes on a subject are a majority if, for some set of them, the voters are more than half
+     of the union of their electorates.
+(V3) Such sets are searched within each electorate, and within the union of every two electorates.
+     Further votes only add sets, so a majority is never lost. A majority that needs three different
+     electorates is not found until the members vote again.
 (V4) A vote stays valid after its voter was removed, as long as the voter's admission stands.
 """
 
@@ -23,8 +24,11 @@ from keel.types import RecordHash, SigningKey
 
 
 class Tally(Struct, frozen=True, kw_only=True):
-    """`voters` of `electorate` is the best ratio. `votes` are those that suffice, or else all;
-    `listed` is what they list as standing."""
+    """The result of the votes on one subject. `voters` of `electorate` is the best ratio found.
+
+    `votes` are the votes that form a majority, or all valid votes if there is no majority. `listed`
+    are the subject's records that those votes list as standing.
+    """
 
     voters: int
     electorate: int
@@ -34,8 +38,11 @@ class Tally(Struct, frozen=True, kw_only=True):
 
 
 class _Ballot(Struct, frozen=True):
-    """A valid vote. Sets of keys are bit masks: a hostile member can send hundreds of electorates,
-    and each is compared with the union of every two (V3)."""
+    """A valid vote, with sets of keys as bit masks.
+
+    The masks are for speed. A hostile member can send hundreds of electorates, and each of them is
+    compared with the union of every two (V3).
+    """
 
     record: RecordHash
     listed: tuple[RecordHash, ...]
@@ -44,12 +51,15 @@ class _Ballot(Struct, frozen=True):
 
 
 def count(roster: Roster, stands: Callable[[VerifiedRecord], bool]) -> dict[SigningKey, Tally]:
-    """The tally of each key that has a valid vote against it (V1)."""
-    founder, genesis = roster.founding.genesis.ed25519, roster.founding.record
-    admitted, admitter = {genesis: founder}, {genesis: founder}
+    """Return the tally for each key that has a valid vote against it (V1)."""
+    founder = roster.founding.genesis.ed25519
+    genesis = roster.founding.record
+    admitted = {genesis: founder}
+    admitter = {genesis: founder}
     for record, entry in roster.entries.items():
         if isinstance(entry.body, Admission) and stands(entry):
-            admitted[record], admitter[record] = entry.body.ed25519, entry.signer
+            admitted[record] = entry.body.ed25519
+            admitter[record] = entry.signer
     bits = {key: 1 << position for position, key in enumerate(roster.distance)}
     ballots = defaultdict(list)
     for entry in roster.entries.values():
@@ -70,7 +80,7 @@ def _tally(ballots: list[_Ballot]) -> Tally:
         voters_of[ballot.electorate] |= ballot.voter
     all_voters = len({ballot.voter for ballot in ballots})
     pairs = (a | b for a, b in combinations(voters_of, 2))
-    # Skip unions in which all voters together are no majority: a few can make very many of those.
+    # Skip unions in which even all voters are no majority. A few votes can create very many.
     unions = voters_of.keys() | {union for union in pairs if 2 * all_voters > union.bit_count()}
     sufficient: set[int] = set()
     best = (0.0, 0, 0)
@@ -79,7 +89,8 @@ def _tally(ballots: list[_Ballot]) -> Tally:
         voted = 0
         for electorate in inside:
             voted |= voters_of[electorate]
-        voters, size = voted.bit_count(), union.bit_count()
+        voters = voted.bit_count()
+        size = union.bit_count()
         best = max(best, (voters / size, voters, size))
         if 2 * voters > size:
             sufficient.update(inside)
