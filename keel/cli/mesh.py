@@ -1,40 +1,62 @@
-"""`keel mesh create|join|leave|up|doctor|log`."""
+"""The commands `keel mesh create|join|leave|up|doctor|log`."""
 
 from typing import Any
 
 from keel import codec
 from keel.cli import prompt, remove, render
-from keel.cli.command_types import Report, argument, changes, changes_text, flag, reads, report
+from keel.cli.command_types import Report, argument, changes, flag, reads, report
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
-from keel.mesh.lifecycle import create as create_flow, joiner, leave as leave_flow, network_change
+from keel.mesh.lifecycle import (
+    create as create_flow,
+    join_report,
+    joiner,
+    leave as leave_flow,
+    network_change,
+)
+from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring import command_log
-from keel.mesh.node import clock_check, spec_file, store
+from keel.mesh.node import clock_check, self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.ports import Host
 from keel.record_types import fields_of
+from keel.spec.model import Spec
 
-_EXPORT = (
-    "this node alone signs etcd's certificates: `keel mesh etcd signer export FILE` saves its keys"
-)
-_ALREADY_IN = "this node is in mesh {} already"
-_STILL_OPEN = "unless this node or another used it, the invite stays open for another one"
+_SIGNER = "this node is the signer: it has the only key that can issue etcd's certificates"
+_EXPORT = "hint: run `keel mesh etcd signer export FILE` to back up that key"
+_ALREADY_MEMBER = "Nothing to do: this node is already a member of mesh {}."
+_INVITE_NOT_USED = "this command did not use the invite"
 
 
 @changes("keel mesh create")
 def create(host: Host) -> Report:
-    """Makes this node's keys and a mesh of one, and raises its interface and channel. Run again it
-    goes on where it stopped; on a member it changes nothing."""
+    """Create a new mesh with this node as its first member.
+
+    The command creates this node's keys and brings up the WireGuard interface. If this node can run
+    etcd, it also becomes the signer, the member that issues etcd's certificates. etcd starts when
+    the mesh has three members that can run it.
+
+    If the command is interrupted, run it again. On a node that is already in a mesh, it creates no
+    second mesh.
+    """
     spec = spec_file.load(host)
     done = create_flow.create(host, spec)
-    etcd_changes = etcd_hooks.after_create(host, spec, done.value)
-    notes = [] if done.changed else [_ALREADY_IN.format(done.value.mesh)]
-    notes += [_EXPORT] if etcd_changes else []
+    node = done.value
+    created_root = bool(etcd_hooks.after_create(host, spec, node))
+    lines = []
+    notes = []
+    if done.changed:
+        lines.append(f"Created mesh {node.mesh} with {node.name} as its first member.")
+    if created_root:
+        lines.append("Created etcd's root certificate.")
+        notes += [_SIGNER, _EXPORT]
+        if join_report.has_too_few_members(node):
+            lines.append(join_report.STARTS_WITH_THIRD)
     return report(
         "keel.create/1",
-        changes_text((*done.changed, *etcd_changes)),
-        **_node_fields(done.value),
-        notes=(*notes, "hint: `keel mesh invite` lets the next node in"),
+        "\n".join(lines) or _ALREADY_MEMBER.format(node.mesh),
+        **_node_fields(node),
+        notes=(*notes, "hint: run `keel mesh invite` to add the next node"),
     )
 
 
@@ -43,83 +65,114 @@ def create(host: Host) -> Report:
     argument(
         "--token-file",
         "FILE",
-        "where the token is, - for stdin; without it the token is asked for. It is never "
-        "an argument: those can be read by everyone on this host",
+        "read the token from FILE, or from standard input if FILE is -",
     ),
-    flag("--discard-pending", "give up an unfinished join of another mesh; alone, of any mesh"),
+    flag(
+        "--discard-pending",
+        "abandon an unfinished join and exit; with --token-file, abandon an unfinished join to"
+        " another mesh and then join",
+    ),
 )
 def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report:
-    """Redeems a token and makes this node a member of its mesh. Whatever goes wrong on the way, the
-    same command with the same token goes on, with the same address."""
+    """Join a mesh, with a token that `keel mesh invite` printed on one of its members.
+
+    The command asks for the token, unless you give --token-file. The token is never an argument,
+    because every user of this host could read it there.
+
+    If the join fails or is interrupted, run the command again with the same token. It continues
+    where it stopped.
+    """
     spec = spec_file.load(host)
     if discard_pending and token_file is None:
-        discarded = joiner.discard_pending(host, spec)
-        text = "\n".join(discarded.changed) or "no join is under way here"
-        return report("keel.discard/1", text, discarded=discarded.value)
+        return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
-    etcd = etcd_hooks.JoinSteps(host, spec, token)
+    steps = etcd_hooks.JoinSteps(host, spec, token)
     done = retry.run_with_repair(
-        host, lambda: joiner.join(host, spec, token, etcd, discard=discard_pending)
+        host, lambda: joiner.join(host, spec, token, steps, discard=discard_pending)
     )
-    etcd_notes = etcd_hooks.after_join(host, spec, done.value)
+    joined = done.value
+    etcd = join_report.EtcdNews()
+    if self_record.is_capable(host, spec):
+        outcome = etcd_hooks.finish_join(host, joined)
+        if done.changed:
+            etcd = join_report.after_join(host, joined.etcd, outcome)
+        else:
+            etcd = join_report.EtcdNews(notes=outcome.notes)
+    notes = [f"etcd: {note}" for note in etcd.notes]
+    if done.changed:
+        text = f"Joined the mesh as {joined.node.name}.\n{etcd.sentence}"
+    else:
+        text = _ALREADY_MEMBER.format(token.mesh)
+        notes.insert(0, _INVITE_NOT_USED)
     return report(
         "keel.join/1",
-        changes_text(done.changed),
-        **_node_fields(done.value.node),
-        inviter=done.value.inviter.display,
-        notes=(
-            *(() if done.changed else (_ALREADY_IN.format(token.mesh), _STILL_OPEN)),
-            *(f"etcd: {text}" for text in etcd_notes),
-            "hint: `keel mesh status` shows the others",
-        ),
+        text,
+        **_node_fields(joined.node),
+        inviter=joined.inviter.display,
+        notes=(*notes, "hint: run `keel mesh status` to check the mesh"),
     )
+
+
+def _discard_pending(host: Host, spec: Spec) -> Report:
+    meshes = joiner.discard_pending(host, spec).value
+    lines = [f"Discarded the unfinished join to mesh {mesh}." for mesh in meshes]
+    text = "\n".join(lines) or "Nothing to do: this node has no unfinished join."
+    return report("keel.discard/1", text, discarded=meshes)
 
 
 @changes(
     "keel mesh leave",
-    flag("--yes", "do not ask for this node's name: for scripts"),
+    flag("--yes", "do not ask for confirmation; not enough for options that need --confirm"),
     *remove.CONSENTS,
-    argument(
-        "--confirm",
-        "NAME",
-        "this node's name, instead of typing it when asked; --yes does not stand for it"
-        " with --without-quorum, --one-voter and --end-cluster",
-    ),
+    argument("--confirm", "NAME", "give this node's name to confirm, instead of being asked"),
 )
 def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Report:
-    """Signs this node's own removal, tells the others, and moves keys and state aside. A node that
-    joins again does so with new keys and a new address. A voter leaves while the others are a
-    quorum without it; they take it out of etcd's list by themselves. Asks for this node's name
-    first."""
+    """Remove this node from the mesh and from etcd.
+
+    The command asks you to type this node's name first. Leaving is permanent: to come back, the
+    node needs a new invite, and it gets new keys and a new address. The old keys and state are
+    moved to /var/lib/keel/left. etcd's data is kept, too.
+
+    keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
+    keel also refuses on the signer, the member that issues etcd's certificates. Move that role
+    first with `keel mesh etcd signer move NAME`.
+    """
     consent = quorum_policy.Override(**consents) if any(consents.values()) else None
     spec = spec_file.load(host)
-    name = leave_flow.check_may_leave(host).name  # first, so that nobody is asked in vain
+    # Check first, so that the operator is not asked to confirm a leave that is then refused.
+    name = leave_flow.check_may_leave(host).name
     typed = None if host.dry_run else prompt.ask_name(name, confirm, yes=yes)
-    done = leave_flow.leave(host, spec, typed=typed, consent=consent)
-    left = done.value
-    notes = [f"its keys and state are kept below {host.paths.left}"]
+    left = leave_flow.leave(host, spec, typed=typed, consent=consent).value
+    notes = [f"this node's keys and state were moved to {host.paths.left}"]
     if left.root is not None:
-        notes.append(f"the key of etcd's root is in {left.root}: keep it, it may be the only copy")
-    if left.not_told:
-        silent = ", ".join(sorted(left.not_told))
         notes.append(
-            f"not reached, learn it from the others: {silent}"
-            if left.told
-            else f"nobody was reached of {silent}: whichever of them still lists this"
-            f" node takes it out with `keel mesh remove {name}`"
+            f"the key of etcd's root certificate is in {left.root}. Keep it, because it may be the"
+            " only copy"
         )
-    return report("keel.leave/1", changes_text(done.changed), **fields_of(left), notes=notes)
+    unreachable = join_names(left.not_told)
+    if left.not_told and left.told:
+        notes.append(f"could not reach {unreachable}. The other members will pass the removal on")
+    elif left.not_told:
+        notes.append(f"could not reach {unreachable}, so the mesh may still list {name}")
+        notes.append(
+            f"hint: if `keel mesh status` on a member still lists {name},"
+            f" run `keel mesh remove {name}` on that member"
+        )
+    text = f"Removed {name} (this node) from the mesh."
+    return report("keel.leave/1", text, **fields_of(left), notes=notes)
 
 
 @changes("keel mesh up")
 def up(host: Host) -> Report:
-    """Raises the interface with its live members, open claims and invites. keel-mesh.service does
-    it at boot."""
+    """Bring up the WireGuard interface, with its peers and firewall rules.
+
+    keel-mesh.service runs this command at every boot, so you rarely need to run it.
+    """
     retry.run_with_repair(
         host, lambda: network_change.mesh_up(host, spec_file.read_or_recover(host))
     )
     node = store.require(host)
-    return report("keel.up/1", f"mesh/{node.mesh} up", **_node_fields(node))
+    return report("keel.up/1", f"The interface of mesh {node.mesh} is up.", **_node_fields(node))
 
 
 def _node_fields(node: store.Node) -> dict[str, Any]:
@@ -128,33 +181,43 @@ def _node_fields(node: store.Node) -> dict[str, Any]:
 
 @changes(
     "keel mesh doctor",
-    flag("--accept-clock", "accept this node's clock although it has gone back"),
+    flag("--accept-clock", "accept this node's clock as correct, even if it has gone back"),
     read_only=lambda options: not options["accept_clock"],
 )
 def doctor(host: Host, *, accept_clock: bool) -> Report:
-    """Looks at this node's clock: what the members said of the time, the highest time that this
-    node has seen, and NTP. While they contradict it nothing is issued, renewed, formed or revoked
-    here."""
+    """Check this node's clock.
+
+    The command compares the clock with the times that the other members last reported, and with the
+    latest time that this node has seen. It also shows whether NTP is synchronized.
+
+    While the clock appears to be wrong, this node creates no invites, does not issue, renew or
+    revoke certificates, and starts no etcd cluster.
+    """
     store.require(host)
     accepted = clock_check.accept_clock(host) if accept_clock else None
-    changed = [f"clock {codec.time_text(accepted)} accepted"] if accepted else []
-    skew, seen = clock_check.judge_clock(host), clock_check.load_highest_time(host)
+    verdict = clock_check.judge_clock(host)
+    seen = clock_check.load_highest_time(host)
     why, remedy = clock_check.explain_clock(host)
-    now, synchronized = codec.time_text(host.clock.now()), host.machine.clock_synchronized()
+    now = codec.time_text(host.clock.now())
+    synchronized = host.machine.clock_synchronized()
     highest = codec.time_text(seen.time) if seen else None
-    lines = (
-        *changed,
-        f"clock: {why or 'nothing contradicts it'}",
-        f"it says {now}; the highest time seen is {highest or '<none>'}",
-        f"members heard since boot: {skew.heard}, {skew.differ} of them differ",
-        f"synchronized by NTP: {'yes' if synchronized else 'no'}",
-    )
+    lines = [
+        f"Clock: {why or 'no problem found'}",
+        f"Current time: {now}",
+        f"Latest confirmed time: {highest or '<none>'}",
+        f"Members compared: {verdict.heard}, with a different time: {verdict.differ}",
+        f"Synchronized by NTP: {'yes' if synchronized else 'no'}",
+    ]
+    changed = []
+    if accepted:
+        lines.insert(0, f"Accepted {codec.time_text(accepted)} as the correct time.")
+        changed.append(f"clock {codec.time_text(accepted)} accepted")
     clock = {
-        "right": not skew.off,
+        "right": not verdict.off,
         "now": now,
         "highest": highest,
-        "heard": skew.heard,
-        "differ": skew.differ,
+        "heard": verdict.heard,
+        "differ": verdict.differ,
         "synchronized": synchronized,
         "why": why or None,
         "remedy": remedy or None,
@@ -165,15 +228,18 @@ def doctor(host: Host, *, accept_clock: bool) -> Report:
 
 @reads("keel mesh log")
 def log(host: Host) -> Report:
-    """Who let which member in, and who took which one out, as the signed records of all members
-    have it; which root of etcd signs, and where; and the commands that people typed, as each
-    member's journal keeps them."""
+    """Show the history of the mesh.
+
+    The history lists who invited and removed which member, changes of etcd's root certificate and
+    signer, and the keel commands that operators ran. The commands come from the journal of each
+    member, so those of an offline member are missing.
+    """
     node = store.require(host)
-    typed, silent = command_log.gather(host, node)
-    events, rows = [], []
-    for event in sorted(
-        (*command_log.events(node.roster, node.view), *typed), key=lambda e: e.time
-    ):
+    commands, missing = command_log.gather(host, node)
+    history = (*command_log.events(node.roster, node.view), *commands)
+    events = []
+    rows = []
+    for event in sorted(history, key=lambda event: event.time):
         time = codec.time_text(event.time)
         events.append(fields_of(event) | {"time": time, "user": event.user or None})
         by = f"{event.user}@{event.node}" if event.user else event.node
@@ -183,7 +249,7 @@ def log(host: Host) -> Report:
         render.table(("TIME", "BY", "COMMAND", "RESULT"), rows),
         events=events,
         notes=(
-            *(f"{name} did not say what was typed there" for name in silent),
-            "hint: what keel did by itself: `journalctl -u 'keel-*' --since yesterday`",
+            *(f"could not fetch the commands that were run on {name}" for name in missing),
+            "hint: run `journalctl -u 'keel-*' --since yesterday` to see keel's automatic actions",
         ),
     )

@@ -1,54 +1,69 @@
-"""`keel mesh remove`."""
+"""The command `keel mesh remove`."""
 
 from keel.cli import render
-from keel.cli.command_types import (
-    Report,
-    argument,
-    changes,
-    changes_text,
-    either,
-    flag,
-    report,
-)
+from keel.cli.command_types import Report, argument, changes, either, flag, report
 from keel.errors import Exit
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import removal_policy, remove as remove_flow
+from keel.mesh.membership.members import join_names
 from keel.mesh.node import pending_change, spec_file
+from keel.mesh.node.pending_change import Means
 from keel.outcome import Incomplete
 from keel.ports import Host
 
 CONSENTS = (
     flag(
         "--without-quorum",
-        "out of the mesh at once, though etcd counts it until a quorum is back; with --confirm",
+        "continue even if etcd is then unavailable until its offline members are back; needs"
+        " --confirm",
     ),
     flag(
         "--end-cluster",
-        "the voters that are off are dead for good: out of the mesh, though etcd never has a leader"
-        " again without it; with --confirm",
+        "continue even if the etcd cluster can then never work again; use only if its offline"
+        " members are permanently lost; needs --confirm",
     ),
-    flag("--one-voter", "accept that etcd is left with a single voter; with --confirm"),
+    flag("--one-voter", "continue even if etcd keeps only one voting member; needs --confirm"),
 )
 
 
 @changes(
     "keel mesh remove web-3",
-    argument("member", "NODE", "a member: name, address or key"),
+    argument("member", "NODE", "the name, address or key of the member to remove"),
     either(
-        flag("--vote", "without the right to remove it: vote; more than half suffice"),
-        flag("--lost", "vote on a silent member, gone for good, even the signer; with --confirm"),
+        flag("--vote", "vote to remove NODE; a vote cannot be taken back"),
+        flag(
+            "--lost",
+            "like --vote, for a member that is permanently lost; also works for the signer;"
+            " needs --confirm",
+        ),
     ),
     *CONSENTS,
-    argument("--confirm", "NAME", "NODE again, against a slip; for the options that say so"),
+    argument("--confirm", "NAME", "repeat the member's name to confirm"),
 )
 def remove(
     host: Host, *, member: str, vote: bool, lost: bool, confirm: str | None, **consents: bool
 ) -> Report:
-    """Drops the member's peer under a network window, and once that is confirmed signs what takes
-    it out for all: by right where this node admitted it or the two are each other's trust roots, by
-    votes with --vote or --lost. Without either it is a block on this node alone, and exit status 6.
-    Then etcd takes it out of its list and the signer revokes its certificates; what is not enforced
-    yet is said."""
+    """Remove a member from the mesh and from etcd, and revoke its certificates.
+
+    Run this command on the member that invited NODE. The removal is permanent: NODE can come back
+    only as a new member, with a new invite.
+
+    If you cannot use that member, run the command with --vote on more than half of all members.
+    Each of them blocks NODE at once, and the vote that makes a majority removes NODE.
+
+    Without --vote, a member that did not invite NODE only blocks it, and exits with status 6. A
+    block disconnects this node from NODE, but NODE stays in the mesh. To lift a block, run
+    `keel mesh trust add --root NODE`. Two members that have run that command for each other can
+    also remove each other without votes.
+
+    keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
+    keel also refuses to remove the signer, the member that issues etcd's certificates. Move that
+    role first with `keel mesh etcd signer move NAME`.
+
+    Exit status 4 means that you must confirm the change, because it could cut off your SSH session
+    or no other member responds. Run `keel network confirm` within 120 seconds, or the change is
+    undone.
+    """
     modes = removal_policy.Mode
     mode = modes.LOST if lost else modes.VOTE if vote else modes.PLAIN
     consent = quorum_policy.Override(**consents)
@@ -59,7 +74,7 @@ def remove(
     removed = outcome.value
     return report(
         "keel.remove/1",
-        changes_text(outcome.changed),
+        removal_text(removed, changed=bool(outcome.changed)),
         member=removed.name,
         address=removed.address,
         means=removed.means,
@@ -77,6 +92,7 @@ def remove(
 
 
 def report_pending(outcome: Incomplete[pending_change.PendingChange]) -> Report:
+    """Report a network change that only the operator can confirm."""
     return report(
         "keel.window/1",
         "",
@@ -88,32 +104,62 @@ def report_pending(outcome: Incomplete[pending_change.PendingChange]) -> Report:
 
 
 def exit_status(removed: remove_flow.Removed) -> Exit:
-    """A script must notice a removal that came to a local block. A vote did all that was asked."""
-    return Exit.HERE_ONLY if removed.means is pending_change.Means.BLOCK else Exit.DONE
+    """A script must notice that a removal was only a block. A vote has done what was asked."""
+    return Exit.HERE_ONLY if removed.means is Means.BLOCK else Exit.DONE
+
+
+def removal_text(removed: remove_flow.Removed, *, changed: bool) -> str:
+    """Return the sentence that says what the command did."""
+    name = removed.name
+    if removed.counts:
+        if changed:
+            return f"Removed {name} from the mesh."
+        return f"Nothing to do: {name} is already removed from the mesh."
+    if removed.means is Means.VOTE:
+        if changed:
+            return f"Voted to remove {name}, and blocked {name} on this node."
+        return f"Nothing to do: this node has already voted to remove {name}."
+    if changed:
+        return f"Blocked {name} on this node only."
+    return f"Nothing to do: {name} is already blocked on this node."
 
 
 def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
-    """How far the removal has got, and what is left to do."""
+    """Return the notes on how far the removal has got, and on what is left to do."""
+    name = removed.name
+    record = "vote" if removed.means is Means.VOTE else "removal"
     lines = [removed.votes] if removed.votes else []
     if removed.told:
-        lines.append(f"told {', '.join(removed.told)}")
+        lines.append(f"sent the {record} to {join_names(removed.told)}")
     if removed.not_told:
-        names = ", ".join(removed.not_told)
-        lines.append(f"not reached, learn it before they listen to it: {names}")
-    if not removed.counts:
-        lines.append(f"{removed.name} is blocked on this node alone and stays a member")
-        lines.append(f"hint: for all: {_for_all(removed)}")
+        names = join_names(removed.not_told)
+        lines.append(f"could not reach {names}. keel keeps trying to send the {record}")
     if removed.etcd:
-        lines.append(f"etcd: {removed.etcd}")
+        lines.append(removed.etcd)
     lines += removed.enforced.holds
-    lines += [f"not enforced yet: {wait.text}" for wait in removed.enforced.waiting]
-    return tuple(lines)
+    lines += [f"not finished yet: {wait.text}" for wait in removed.enforced.waiting]
+    if removed.counts:
+        return tuple(lines)
+    if removed.means is Means.VOTE:
+        # Another member's vote may be on its way, so this must not say that the member stays.
+        lines.append(f"{name} is removed from the mesh as soon as the votes reach a majority")
+    else:
+        lines.append(f"{name} is still a member, because this node has no right to remove it")
+    return (*lines, f"hint: {_for_all(removed)}")
 
 
 def _for_all(removed: remove_flow.Removed) -> str:
-    """After a vote the hint does not name --vote: that is refused for the signer."""
-    how = "the same removal" if removed.votes else f"`keel mesh remove --vote {removed.name}`"
-    votes = f"{how} on more than half of the members"
-    if not removed.admitter:
-        return votes
-    return f"`keel mesh remove {removed.name}` on {removed.admitter}, which admitted it, or {votes}"
+    """Return the hint on how to remove a blocked member from the whole mesh."""
+    name = removed.name
+    if not removed.majority_possible:
+        by_votes = "invite more members, and then vote. Too few members are left for a majority"
+    elif removed.is_signer:  # --vote is refused for the signer
+        by_votes = f"run `keel mesh remove --lost {name} --confirm {name}` on more members"
+    elif removed.means is Means.VOTE:
+        by_votes = f"run `keel mesh remove --vote {name}` on more members"
+    else:
+        by_votes = f"run `keel mesh remove --vote {name}` on more than half of the members"
+    if not removed.admitter or removed.is_signer:
+        return by_votes
+    by_right = f"run `keel mesh remove {name}` on {removed.admitter}, which invited {name}"
+    return f"{by_right}, or {by_votes}" if removed.majority_possible else by_right

@@ -1,44 +1,63 @@
-"""`keel mesh trust`."""
+"""The commands `keel mesh trust list|add|drop`."""
 
 from keel.cli import render
-from keel.cli.command_types import (
-    Report,
-    argument,
-    changes,
-    changes_text,
-    reads,
-    report,
-)
+from keel.cli.command_types import Report, argument, changes, reads, report
 from keel.mesh.lifecycle import trust
-from keel.mesh.node import spec_file
+from keel.mesh.node import spec_file, store
 from keel.ports import Host
 
-ROOT = argument("--root", "NODE", "a member: name or address", dest="member", required=True)
+ROOT = argument("--root", "NODE", "the name or address of the member", dest="member", required=True)
 
 
 @reads("keel mesh trust list")
 def trust_list(host: Host) -> Report:
-    """Shows every other member: operator for a root that was added here, joined for the inviter,
-    blocked for one that this node alone has done with, none otherwise."""
+    """List the other members, and show which of them are trust roots of this node.
+
+    A trust root is a member from which this node accepts a new root certificate for etcd.
+
+    The column ROOT shows `joined` for the member that invited this node, and `operator` for a
+    member that you added with `keel mesh trust add`. Both are trust roots. The column shows
+    `blocked` for a member that `keel mesh remove` has blocked, and `none` for all others.
+    """
     rows = trust.listing(host)
-    notes = () if rows else ("this node has no other members",)
+    notes = () if rows else ("the mesh has no other members",)
     text = render.table(("NAME", "ADDRESS", "ROOT"), rows)
     return report("keel.trust/1", text, members=rows, notes=notes)
 
 
 @changes("keel mesh trust add --root web-2", ROOT)
 def trust_add(host: Host, *, member: str) -> Report:
-    """Makes a member a trust root of this node, by its operator's word, and says so in this node's
-    own record. A block of it on this node is lifted."""
-    return _change_trust(host, member, add=True)
+    """Make a member a trust root of this node, and unblock it if this node blocks it.
+
+    This node accepts a new root certificate for etcd from a trust root. That is needed for
+    `keel mesh etcd form`, and to replace a signer that was lost together with its keys.
+
+    If you make two members trust roots of each other, each of them can remove the other from the
+    mesh.
+    """
+    spec = spec_file.load(host)
+    blocked = store.require(host).blocked
+    done = trust.change(host, spec, member, add=True)
+    name = done.value.display
+    if not done.changed:
+        text = f"Nothing to do: {name} is already a trust root of this node."
+    elif done.value.key in blocked:
+        text = f"Unblocked {name}, and made it a trust root of this node."
+    else:
+        text = f"Made {name} a trust root of this node."
+    return report("keel.trust-change/1", text, member=name)
 
 
 @changes("keel mesh trust drop --root web-2", ROOT)
 def trust_drop(host: Host, *, member: str) -> Report:
-    """The member is no trust root of this node any more. It stays a member."""
-    return _change_trust(host, member, add=False)
+    """Remove a member from this node's trust roots.
 
-
-def _change_trust(host: Host, member: str, *, add: bool) -> Report:
-    done = trust.change(host, spec_file.load(host), member, add=add)
-    return report("keel.trust-change/1", changes_text(done.changed), member=done.value.display)
+    The member stays in the mesh. The command neither blocks nor unblocks it.
+    """
+    done = trust.change(host, spec_file.load(host), member, add=False)
+    name = done.value.display
+    if done.changed:
+        text = f"Dropped {name} from this node's trust roots."
+    else:
+        text = f"Nothing to do: {name} is not a trust root of this node."
+    return report("keel.trust-change/1", text, member=name)

@@ -1,4 +1,10 @@
-"""What create, invite and join do about etcd. They know no other module of the etcd cluster."""
+"""What `create`, `invite` and `join` do about etcd. They use no other module of the etcd cluster.
+
+Invariants:
+(H1) No join fails because of etcd. An error becomes a note, and the etcd timer retries.
+(H2) `create` makes a root certificate only on the founder, and only while no other member is known
+     to be the signer and no `keel mesh etcd form` has reserved this node.
+"""
 
 import contextlib
 
@@ -20,6 +26,7 @@ from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle.inviter import TokenEtcdInfo
+from keel.mesh.lifecycle.join_report import JoinOutcome
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.monitoring import etcd_status
 from keel.mesh.node import self_record, store
@@ -32,7 +39,7 @@ from keel.types import Capability
 
 
 def handlers() -> Handlers:
-    """The channel's handlers for messages about etcd."""
+    """Return the channel's handlers for messages about etcd."""
     return Handlers(
         etcd=etcd.kinds(),
         give_etcd_part=bootstrap.admit,
@@ -43,7 +50,7 @@ def handlers() -> Handlers:
 
 
 def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
-    """Make the etcd root and this node's own certificate, on a capable founder only."""
+    """Create etcd's root and this node's certificate, if it is the founder and can run etcd."""
     genesis = node.roster.founding.genesis
     if not self_record.is_capable(host, spec) or node.key != genesis.ed25519:
         return ()
@@ -51,7 +58,9 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
     if signer_of(state) not in (None, node.key) or reservationfile.load(host) is not None:
         return ()
     if genesis.capability is not Capability.ETCD and len(node.view.members) > 1:
-        return ()  # it became capable later: the others have to agree, by `keel mesh etcd form`
+        # The founder could not run etcd at first. The other members must agree to its new role,
+        # which `keel mesh etcd form` asks them to do.
+        return ()
     before = state.intermediate
     with store.locked(host):
         node = signing.publish_first_root(host)
@@ -60,7 +69,7 @@ def after_create(host: Host, spec: Spec, node: Node) -> tuple[str, ...]:
 
 
 def token_info(host: Host, node: Node) -> TokenEtcdInfo:
-    """What a new token says about the etcd cluster. Asks no other member."""
+    """Return what a new token says about etcd, without asking any other member."""
     state = State(host, node)
     signer = signer_member(state)
     root = certs.fingerprint(state.roots[0]) if state.roots else None
@@ -79,7 +88,7 @@ def _hint(state: State) -> EtcdHint:
 
 
 class JoinSteps(Struct, frozen=True):
-    """etcd's steps in one join of this node (keel.mesh.lifecycle.joiner.EtcdSteps)."""
+    """The steps that etcd adds to this node's join (keel.mesh.lifecycle.joiner.EtcdSteps)."""
 
     host: Host
     spec: Spec
@@ -93,8 +102,11 @@ class JoinSteps(Struct, frozen=True):
 
 
 def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) -> bytes | None:
-    """The certificate request that a capable node sends with its join. The token's root is kept
-    beside the pending key, because the grant may come from another node than the inviter."""
+    """Return the certificate request for a join, or None if this node cannot run etcd.
+
+    The fingerprint of the root from the token is stored beside the pending key, because the
+    certificate may come from a member other than the inviter.
+    """
     if not self_record.is_capable(host, spec):
         return None
     if store.load(host) is None:
@@ -107,7 +119,7 @@ def enrolment(host: Host, spec: Spec, token: Token, identity: store.Identity) ->
 
 
 def before_confirmation(host: Host, spec: Spec, node: Node, part: EtcdPart) -> None:
-    """Store the grant and prepare etcd ahead of a bootstrap. Errors are left to after_join."""
+    """Store the grant and prepare etcd for a bootstrap. `after_join` reports any error."""
     if part.grant is None or not self_record.is_capable(host, spec):
         return
     with contextlib.suppress(KeelError):
@@ -117,25 +129,33 @@ def before_confirmation(host: Host, spec: Spec, node: Node, part: EtcdPart) -> N
 
 
 def after_join(host: Host, spec: Spec, joined: Joined) -> tuple[str, ...]:
-    """Store the inviter's grant and record, and run a tend. Returns sentences on what waits or
-    failed; never raises, because the timer tries again."""
+    """Run `finish_join`, and return a sentence for each step that waits or has failed."""
     if not self_record.is_capable(host, spec):
         return ()
-    notes: list[str] = []
+    notes = finish_join(host, joined).notes
+    if not notes and joined.etcd.note is not None:
+        return (joined.etcd.note,)
+    return notes
+
+
+def finish_join(host: Host, joined: Joined) -> JoinOutcome:
+    """Store the inviter's grant and cluster record, and run a tend. Never raises (H1).
+
+    Call this only on a node that can run etcd.
+    """
+    errors: tuple[str, ...] = ()
     try:
         _store_answer(host, joined)
-    except KeelError as error:  # the tend asks again
-        notes.append(error.summary())
+    except KeelError as error:  # the tend requests the grant again
+        errors = (error.summary(),)
     try:
         results = tend.tend(host)
     except LockHeld:
-        return (*notes, tend.ALREADY_RUNNING)
+        return JoinOutcome(errors=errors, busy=tend.ALREADY_RUNNING)
     except KeelError as error:
-        return (*notes, error.summary())
-    notes += [step.text for step in results if step.result in (Result.WAITING, Result.FAILED)]
-    if not notes and joined.etcd.note is not None:
-        return (joined.etcd.note,)
-    return tuple(notes)
+        return JoinOutcome(errors=(*errors, error.summary()))
+    unfinished = (step for step in results if step.result in (Result.WAITING, Result.FAILED))
+    return JoinOutcome(errors=errors, unfinished=tuple(unfinished))
 
 
 def _store_answer(host: Host, joined: Joined) -> None:
@@ -144,7 +164,7 @@ def _store_answer(host: Host, joined: Joined) -> None:
         return
     _store_grant(host, joined.node, part.grant)
     with store.locked(host):
-        # The signer may have sent a newer record of the same bootstrap meanwhile.
+        # The signer may already have sent a newer record of the same bootstrap.
         idle = files.load_cluster(host).stage is Stage.IDLE
         if part.cluster_record is not None and idle:
             savereceived.store_record(host, joined.node, part.cluster_record)

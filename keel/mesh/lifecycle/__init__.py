@@ -1,1 +1,1 @@
-"""A member comes and goes: create, join, leave, remove, and whose operators are trusted."""
+"""The flows by which members come and go: create, invite, join, leave, remove and trust."""

@@ -1,4 +1,11 @@
-"""`keel mesh create`: the first node makes the mesh."""
+"""`keel mesh create`: creates a mesh with this node as its first member.
+
+Invariants:
+(C1) A node is in at most one mesh. `create` on a member creates nothing, and it is refused while a
+     join is unfinished.
+(C2) The genesis is stored after the keys and the trust store. A node counts as a member only once
+     it has the genesis, so an interrupted `create` can be run again.
+"""
 
 from keel.errors import Refused
 from keel.mesh.membership import dsse
@@ -12,29 +19,38 @@ from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import NodeName, parse_name
 
+MAKE_KEYS = "create this node's signing key and WireGuard key"
+
 
 def install_units_step(host: Host) -> Row:
-    """The plan's step for a keel that was not installed from its package."""
+    """Return the step that installs the units, which is needed without the Debian package."""
     packaged = host.files.exists(host.paths.packaged)
-    return not packaged, "lay-units", "/usr/local", "no package of keel's brought them"
+    return not packaged, "lay-units", "/usr/local", "install keel's systemd units in /usr/local"
+
+
+def bring_up_step(spec: Spec) -> Row:
+    interface = spec.network.wireguard.interface
+    why = f"bring up the WireGuard interface {interface} and start keel's services"
+    return True, "raise", "interface", why
 
 
 def create(host: Host, spec: Spec) -> Done[Node]:
-    """Found a mesh, or finish an interrupted `create`."""
+    """Create a mesh, or finish an interrupted `create`."""
     with store.locked(host):
         refuse_pending(host)
         before = store.load(host)
         etcd = self_record.is_capable(host, spec)
         if before is None:
-            own_name(host, spec)  # these three may refuse, before anything is made
+            # Each of these three calls may refuse, before anything is created.
+            name = own_name(host, spec)
             host.wireguard.show(spec.network.wireguard.interface)
-            clock_check.refuse_wrong_clock(host)  # etcd's root would expire by it
+            clock_check.refuse_wrong_clock(host)  # the clock sets the dates of etcd's root
             host.begin(
                 install_units_step(host),
-                (True, "make-keys", "this node", "a signing and a WireGuard key"),
-                (True, "found-mesh", "genesis", "the founder admits itself"),
-                (True, "raise", "interface", "the overlay address and the channel"),
-                (etcd, "make-root", "etcd", "a capable founder holds etcd's root"),
+                (True, "make-keys", "this node", MAKE_KEYS),
+                (True, "found-mesh", "genesis", f"create a mesh with {name} as its first member"),
+                bring_up_step(spec),
+                (etcd, "make-root", "etcd", f"create etcd's root certificate on {name}"),
             )
         else:
             removed.refuse_removed(host, before)
@@ -53,13 +69,14 @@ def refuse_pending(host: Host) -> None:
     if pending:
         raise Refused(
             "pending-join",
-            f"a join of mesh {pending[0]} was begun here and not finished",
-            "finish it with `keel mesh join` and the same token, or a new one of that mesh; or give"
-            " it up with `keel mesh join --discard-pending`",
+            f"this node has an unfinished join to mesh {pending[0]}",
+            "to finish that join, run `keel mesh join` with the same token or a new token of that"
+            " mesh. To abandon it, run `keel mesh join --discard-pending`",
         )
 
 
 def own_name(host: Host, spec: Spec) -> NodeName:
+    """Return the name from the spec, or else the first label of the host name."""
     if spec.node.name is not None:
         return spec.node.name
     try:
@@ -67,7 +84,7 @@ def own_name(host: Host, spec: Spec) -> NodeName:
     except ValueError as error:
         raise Refused(
             "no-name",
-            f"this host's name cannot be a node's name: {error}",
+            f"the host name is not valid as a node name: {error}",
             f"set node.name in {host.paths.spec}",
         ) from error
 

@@ -1,11 +1,15 @@
-"""The inviter's side of a join: makes an invite, answers the request, takes the confirmation.
+"""The inviter's side of a join: creates an invite, answers the request, accepts the confirmation.
 
-(A1) The claim is stored, then its peer is set, then the answer leaves.
-(A2) The admission enters the roster only when the joiner confirms. Until then it is in the claim,
-     and the same joiner gets it again.
-(A3) No join fails because of etcd's part.
-(A4) An admission's nonce is its invite's ID. So the roster still knows that the invite was used
-     after this disk is restored from an older backup.
+Invariants:
+(A1) The claim is stored first, then the new node's WireGuard peer is added, and only then is the
+     answer sent. So the inviter never forgets a node that it has answered.
+(A2) The admission enters the roster only when the new node confirms its join. Until then the
+     admission is kept in the claim, and a repeated request gets the same admission.
+(A3) No join fails because of its etcd part.
+(A4) The nonce of an admission is the ID of its invite. So the roster proves that an invite was
+     used, even after the inviter's disk was restored from an older backup.
+(A5) A node that has claimed an invite has a signed admission. So cancelling that invite also signs
+     the node's removal, before the invite is stored as cancelled.
 """
 
 from collections.abc import Sequence
@@ -22,7 +26,7 @@ from keel.mesh.invite import checks, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import members, record_builder, roster
-from keel.mesh.membership.members import list_names
+from keel.mesh.membership.members import join_names, list_names
 from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import clock_check, removed, self_record, store, units
 from keel.mesh.node.store import Node
@@ -35,16 +39,17 @@ from keel.types import Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKe
 from keel.unit_names import PASSES_UNIT
 
 NTP_SECONDS = 3600.0
-"""How long after a boot NTP may still correct the clock. Without NTP, invites must end too."""
+"""How long after a boot keel waits for NTP. After that, invites expire even without NTP."""
 ANSWER_RECORDS_BYTES = 320 << 10
-"""Records in the answer to a join: base64 twice, the genesis and certificates stay below 1 MiB."""
+"""The room for records in the answer to a join. They are base64-encoded twice, and must fit into
+1 MiB together with the genesis and the certificates."""
 
 
 class EtcdSteps(Protocol):
     """What etcd adds to a join, on the inviter. The join knows nothing else about etcd."""
 
     def part_for(self, host: Host, node: Node, claim: Claim) -> messages.EtcdPart:
-        """The new node's certificate, and the cluster record if that node starts the cluster."""
+        """Return the new node's certificate and, if it starts the cluster, the cluster record."""
 
     def relay_enrolment(self, host: Host, claim: Claim) -> None:
         """Queue the new node's certificate request for the signer, if it is still unanswered."""
@@ -52,7 +57,7 @@ class EtcdSteps(Protocol):
 
 @public_record
 class TokenEtcdInfo:
-    """What a token says about etcd. The joiner pins `root`; the rest are hints."""
+    """What a token says about etcd. The new node pins `root`. The other fields are hints."""
 
     hint: EtcdHint = EtcdHint.NONE
     root: Fingerprint | None = None
@@ -70,8 +75,8 @@ def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta)
     if not endpoints:
         raise Refused(
             "no-endpoint",
-            "no address is known at which others could reach this node",
-            f"set network.wireguard.endpoints in {host.paths.spec}",
+            "this node has no address at which a new node could reach it",
+            f"set network.wireguard.endpoints in {host.paths.spec}, then run `keel spec apply`",
         )
     with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
@@ -84,11 +89,11 @@ def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta)
             now=host.clock.now(),
             life=life,
         )
-        ends = codec.format_time(state.expires)
-        why = "it reaches this node's channel and nothing else"
+        create_invite = f"create an invite that is valid until {codec.format_time(state.expires)}"
+        add_peer = "add a temporary WireGuard peer that can reach only this node's join service"
         host.begin(
-            (True, "make-invite", "one node", f"good until {ends}"),
-            (True, "add-peer", "who has the token", why),
+            (True, "make-invite", "one node", create_invite),
+            (True, "add-peer", "who has the token", add_peer),
         )
         files.save_invite(host, state)
         tunnel.bring_up(host, spec, node)
@@ -109,6 +114,7 @@ def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta)
 
 
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:
+    """Wait until a node has joined with the invite. Raise PeerError if none does."""
     while True:
         state = files.load_invite(host, wanted)
         if state is not None and state.phase is InvitePhase.SPENT:
@@ -117,37 +123,45 @@ def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> Invite
             raise PeerError(
                 "the invited node",
                 "invite-lapsed",
-                "it did not join before the invite ended",
-                remedy="run this again for a new invite; `keel mesh join` there says what failed",
+                "the invite expired or was cancelled before the join was complete",
+                remedy="run `keel mesh invite` to create a new invite. If `keel mesh join` failed"
+                " on the new node, its output shows why",
             )
         if deadline.passed(host.clock):
             raise PeerError(
                 "the invited node",
                 "not-joined-yet",
-                "it has not joined yet",
-                remedy="the invite stays open; look at it with `keel mesh invite --list`",
+                "the join is not complete yet",
+                remedy="run `keel mesh invite --list` to check the invite, which is still open",
             )
-        who = f", claimed by {state.claim.name}" if state.claim else ""
-        host.console.waiting(f"waiting for the invited node to join{who}")
+        if state.claim is None:
+            host.console.waiting("Waiting for `keel mesh join` on the new node")
+        else:
+            host.console.waiting(f"Invite claimed, waiting for {state.claim.name} to confirm")
         host.clock.sleep(1.0)
 
 
 def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
-    """Cancel the invite whose ID starts with `wanted`. A joiner that claimed it has a signed
-    admission, so it is removed, unless it was a member before."""
+    """Cancel the invite whose ID starts with `wanted`.
+
+    A node that has claimed the invite is removed (A5), unless it was already a member.
+    """
     with commit_confirm.changing(host) as node:
         state = invite_state.find_invite(files.load_invites(host), wanted)
         cancelled = invite_state.cancel_invite(state, host.clock.now())
-        claim, others = state.claim, list_names(store.others(node))
+        claim = state.claim
+        claimant = claim.name if claim else ""
+        others = store.others(node)
         removes = claim is not None and node.view.by_key(claim.ed25519) is None
         if removes and node.me is None:
-            text = "this node was removed from the mesh: nobody would heed what it signs"
+            text = f"cannot remove {claimant}: this node was removed from the mesh"
             raise Refused("signer-not-live", text, removed.refusal(host).remedy())
-        why = "it claimed the invite and is no member yet"
+        remove = f"remove {claimant}, which has claimed the invite but has not finished its join"
+        notify = f"send the removal to {join_names(member.display for member in others)}"
         host.begin(
-            (True, "cancel-invite", state.invite, "nobody joins with it any more"),
-            (removes, "sign-removal", claim.name if claim else "", why),
-            (removes and bool(others), "tell-members", others, "by the sync that follows"),
+            (True, "cancel-invite", state.invite, f"cancel invite {state.invite}"),
+            (removes, "sign-removal", claimant, remove),
+            (removes and bool(others), "tell-members", list_names(others), notify),
         )
         if claim is not None and removes:
             node, _ = store.merge_into(host, node, (claim.admission,))
@@ -164,7 +178,9 @@ def redeem_request(
 ) -> bytes:
     """Answer a request to /v1/join (A1)."""
     with store.locked_node(host) as node:
-        invites, mesh, now = files.load_invites(host), node.mesh, host.clock.now()
+        invites = files.load_invites(host)
+        mesh = node.mesh
+        now = host.clock.now()
         proven = checks.authenticate(raw, source=source, invites=invites, mesh=mesh)
         if proven is None:
             return refusals.UNPROVEN_ANSWER
@@ -180,7 +196,7 @@ def redeem_request(
         if claim is None:
             claim = _new_claim(node, request, now)
             files.save_invite(host, replace(state, phase=InvitePhase.CLAIMED, claim=claim))
-            host.units.start(PASSES_UNIT, block=False)  # the confirmation will need a pass
+            host.units.start(PASSES_UNIT, block=False)  # preload the worker for the confirmation
         tunnel.update_peers(host, spec, node)
     admitted = messages.Admitted(
         admission=claim.admission,
@@ -192,9 +208,10 @@ def redeem_request(
 
 
 def confirm(host: Host, spec: Spec, key: SigningKey, record: bytes | None, etcd: EtcdSteps) -> bool:
-    """Take a hello as a joiner's confirmation (A2). False if the key has no open claim."""
+    """Accept a hello as the confirmation of a join (A2). Return False without an open claim."""
     with store.locked(host):
-        node, now = store.require(host), host.clock.now()
+        node = store.require(host)
+        now = host.clock.now()
         for state in files.load_invites(host):
             claim = state.claim
             if claim is None or claim.ed25519 != key or not invite_state.open_at(state, now):
@@ -204,7 +221,10 @@ def confirm(host: Host, spec: Spec, key: SigningKey, record: bytes | None, etcd:
             try:
                 etcd.relay_enrolment(host, claim)
             except KeelError as error:  # A3
-                host.console.say(f"the request of {claim.name} is not relayed: {error.summary()}")
+                host.console.say(
+                    f"cannot forward the certificate request of {claim.name} to the signer:"
+                    f" {error.summary()}"
+                )
             files.save_invite(host, replace(state, phase=InvitePhase.SPENT, closed=now))
             tunnel.update_peers(host, spec, node)
             return True
@@ -212,8 +232,7 @@ def confirm(host: Host, spec: Spec, key: SigningKey, record: bytes | None, etcd:
 
 
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
-    """Close the invites that expired, delete those that are due, and return the rest. Hold the
-    lock."""
+    """Close expired invites, delete old ones, and return the rest. The caller holds the lock."""
     invites = files.load_invites(host)
     expired, old = due_to_end(host, node, invites)
     for state in expired:
@@ -226,15 +245,23 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
 def due_to_end(
     host: Host, node: Node, invites: Sequence[InviteState]
 ) -> tuple[list[InviteState], list[InviteState]]:
-    """The invites to close, and those that ended a day ago; none while the clock is in doubt."""
+    """Return the invites to close as expired, and the invites to delete.
+
+    Both lists are empty while the clock is not trustworthy (keel.mesh.invite.invite_state, I2).
+    """
     now = host.clock.now()
     old = [state for state in invites if invite_state.may_forget(state, now)]
-    lapsed = (i for i in invites if i.phase in invite_state.OPEN and now >= i.expires)
-    expired = [state for state in lapsed if state not in old]
-    return (expired, old) if (expired or old) and _clock_is_sure(host, node) else ([], [])
+    expired = [
+        state
+        for state in invites
+        if state.phase in invite_state.OPEN and now >= state.expires and state not in old
+    ]
+    if (expired or old) and _clock_is_trustworthy(host, node):
+        return expired, old
+    return [], []
 
 
-def _clock_is_sure(host: Host, node: Node) -> bool:
+def _clock_is_trustworthy(host: Host, node: Node) -> bool:
     if host.files.exists(host.paths.catching_up) or clock_check.clock_is_off(host):
         return False
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
@@ -242,12 +269,12 @@ def _clock_is_sure(host: Host, node: Node) -> bool:
 
 
 def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
-    """Refuse while this node cannot admit anybody by this invite."""
+    """Refuse while the inviter cannot admit a node. The new node prints these texts."""
     if node.is_removed:
         raise Refused(
             "join-inviter-removed",
-            "the inviter was removed from the mesh itself, and lets nobody in",
-            "`keel mesh invite` on a member, and join with its token",
+            f"the inviter, {node.name}, was removed from the mesh and cannot admit new nodes",
+            checks.NEW_INVITE,
         )
     if invite.claim is not None:
         return
@@ -259,15 +286,16 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
         units.kick_sync(host)
         raise Refused(
             "join-behind",
-            "the inviter was away and asks the others first whether the invite was used since",
-            "run the same command again in a moment; if it has no other member to ask, make a new"
-            " invite there",
+            f"the inviter, {node.name}, has restarted and must first check with another member"
+            " that the invite is unused",
+            f"run the same command again in a moment. If {node.name} cannot reach another member,"
+            f" run `keel mesh invite` on {node.name} and join with the new token",
         )
     if store.change_is_pending(host):
         raise Refused(
             "join-window",
-            "the inviter's network is being changed just now",
-            "run the same command again in two minutes; the invite is still open",
+            f"the inviter, {node.name}, has a pending network change",
+            "run the same command again in two minutes. The invite is still open",
         )
 
 
@@ -299,7 +327,10 @@ def _new_claim(node: Node, request: messages.JoinRequest, now: datetime) -> Clai
 def _etcd_part(
     host: Host, node: Node, invite: InviteId, claim: Claim, etcd: EtcdSteps
 ) -> messages.EtcdPart:
-    """Made once, and kept in the claim. If that fails, the part has only the reason (A3)."""
+    """Return the answer's etcd part, which is created once and then kept in the claim.
+
+    If it cannot be created, the part has only a note with the reason (A3).
+    """
     if claim.etcd != messages.EtcdPart():
         return claim.etcd
     try:
@@ -311,16 +342,18 @@ def _etcd_part(
         if state is None or state.phase not in (InvitePhase.CLAIMED, InvitePhase.SPENT):
             raise Refused(
                 "invite-closed",
-                "the invite was closed while it was redeemed",
-                "run the same command again: the inviter then says why",
+                "the invite was closed during the join",
+                "run the same command again to see the reason",
             )
         files.save_invite(host, replace(state, claim=replace(claim, etcd=part)))
     return part
 
 
 def _records(node: Node) -> tuple[bytes, ...]:
-    """The records that prove and locate the inviter, and as many more as fit. The sync brings the
-    rest, so that no mesh is too large to join."""
+    """Return the records that prove and locate the inviter, and as many other records as fit.
+
+    The first sync fetches the rest, so no mesh is too large to join.
+    """
     own = self_record.newest(node)
     needed = (*members.chain(node.roster, node.key)[1:], *(() if own is None else (own,)))
     others = (raw for raw in roster.missing(node.roster, ()) if raw not in needed)

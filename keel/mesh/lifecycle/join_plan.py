@@ -1,4 +1,7 @@
-"""A join's local checks and its plan. Nothing is sent: any request would claim the invite."""
+"""The checks that a joining node makes locally, and the plan of its join.
+
+This module sends nothing, because any request to the inviter would claim the invite.
+"""
 
 from datetime import datetime
 
@@ -14,24 +17,25 @@ from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Plan
+from keel.outcome import Plan, Row
 from keel.ports import Host
 from keel.spec.model import Spec
 
 
 def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tuple[str, ...]:
-    """Refuse what this node's state forbids. Return the other meshes' pending joins, to discard."""
+    """Refuse a join that this node's state forbids. Return the unfinished joins to discard."""
     if node is not None and node.mesh != token.mesh:
         raise Refused(
             "other-mesh",
-            f"this node is in mesh {node.mesh} and the token is for mesh {token.mesh}",
-            "`keel mesh leave` first, if this node is to change meshes",
+            f"this node is in mesh {node.mesh}, but the token is for mesh {token.mesh}",
+            "to move this node to the other mesh, run `keel mesh leave` first",
         )
     if token.endpoints and all(at.host in prefix_of(token.mesh) for at in token.endpoints):
         raise Refused(
             "endpoint-inside-mesh",
-            f"the inviter's endpoint {token.endpoints[0]} is inside the mesh itself",
-            "set network.wireguard.endpoints there to its underlay addresses, then invite again",
+            f"the inviter's endpoint {token.endpoints[0]} is an address inside the mesh",
+            "on the inviter, set network.wireguard.endpoints in /etc/keel/spec.yaml to addresses"
+            " outside the mesh. Then run `keel spec apply` and `keel mesh invite` on the inviter",
         )
     others = tuple(
         mesh for mesh in host.files.names(host.paths.pending_joins) if mesh != token.mesh
@@ -44,60 +48,74 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
     if token.inviter == node.key:
         raise Refused(
             "join-own-invite",
-            "this node made that invite; it lets another one in",
-            "type `keel mesh join` on the new node; `keel mesh invite --cancel"
-            f" {token.invite}` here ends the invite",
+            "this node created the invite, and cannot join with it",
+            "run `keel mesh join` on the new node. If you do not need the invite, run"
+            f" `keel mesh invite --cancel {token.invite}` on this node",
         )
     return others
 
 
 def plan(
-    host: Host, spec: Spec, token: Token, node: Node | None, given_up: tuple[str, ...]
+    host: Host, spec: Spec, token: Token, node: Node | None, discarded: tuple[str, ...]
 ) -> Plan:
+    """Return the remaining steps of the join. `node` is None unless this node is in the mesh."""
     inviter = node.view.by_key(token.inviter) if node else None
     whom = inviter.display if inviter else "the inviter"
     pending = load_pending_join(host, token.mesh)
     begun = pending is not None and pending.invite == token.invite
-    bring_up = (True, "raise", "interface", "the overlay address and the channel")
+    bring_up = create.bring_up_step(spec)
+    confirm = (True, "confirm", whom, f"confirm the join with {whom}")
     if node is not None and begun:
-        return Plan.of(
-            bring_up, (True, "confirm", whom, "the join that was begun here ends with it")
-        )
+        return Plan.of(bring_up, confirm)
     if inviter is not None and pending is None:
-        why = "this node is a member; only if it knows nothing of that is the invite used"
+        why = f"check that {whom} accepts this node as a member, and use the invite only if not"
         return Plan.of(bring_up, (True, "say-hello", whom, why))
-    redeems = node is not None or not (pending and begun and pending.admitted)
-    if redeems and host.dry_run:  # a real join leaves this to the inviter, who knows better
+
+    admitted = begun and pending is not None and pending.admitted is not None
+    redeems = node is not None or not admitted
+    if redeems and host.dry_run:  # in a real join, the inviter checks the time
         _refuse_by_clock(token, host.clock.now())
-        host.wireguard.show(spec.network.wireguard.interface)  # Refused when it is another's
+        host.wireguard.show(spec.network.wireguard.interface)  # refuses a foreign interface
     directory = host.paths.pending_join(token.mesh)
     has_keys = node is not None or host.files.exists(directory / "wireguard.key")
-    name, ends = create.own_name(host, spec), codec.format_time(token.expires)
+    name = create.own_name(host, spec)
     capable = self_record.is_capable(host, spec)
-    where = ", ".join(map(str, token.endpoints)) or "the inviter"
+    endpoints = ", ".join(map(str, token.endpoints))
+    contact = f"contact the inviter at {endpoints}" if endpoints else "contact the inviter"
+    redeem = f"use invite {token.invite}, which is valid until {codec.format_time(token.expires)}"
     return Plan.of(
-        *((True, "discard-pending", mesh, "its keys go with it") for mesh in given_up),
+        *map(discard_step, discarded),
         create.install_units_step(host),
-        (not has_keys, "make-keys", "this node", "a signing and a WireGuard key"),
-        (capable and redeems, "make-request", "etcd", "a capable node asks for its certificate"),
-        (redeems, "first-contact", where, "inside WireGuard, by a key and address of the token's"),
-        (redeems, "redeem", f"invite {token.invite}", f"good until {ends} by the inviter's clock"),
-        (True, "become-member", f"mesh {token.mesh}", f"as {name}, with what the answer brings"),
+        (not has_keys, "make-keys", "this node", create.MAKE_KEYS),
+        (capable and redeems, "make-request", "etcd", "create a request for an etcd certificate"),
+        (redeems, "first-contact", endpoints or "the inviter", f"{contact} through WireGuard"),
+        (redeems, "redeem", f"invite {token.invite}", redeem),
+        (True, "become-member", f"mesh {token.mesh}", f"join mesh {token.mesh} as {name}"),
         bring_up,
-        (True, "confirm", whom, "from then on the others know this node"),
-        (capable, "settle", "etcd", "what the answer brings for it; the timer goes on"),
+        confirm,
+        (capable, "settle", "etcd", "prepare etcd, and start it if the cluster is ready for it"),
     )
 
 
+def discard_step(mesh: str) -> Row:
+    why = f"discard the unfinished join to mesh {mesh}, with its keys"
+    return True, "discard-pending", mesh, why
+
+
 def _refuse_by_clock(token: Token, now: datetime) -> None:
-    """Refuse only what the inviter would refuse whatever its own clock says."""
-    ours, ends = codec.time_text(now), codec.time_text(token.expires)
+    """Refuse only what the inviter would refuse regardless of its own clock."""
+    own_time = codec.time_text(now)
+    expires = codec.time_text(token.expires)
     if now - token.expires > MAX_CLOCK_SKEW:
         raise Refused(
             "join-expired",
-            f"the invite expired at {ends}, and this node's clock says {ours}",
-            f"{NEW_INVITE}; if it is this clock that is wrong: `timedatectl set-ntp true`",
+            f"the invite expired at {expires}, and this node's clock shows {own_time}",
+            f"{NEW_INVITE}. If this node's clock is wrong, run `timedatectl set-ntp true` instead",
         )
     if token.expires - LIFE - now > MAX_CLOCK_SKEW:
-        text = f"this node's clock says {ours}: an invite that is good until {ends} was made later"
-        raise Refused("join-clock", text, SET_CLOCK)
+        raise Refused(
+            "join-clock",
+            f"the clocks differ: this node's clock shows {own_time}, but the invite expires at"
+            f" {expires}, more than 24 hours later",
+            SET_CLOCK,
+        )

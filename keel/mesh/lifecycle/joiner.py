@@ -1,11 +1,21 @@
-"""`keel mesh join`: the new node's side, from a token to a confirmed member.
+"""`keel mesh join`: the new node's side of a join, from a token to a confirmed member.
 
-1. Make the keys. Every later try on the same mesh uses them again.
-2. Ask the inviter, inside WireGuard, with the temporary key and address of the token.
-3. Store the membership, and bring the interface up with the node's own key.
-4. Confirm with a hello, and delete the pending join.
+1. Create the keys.
+2. Send the request to the inviter, with the temporary WireGuard key and address of the token.
+3. Store the membership, and bring up the interface with the node's own key.
+4. Confirm the join with a hello, and delete the pending join.
 
-After an interruption the same command goes on. From step 4 on, the sync does too.
+After an interruption, the same command continues. The sync also repeats step 4.
+
+Invariants:
+(N1) The keys are on disk before the first packet is sent, and every later attempt on the same mesh
+     uses them again. So the inviter recognizes a retry, and the node keeps its address.
+(N2) Even the first packet is inside WireGuard.
+(N3) The node accepts only an answer that is signed by the inviter that the token names, has the
+     genesis of the token's mesh, and makes this node a member.
+(N4) The membership is on disk, the genesis last, before the confirmation is sent. The pending join
+     is deleted only after the inviter has answered the confirmation.
+(N5) Only one join or leave runs on a host at a time. Two would reconfigure each other's interface.
 """
 
 import contextlib
@@ -36,7 +46,7 @@ from keel.spec.model import Spec
 from keel.types import MeshId, SigningKey
 
 FIRST_CONTACT_SECONDS = 60.0
-"""Twelve handshakes of WireGuard's, five seconds each: enough on any link that works at all."""
+"""Twelve WireGuard handshakes of five seconds each, which is enough on any link that works."""
 TRY_SECONDS = 15.0
 CONFIRM_SECONDS = 60.0
 RETRY_SECONDS = 1.0
@@ -47,10 +57,10 @@ class EtcdSteps(Protocol):
     """What etcd adds to a join, on the new node. The join knows nothing else about etcd."""
 
     def enrolment(self, identity: Identity) -> bytes | None:
-        """The certificate request to send to the inviter, or None if this node cannot run etcd."""
+        """Return the certificate request for the inviter, or None if this node cannot run etcd."""
 
     def before_confirmation(self, node: Node, part: EtcdPart) -> None:
-        """Prepare etcd, because the other members may wait for it afterwards. Never fails."""
+        """Prepare etcd, because other members may wait for it after the join. Never raises."""
 
 
 class Joined(Struct, frozen=True, kw_only=True):
@@ -88,19 +98,19 @@ def join(host: Host, spec: Spec, token: Token, etcd: EtcdSteps, *, discard: bool
 
 
 def locked(host: Host) -> AbstractContextManager[None]:
-    """Held throughout a join: another join, or a leave, would take its interface away."""
-    return host.locks.hold(host.paths.join_lock, what="a join of this node")
+    """Return the lock that a join or a leave holds from start to end (N5)."""
+    return host.locks.hold(host.paths.join_lock, what="joining or leaving")
 
 
 def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadline) -> Joined:
-    """Say hello to the inviter until it answers, which ends the pending join."""
+    """Send a hello to the inviter until it responds, and then delete the pending join (N4)."""
     node = store.require(host)
     member = node.view.by_key(inviter)
     if member is None:
         raise Refused(
             "inviter-removed",
-            "the inviter is no live member of this mesh any more",
-            "`keel mesh leave` on this node, then join with another member's invite",
+            f"cannot finish the join: the inviter, {node.name_of(inviter)}, is not a member",
+            "run `keel mesh leave` on this node, then join with an invite from another member",
         )
     _say_hello(host, node, member, deadline)
     with store.locked(host):
@@ -109,16 +119,18 @@ def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadli
 
 
 def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
-    """Give up all unfinished joins, with their keys and any temporary interface."""
+    """Abandon all unfinished joins, with their keys and any temporary interface."""
     with locked(host), store.locked(host):
         names = host.files.names(host.paths.pending_joins)
-        interface, alone = spec.network.wireguard.interface, store.load(host) is None
+        interface = spec.network.wireguard.interface
+        in_mesh = store.load(host) is not None
+        takes_down = bool(names) and not in_mesh
         host.begin(
-            (bool(names) and alone, "lower", interface, "that of a join that was cut off"),
-            *((True, "discard-pending", name, "its keys go with it") for name in names),
+            (takes_down, "lower", interface, f"take down {interface} if a join has left it up"),
+            *map(join_plan.discard_step, names),
         )
-        if names and alone:
-            with contextlib.suppress(Refused):  # not a WireGuard interface, so not the join's
+        if takes_down:
+            with contextlib.suppress(Refused):  # an interface of another type is not the join's
                 host.wireguard.drop_interface(interface)
             host.installation.clear()
         for name in names:
@@ -129,7 +141,7 @@ def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
 def _confirm_again(
     host: Host, node: Node, token: Token, pending: PendingJoin | None
 ) -> Joined | None:
-    """For a node that is in the mesh already. None if it has to redeem the token all the same."""
+    """Confirm the join of a node that is already in the mesh. None means: redeem the token."""
     if pending is None and node.view.by_key(token.inviter) is None:
         return None
     if pending is not None and pending.invite != token.invite:
@@ -144,12 +156,13 @@ def _confirm_again(
 def _first_contact(
     host: Host, spec: Spec, token: Token, before: Node | None, etcd: EtcdSteps
 ) -> Admitted:
-    """Redeem the token over its temporary tunnel; the machine is as before after a refusal."""
-    wanted, prefix = spec.network.wireguard, addressing.prefix_of(token.mesh)
+    """Redeem the token through its temporary tunnel. After a failure, restore the interface."""
+    wanted = spec.network.wireguard
+    prefix = addressing.prefix_of(token.mesh)
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
     with store.locked(host):
         identity = _identity(host, token.mesh, before)
-        if before is None:  # on a member this could overwrite an open confirmation
+        if before is None:  # on a member, this could overwrite a join that is not confirmed yet
             pending = PendingJoin(invite=token.invite, inviter=token.inviter)
             save_pending_join(host, token.mesh, pending)
         request = partial(
@@ -184,7 +197,7 @@ def _first_contact(
 
 
 def _identity(host: Host, mesh: MeshId, before: Node | None) -> Identity:
-    """A member's own keys, or those of an earlier try, or new ones."""
+    """Return a member's own keys, else the keys of an earlier attempt, else new keys (N1)."""
     if before is not None:
         return before.identity
     directory = host.paths.pending_join(mesh)
@@ -209,15 +222,18 @@ def _redeem(
     identity: Identity,
     new_request: partial[JoinRequest],
 ) -> Admitted:
-    deadline, since = Deadline.after(host.clock, FIRST_CONTACT_SECONDS), host.clock.now()
+    """Send the request to each of the inviter's endpoints in turn, until one responds."""
+    deadline = Deadline.after(host.clock, FIRST_CONTACT_SECONDS)
+    since = host.clock.now()
     prefix = addressing.prefix_of(token.mesh)
     # Packets for an endpoint inside the mesh would be routed into the tunnel itself.
     endpoints = [endpoint for endpoint in token.endpoints if endpoint.host not in prefix]
-    tries, shut = 0, False
+    tries = 0
+    shut = False
     while not deadline.passed(host.clock):
         endpoint = endpoints[tries % len(endpoints)] if endpoints else None
         left = f"{deadline.remaining(host.clock):.0f} s left"
-        host.console.waiting(f"asking the inviter at {endpoint}, {left}")
+        host.console.waiting(f"Contacting the inviter at {endpoint}, {left}")
         peer = WgPeer(
             key=token.wireguard,
             allowed=token.address,
@@ -258,16 +274,18 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
             records = roster.merge(records, before.roster.raws.values()).roster
         node = Node(identity=identity, roster=records, view=members.view(records), trust=trust)
         if node.me is None:
-            raise PeerError("the inviter", "not-admitted", "its answer does not admit this node")
+            raise PeerError(
+                "the inviter", "not-admitted", "the answer does not make this node a member"
+            )
         store.adopt_pending_keys(host, token.mesh)
         store.save_trust(host, trust)
         store.save_roster(host, records)
         node = self_record.refresh(host, spec, node)
         last_pass.note_tend(host)
         store.save_genesis(host, admitted.genesis)
-        # The connection is from the temporary address. And a handshake with this node's own key
-        # and the old preshared key would fail, and cost WireGuard five seconds.
-        host.channel.close()
+        host.channel.close()  # the open connection is from the temporary address
+        # A handshake with this node's own key and the invite's preshared key would fail, and
+        # WireGuard would wait five seconds before the next one.
         if device := host.wireguard.show(spec.network.wireguard.interface):
             for peer in (peer for peer in device.peers if peer.has_preshared):
                 host.wireguard.remove_peer(device.name, peer.key)
@@ -284,18 +302,19 @@ def _bring_up(host: Host, spec: Spec, node: Node) -> None:
 def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> None:
     hello = Hello(digest=roster.digest(node.roster), record=self_record.newest(node))
     while True:
-        sent, timeout = host.clock.now(), _try_seconds(host, deadline)
+        sent = host.clock.now()
+        timeout = _try_seconds(host, deadline)
         try:
             reply = rpc.call(host, node, member, HELLO, hello, HelloAnswer, timeout_seconds=timeout)
             break
         except PeerError as error:
             if error.reason not in ("unreachable", "timeout") or deadline.passed(host.clock):
                 raise
-            host.console.waiting(f"waiting for {member.display} to confirm")
+            host.console.waiting(f"Waiting for {member.display} to confirm the join")
             host.clock.sleep(RETRY_SECONDS)
     if node.told_removed:
         host.files.remove(host.paths.told_removed)
-    if not clock_check.judge_clock(host).heard:  # else a sync has the times of more members
+    if not clock_check.judge_clock(host).heard:  # otherwise keep the times that a sync collected
         clock_check.save_offsets(host, (reply.time,), asked=sent)
 
 
@@ -304,28 +323,32 @@ def _try_seconds(host: Host, deadline: Deadline) -> float:
 
 
 def _no_answer(token: Token, device: WgDevice | None, *, since: datetime, shut: bool) -> PeerError:
-    """Tell the likely cause. A handshake before `since` is that of an earlier, interrupted join."""
+    """Return the error for an inviter that did not respond, with the likely causes.
+
+    A WireGuard handshake before `since` belongs to an earlier, interrupted join.
+    """
     peer = wgconf.find_peer(device, token.wireguard)
     handshake = peer.latest_handshake if peer else None
     if handshake is None or handshake < since.replace(microsecond=0):  # `wg` has whole seconds
         remedy = (
-            "one of three: its UDP port cannot be reached from here, this token is not its (a wrong"
-            " secret or key is met with silence, and so is one that was used or ended a day ago),"
-            " or keel is not running there; look at `keel mesh invite --list` and `keel mesh"
-            " status` there, then run this again"
+            "check that this node can reach the inviter's UDP port. On the inviter, check that keel"
+            " is running with `keel mesh status`, and that `keel mesh invite --list` shows the"
+            " invite. The inviter ignores a wrong token, and a token that was used, cancelled or"
+            " expired more than a day ago. Then run the same command again"
         )
     elif shut:
         remedy = (
-            "WireGuard there answered, and a firewall there drops what comes in through it: `ufw"
-            " allow in on keel0` there lets it in, and docs/install.md has the lines for others;"
-            " then run this again"
+            "allow incoming traffic on the inviter's WireGuard interface, for example with"
+            " `ufw allow in on keel0`, then run the same command again. WireGuard responded, so a"
+            " firewall on the inviter probably drops the request. See docs/install.md for other"
+            " firewalls"
         )
     else:
         remedy = (
-            "WireGuard there answered, so port and token are right: its channel does not listen"
-            " (`keel mesh status` there), or the network between carries no full packets"
-            f" ({wgconf.FULL_PACKET} bytes); then run this again"
+            "run `keel mesh status` on the inviter to check that keel's services are running, and"
+            f" check that the network carries packets of {wgconf.FULL_PACKET} bytes. Then run the"
+            " same command again. WireGuard responded, so the port and the token are correct"
         )
     endpoints = " or ".join(map(str, token.endpoints))
-    text = f"no answer from {endpoints} in {FIRST_CONTACT_SECONDS:.0f} s"
+    text = f"no response from {endpoints} within {FIRST_CONTACT_SECONDS:.0f} s"
     return PeerError("the inviter", "no-answer", text, remedy=remedy)

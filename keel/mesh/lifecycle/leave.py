@@ -1,6 +1,15 @@
-"""`keel mesh leave`: sign this node's removal, send it, stop everything, move the state aside.
+"""`keel mesh leave`: removes this node from its mesh.
 
-Nothing is deleted. The other members' tends take this node out of the etcd cluster.
+The other members remove this node from etcd's member list in their next tend. Only if this node is
+one of two voters does it remove itself, while both voters can still agree.
+
+Invariants:
+(L1) The signer does not leave while the mesh has other members. A voter does not leave if etcd
+     would lose its quorum, unless the operator accepts that and repeats the node's name.
+(L2) The removal is stored first, then it is sent, then etcd is stopped, then the interface is taken
+     down, and the mesh's state is moved aside last. So an interrupted leave can be run again, and
+     signs no second removal.
+(L3) Keys, state and etcd's data are moved aside, not deleted.
 """
 
 from pathlib import Path
@@ -14,17 +23,17 @@ from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
 from keel.mesh.membership import record_builder
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, firewall
-from keel.outcome import Done
+from keel.outcome import Done, Plan
 from keel.ports import Host
 from keel.spec.model import Spec
 
 
 class Left(Struct, frozen=True, kw_only=True):
-    """The members that were reached and not reached, and where the key of etcd's root is now."""
+    """The members that were reached and not reached, and the directory with etcd's root key."""
 
     told: tuple[str, ...]
     not_told: tuple[str, ...]
@@ -34,31 +43,41 @@ class Left(Struct, frozen=True, kw_only=True):
 def leave(
     host: Host, spec: Spec, *, typed: str | None = None, consent: Override | None = None
 ) -> Done[Left]:
-    """A `consent` needs this node's name in `typed`."""
+    """Leave the mesh. With a `consent`, `typed` must be this node's name."""
     with joiner.locked(host):
         node = check_may_leave(host)
         _check_quorum(host, node, typed, consent)
-        me, others = node.me, _to_tell(node)
-        names, in_cluster = ", ".join(peer.display for peer in others), _is_in_cluster(host)
-        host.begin(
-            (me is not None, "sign-removal", "this node", "its own removal counts for all"),
-            (bool(others), "tell-members", names, "sync the rest"),
-            (in_cluster, "stop-etcd", "etcd", "the others take it out of their list"),
-            (True, "lower", "interface, firewall, units", "nobody reaches or hears this node"),
-            (True, "move-aside", str(host.paths.left), "keys and state are kept, not deleted"),
-        )
+        host.begin(_plan(host, spec, node))
         with store.between_passes(host):
             return _leave(host, spec)
 
 
+def _plan(host: Host, spec: Spec, node: Node) -> Plan:
+    names = [peer.display for peer in _members_to_notify(node)]
+    remove = f"remove {node.name} (this node) from the mesh permanently"
+    notify = f"send the removal to {join_names(names)}"
+    take_down = (
+        f"stop keel's services, and remove the interface {spec.network.wireguard.interface} and"
+        " keel's firewall rules"
+    )
+    move_aside = f"move this node's keys and state to {host.paths.left}"
+    return Plan.of(
+        (node.me is not None, "sign-removal", "this node", remove),
+        (bool(names), "tell-members", ", ".join(names), notify),
+        (_is_in_cluster(host), "stop-etcd", "etcd", "stop etcd and move its data aside"),
+        (True, "lower", "interface, firewall, units", take_down),
+        (True, "move-aside", str(host.paths.left), move_aside),
+    )
+
+
 def _leave(host: Host, spec: Spec) -> Done[Left]:
     with commit_confirm.changing(host) as before:
-        others = _to_tell(before)
+        others = _members_to_notify(before)
         node, removal = store.sign(host, before, record_builder.new_removal, before.key)
     told, not_told = broadcast.push_records(host, node, others, removal, timeout_seconds=30.0)
     member_removal.leave_last_of_two(host, before)
     with store.locked(host):
-        if _is_in_cluster(host):  # etcd stops before its network goes
+        if _is_in_cluster(host):  # etcd must stop while its network is still up (L2)
             host.overlay.stop()
             host.overlay.set_data_aside(host.clock.now().strftime("left-%Y%m%dT%H%M%SZ"))
             host.overlay.lay({})
@@ -80,15 +99,16 @@ def check_may_leave(host: Host) -> Node:
         if not node.is_removed and store.others(node) and State(host).authority is not None:
             raise Refused(
                 "leave-holder",
-                "this node is the signer, which the other members need",
-                "`keel mesh etcd signer move` has another member sign. Only where `keel mesh"
-                " status` on another member does not list this node: `keel mesh invite` there and"
-                " `keel mesh join` here, then it may leave",
+                f"cannot leave: {node.name} is the signer, which issues etcd's certificates",
+                "first run `keel mesh etcd signer move NAME` to make another member the signer. If"
+                " `keel mesh status` on another member does not list this node, this node was"
+                " already removed. Only in that case, run `keel mesh invite` on that member and"
+                " `keel mesh join` on this node, and then leave",
             )
     return node
 
 
-def _to_tell(node: Node) -> tuple[Member, ...]:
+def _members_to_notify(node: Node) -> tuple[Member, ...]:
     return () if node.told_removed else store.others(node)
 
 
@@ -98,9 +118,8 @@ def _check_quorum(host: Host, node: Node, typed: str | None, consent: Override |
         return
     if consent is not None and not host.dry_run:
         removal_policy.require_typed_name(me.display, typed)
-    for warning in member_removal.check_removal(
-        host, node, me, consent, command=quorum_policy.LEAVE
-    ):
+    warnings = member_removal.check_removal(host, node, me, consent, command=quorum_policy.LEAVE)
+    for warning in warnings:
         host.console.say(warning)
 
 
@@ -109,7 +128,7 @@ def _is_in_cluster(host: Host) -> bool:
 
 
 def _move_aside(host: Host, node: Node) -> None:
-    """The mesh's state goes last: without it, a second run could not finish the work."""
+    """Move the mesh's state last, because a second run needs it to finish the leave (L2)."""
     stamp = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
     target = host.paths.left / f"{node.mesh}-{stamp}"
     host.files.make_dir(target)
@@ -119,7 +138,7 @@ def _move_aside(host: Host, node: Node) -> None:
 
 
 def _find_root_keys(host: Host, node: Node) -> Path | None:
-    """Search for it, since an earlier, interrupted run may have moved it."""
+    """Search for the keys of etcd's root, which an interrupted run may have moved already."""
     moved = (host.paths.left / name for name in host.files.names(host.paths.left))
     roots = (path / host.paths.etcd.name / host.paths.roots.name for path in moved)
     return next((path for path in roots if node.mesh in str(path) and host.files.names(path)), None)

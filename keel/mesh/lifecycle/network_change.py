@@ -1,4 +1,4 @@
-"""`keel network confirm` and `keel mesh up`."""
+"""`keel network confirm` and `keel mesh up`: put the stored network state into effect."""
 
 import math
 
@@ -13,26 +13,29 @@ from keel.spec.model import Spec
 
 
 def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
-    """Make the pending change permanent. The value is None for a change of settings."""
+    """Make the pending change permanent. For a change of settings, the value is None."""
     pending = commit_confirm.require_pending(host)
-    change, what = pending.change, pending_change.describe(pending)
-    confirms = (pending.stage != "confirmed", "confirm", what, "no timer undoes it any more")
+    change = pending.change
+    what = pending_change.describe(pending)
+    why = f"confirm {what}, and stop the timer that would undo it"
+    confirms = (pending.stage != "confirmed", "confirm", what, why)
     if isinstance(change, pending_change.PeerRemoval):
         host.begin(confirms, remove.plan_confirmed(host, change))
         done = remove.carry_out(host, spec, pending, change)
         return Done(value=done.value, changed=done.changed)
     names = pending_change.differences(change.before, change.after)
-    host.begin(confirms, (True, "keep-settings", ", ".join(names), "they hold from here on"))
+    keep = f"keep the new {' and '.join(names)} permanently"
+    host.begin(confirms, (True, "keep-settings", ", ".join(names), keep))
     with commit_confirm.committing(host, spec, pending):
         net_settings.save(host, change.after)
     return Done(value=None, changed=tuple(f"network/{name} changed" for name in names))
 
 
 def mesh_up(host: Host, spec: Spec) -> None:
-    """`keel mesh up`. A change that lost its timer in a reboot is undone before any peer is set."""
+    """Bring up the interface. First undo a pending change that lost its timer in a reboot."""
     undone = commit_confirm.undo_abandoned(host, spec)
     if undone is not None:
-        host.console.say(f"{undone} was undone")
+        host.console.say(f"{undone} was undone, because it was not confirmed")
     if host.dry_run:
         host.begin(_plan_mesh_up(host, spec))
     with store.locked(host):
@@ -47,8 +50,14 @@ def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
     node = store.require(host)
     was_down = host.wireguard.show(spec.network.wireguard.interface) is None
     signs = not was_down and bool(self_record.due(host, net_settings.in_force(host, spec), node))
+    catch_up_first = "refuse requests about etcd until this node has synced with another member"
     return Plan.of(
-        (was_down, "ask-first", "this node", "it was away: it obeys nobody before it heard others"),
+        (was_down, "ask-first", "this node", catch_up_first),
         tunnel.plan(host, spec, node, load_invites(host)),
-        (signs, "sign-self", "this node", "its own record says how it is now"),
+        (
+            signs,
+            "sign-self",
+            "this node",
+            "update the record that this node publishes about itself",
+        ),
     )

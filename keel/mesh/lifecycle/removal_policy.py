@@ -1,7 +1,14 @@
-"""Decides how `keel mesh remove` takes a member out: by right, by a vote, or by a local block.
+"""Decides whether `keel mesh remove` removes a member, votes on it, or only blocks it. Pure.
 
-The signer stays as long as it answers, since nobody else can grant, renew or revoke. A lost signer
-goes by votes only, so that no single member decides that.
+Invariants:
+(R1) A node signs a removal only if it has the right to: it admitted the member, or the two are
+     trust roots of each other. A node removes itself only with `keel mesh leave`.
+(R2) Without that right, the command blocks the member on this node. With --vote or --lost it also
+     casts a vote.
+(R3) A signer that responds is neither removed nor blocked, because no other member can issue, renew
+     or revoke certificates. A lost signer is removed only by votes, so that no single member
+     decides that.
+(R4) --lost is refused for a member that responds.
 """
 
 from enum import StrEnum
@@ -11,7 +18,7 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.votes import Tally
-from keel.mesh.node.pending_change import Means
+from keel.mesh.node.pending_change import WINDOW_SECONDS, Means
 from keel.outcome import Plan
 
 TELL = "tell-members"
@@ -20,45 +27,51 @@ TELL = "tell-members"
 class Mode(StrEnum):
     PLAIN = "plain"
     VOTE = "vote"
-    LOST = "lost"  # a vote on a member that is gone for good, and must not answer
+    LOST = "lost"  # like VOTE, for a permanently lost member, which must not respond
 
 
 class RemovalView(Struct, frozen=True, kw_only=True):
-    """What this node knows of the member that is to go."""
+    """What this node knows about the member that is to be removed."""
 
     is_self: bool
     name: str
     right: Right
     is_signer: bool
-    answers: bool  # it is pinged only with --lost
+    answers: bool  # the member is pinged only with --lost
     blocked: bool
-    voted: bool  # this node has voted against it, among the present members
-    listed: bool  # in the etcd cluster
+    voted: bool  # this node has voted on the member, among the current members
+    listed: bool  # the member is in the etcd cluster
     admitter: str = ""
 
 
 def decide(view: RemovalView, mode: Mode) -> Means:
+    name = view.name
     if view.is_self:
-        text = "this node does not remove itself"
-        raise Refused("remove-self", text, "`keel mesh leave` takes it out of its mesh")
+        raise Refused(
+            "remove-self",
+            f"cannot remove {name}: {name} is this node",
+            "run `keel mesh leave` to remove this node from the mesh",
+        )
+    move_signer = f"run `keel mesh etcd signer move NAME` on {name}"
     if view.is_signer and view.answers and mode is Mode.LOST:
         raise Refused(
             "remove-holder",
-            f"{view.name} is not lost: it answered just now, and it is the signer, which all need",
-            "nothing: it stays a member",
+            f"cannot remove {name} as lost: {name} is responding, and is the signer",
+            f"to remove {name} anyway, first {move_signer} to make another member the signer",
         )
     if view.is_signer and mode is not Mode.LOST:
         raise Refused(
             "remove-holder",
-            f"{view.name} is the signer, which the other members need",
-            "`keel mesh etcd signer move` there gives that to another member, and then it can go;"
-            " if it is gone for good, first `keel mesh etcd signer replace` here",
+            f"cannot remove {name}: {name} is the signer, which issues etcd's certificates",
+            f"first {move_signer} to make another member the signer. If {name} is permanently"
+            " lost, run `keel mesh etcd signer replace` on this node instead",
         )
     if mode is Mode.LOST and view.answers:
+        option = "--vote " if view.right is Right.NONE else ""
         raise Refused(
             "lost-answers",
-            f"{view.name} is not lost: it answered just now",
-            f"it may well stay; if it is to go all the same, `keel mesh remove {view.name}`",
+            f"cannot remove {name} as lost: {name} is responding",
+            f"check the name. To remove {name} anyway, run `keel mesh remove {option}{name}`",
         )
     if view.right is not Right.NONE and not view.is_signer:
         return Means.REMOVAL
@@ -66,14 +79,13 @@ def decide(view: RemovalView, mode: Mode) -> Means:
 
 
 def require_typed_name(name: str, typed: str | None) -> None:
-    """One typing error must not remove a member for good."""
-    if typed != name:
-        raise Refused(
-            "name-not-typed",
-            "who is lost, or goes by your consent, has to be named once more"
-            + (f", and {typed} is not {name}" if typed else ""),
-            f"type the same command with `--confirm {name}`",
-        )
+    """Refuse unless the operator has repeated the name. One typo must not remove a member."""
+    if typed == name:
+        return
+    text = f"this removal of {name} cannot be undone, and needs a confirmation"
+    if typed:
+        text = f"--confirm names {typed}, but the member to remove is {name}"
+    raise Refused("name-not-typed", text, f"run the same command with `--confirm {name}`")
 
 
 def is_done(view: RemovalView, means: Means) -> bool:
@@ -83,39 +95,51 @@ def is_done(view: RemovalView, means: Means) -> bool:
 
 
 def plan(view: RemovalView, means: Means) -> Plan:
-    opens, name = not view.blocked, view.name
+    name = view.name
+    is_peer = not view.blocked
+    start_timer = f"start a timer that reconnects {name} after {WINDOW_SECONDS:.0f} s"
+    confirm = "stop that timer once most other members still respond, or once you confirm"
     return Plan.of(
-        (opens, "arm-window", name, "undone after 120 s unless it is confirmed"),
-        (opens, "drop-peer", name, "this node hears and reaches it no more"),
-        (opens, "confirm", name, "most members have to answer as before, or the operator"),
+        (is_peer, "arm-window", name, start_timer),
+        (is_peer, "drop-peer", name, f"disconnect this node from {name}"),
+        (is_peer, "confirm", name, confirm),
         plan_confirmed(view, means),
     )
 
 
 def plan_confirmed(view: RemovalView, means: Means) -> Plan:
-    signs, votes, name = means is Means.REMOVAL, means is Means.VOTE, view.name
-    whose = f"; {view.admitter} may" if view.admitter else ""
-    alone = f"this node may not remove it for all{whose}"
+    """Return the steps that follow the confirmation of the pending change."""
+    name = view.name
+    signs = means is Means.REMOVAL
+    votes = means is Means.VOTE
+    remove = f"remove {name} from the mesh permanently ({_RIGHTS[view.right].format(name=name)})"
+    block = f"block {name} on this node"
+    if not votes:
+        block += f" only, because this node has no right to remove {name}"
+        block += f" ({view.admitter} has)" if view.admitter else ""
+    notify = f"send the {'vote' if votes else 'removal'} to the other members"
     return Plan.of(
-        (signs, "sign-removal", name, _RIGHTS[view.right]),
-        (not signs, "block-here", name, "a vote blocks here at once" if votes else alone),
-        (votes, "cast-vote", name, "it counts when more than half voted"),
-        (signs or votes, TELL, name, "each that answers within 15 s, sync the rest"),
-        (signs and view.listed, "etcd-member", name, "etcd still lists it"),
+        (signs, "sign-removal", name, remove),
+        (not signs, "block-here", name, block),
+        (votes, "cast-vote", name, f"vote to remove {name}, which takes a majority of votes"),
+        (signs or votes, TELL, name, notify),
+        (signs and view.listed, "etcd-member", name, f"remove {name} from etcd's member list"),
     )
 
 
 def count_text(tally: Tally | None) -> str:
+    """Describe the votes that this node knows of. More may be on their way."""
     if tally is None:
-        return "no vote counts yet"
-    needed = tally.electorate // 2 + 1
-    text = f"{tally.voters} of {tally.electorate} voted, {needed} are needed"
-    return f"{text}: removed for all" if tally.counts else text
+        return "no votes counted so far"
+    counted = f"{tally.voters} of {tally.electorate} votes counted"
+    if tally.counts:
+        return f"{counted}, which is a majority"
+    return f"{counted} so far, {tally.electorate // 2 + 1} are needed"
 
 
 _RIGHTS = {
-    Right.SUBJECT: "it removes itself",
-    Right.ADMITTER: "this node admitted it",
-    Right.MUTUAL_ROOTS: "their operators made the two each other's trust roots",
-    Right.NONE: "no right",
+    Right.SUBJECT: "{name} is this node",
+    Right.ADMITTER: "this node invited {name}",
+    Right.MUTUAL_ROOTS: "this node and {name} are trust roots of each other",
+    Right.NONE: "this node has no right to remove {name}",
 }

@@ -1,8 +1,22 @@
-"""`keel mesh remove`: drop the peer as a pending change; once that is confirmed sign the removal,
-send it, and take the member out of etcd.
+"""`keel mesh remove`: removes a member, votes on its removal, or blocks it on this node.
 
-A signed record cannot be undone, so it waits for the confirmation. It is stored before the pending
-change ends, so that a crash in between leaves the member out.
+keel.mesh.lifecycle.removal_policy decides which. This module takes the steps, in this order:
+
+1. Check that etcd keeps its quorum (keel.mesh.etcd.cluster.member_removal).
+2. Drop the member's WireGuard peer, as a pending change.
+3. Once that change is confirmed, sign the removal or the vote, or store the block.
+4. Send the record to the other members.
+5. If the removal counts, remove the member from etcd and revoke its certificates.
+
+Invariants:
+(V1) A signed record cannot be taken back. So nothing is signed until the pending change is
+     confirmed.
+(V2) The record or the block is stored before the pending change is deleted. So a crash between the
+     two leaves the member disconnected, and a second run signs nothing twice.
+(V3) The right to remove is checked again under the lock, just before signing. If the right is gone,
+     the member is only blocked.
+(V4) The result of a vote is counted after the vote was sent, with the votes that the reachable
+     members have. So the result includes votes that other members cast at the same time.
 """
 
 import contextlib
@@ -36,16 +50,20 @@ from keel.types import SigningKey
 
 
 class Removed(Struct, frozen=True, kw_only=True):
+    """The result of a removal, a vote or a block."""
+
     name: str
     address: IPv6Address
     means: Means
-    counts: bool  # for the whole mesh
+    counts: bool  # the member is removed from the whole mesh
     votes: str = ""
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
-    etcd: str = ""  # a note, if it stays in the etcd cluster
+    etcd: str = ""  # a note, if the member stays in the etcd cluster
     enforced: member_removal.Enforced = field(default_factory=member_removal.Enforced)
-    admitter: str = ""  # who could remove it for all
+    admitter: str = ""  # the member that has the right to remove it
+    is_signer: bool = False  # then that right does not apply
+    majority_possible: bool = True  # enough members are left to remove it by votes
 
 
 def remove(
@@ -57,10 +75,13 @@ def remove(
     typed: str | None = None,
     consent: Override | None = None,
 ) -> Done[Removed] | Incomplete[PendingChange]:
-    """Incomplete if the operator has to confirm. --lost and a `consent` need the name `typed`."""
+    """Remove the member that `text` names. The result is Incomplete if the operator must confirm.
+
+    With Mode.LOST or a `consent`, `typed` must repeat the member's name.
+    """
     node = store.require(host)
     removed.refuse_removed(host, node)
-    gone = _already_removed(node, text)
+    gone = _already_removed(host, node, text)
     if gone is not None:
         return Done(value=gone)
     member = members.find(node.view, text)
@@ -71,14 +92,15 @@ def remove(
     )
     if view.is_signer:
         host.console.say(
-            f"{view.name} is the signer: nobody else can grant, renew or revoke a certificate of"
-            " etcd's, which ends with the first of them; if its disk can be read, put that into"
-            " another machine instead"
+            f"{view.name} is the signer. Until the signer is replaced, no etcd certificate can be"
+            " granted, renewed or revoked, and etcd fails when its certificates expire. If the disk"
+            f" of {view.name} is readable, consider starting another machine from it instead"
         )
-    if (mode is Mode.LOST or consent not in (None, Override())) and not host.dry_run:
+    needs_name = mode is Mode.LOST or consent not in (None, Override())
+    if needs_name and not host.dry_run:
         removal_policy.require_typed_name(member.display, typed)
     if removal_policy.is_done(view, means):
-        return Done(value=_result(node, removing))
+        return Done(value=_result(host, node, removing))
     option = "" if mode is Mode.PLAIN else f"--{mode.value} "
     commit_confirm.refuse_pending(host)
     command = f"keel mesh remove {option}{member.display}"
@@ -86,7 +108,7 @@ def remove(
     for note in notes:
         host.console.say(note)
     host.begin(removal_policy.plan(view, means))
-    if view.blocked:  # its peer is gone already
+    if view.blocked:  # the peer is already gone, so there is no network change to confirm
         with commit_confirm.changing(host) as node:
             node, records = _sign_or_block(host, node, removing)
         return _announce(host, spec, node, removing, records)
@@ -97,16 +119,17 @@ def _drop_peer(
     host: Host, spec: Spec, removing: PeerRemoval
 ) -> Done[Removed] | Incomplete[PendingChange]:
     def check_still_member(node: Node) -> PeerRemoval:
-        members.find(node.view, removing.subject)  # Refused when it went meanwhile
+        members.find(node.view, removing.subject)  # refuses if the member was removed meanwhile
         return removing
 
     try:
         pending = commit_confirm.change(host, spec, check_still_member)
     except Refused:
-        gone = _already_removed(store.require(host), removing.subject)
+        gone = _already_removed(host, store.require(host), removing.subject)
         if gone is None:
             raise
-        return Done(value=gone)  # meanwhile another member removed it, or the operator confirmed
+        # Another member, or the operator's confirmation, has finished the removal.
+        return Done(value=gone)
     if isinstance(pending, Incomplete):
         return pending
     return carry_out(host, spec, pending, removing)
@@ -115,7 +138,7 @@ def _drop_peer(
 def carry_out(
     host: Host, spec: Spec, pending: PendingChange, removing: PeerRemoval
 ) -> Done[Removed]:
-    """Finish a removal that was confirmed."""
+    """Finish a removal whose pending change was confirmed (V1, V2)."""
     with commit_confirm.committing(host, spec, pending) as node:
         node, records = _sign_or_block(host, node, removing)
     return _announce(host, spec, node, removing, records)
@@ -124,12 +147,12 @@ def carry_out(
 def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
     node = store.require(host)
     member = node.view.by_key(removing.subject)
-    if member is None:  # signed already, and told once more
-        why = "it is removed, and they hear it again"
+    if member is None:  # the removal is already signed
+        why = f"send the removal of {removing.name} to the other members again"
         return Plan.of((True, removal_policy.TELL, removing.name, why))
     view = _observe(host, node, member, Mode.PLAIN)
-    lost = removing.means is Means.REMOVAL and view.right is record_builder.Right.NONE
-    means = Means.BLOCK if lost else removing.means
+    right_is_gone = removing.means is Means.REMOVAL and view.right is record_builder.Right.NONE
+    means = Means.BLOCK if right_is_gone else removing.means
     return removal_policy.plan_confirmed(view, means)
 
 
@@ -149,9 +172,12 @@ def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
 
 
 def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node, tuple[bytes, ...]]:
-    """Sign or block, unless that is done. Return the node and the records to send. If the right to
-    remove was lost meanwhile, only a block remains. Hold the lock."""
-    subject, means = removing.subject, removing.means
+    """Sign the record or store the block, unless that is already done (V3).
+
+    Return the updated node and the records to send. The caller holds the lock.
+    """
+    subject = removing.subject
+    means = removing.means
     live = node.me is not None
     right = record_builder.right_to_remove(node.roster, node.key, subject)
     by_right = means is Means.REMOVAL and live and right is not record_builder.Right.NONE
@@ -171,24 +197,26 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
 def _announce(
     host: Host, spec: Spec, node: Node, removing: PeerRemoval, records: tuple[bytes, ...]
 ) -> Done[Removed]:
-    """Send the records, of which a block has none, and do etcd's part."""
-    told, not_told = (
-        broadcast.push_records(host, node, others(node), records) if records else ((), ())
-    )
+    """Send the records, and apply the removal to etcd. A block has no records to send."""
+    told: tuple[str, ...] = ()
+    not_told: tuple[str, ...] = ()
+    if records:
+        told, not_told = broadcast.push_records(host, node, others(node), records)
     if removing.means is Means.VOTE:
         node = _recount(host, spec, removing.subject, told)
-    result = _result(node, removing)
+    result = _result(host, node, removing)
     enforced = member_removal.finish_removal(host, node, removing.subject, removing.name)
     stays = removing.address in member_removal.recorded(State(host)) and not result.counts
-    etcd = "it stays a member of etcd, which counts it: this removal is local" if stays else ""
+    etcd = f"{result.name} stays in etcd until it is removed from the mesh" if stays else ""
     result = replace(result, told=told, not_told=not_told, etcd=etcd, enforced=enforced)
     return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))
 
 
 def _recount(host: Host, spec: Spec, subject: SigningKey, reachable: Collection[str]) -> Node:
-    """Return this node's state with the votes that other members have cast at the same time.
+    """Return this node's state with the votes that other members have cast (V4).
 
-    Such a vote has either arrived through the channel, or is still on the member that cast it.
+    A vote that was cast at the same time has either arrived through the channel since this command
+    read the roster, or is still on the member that cast it.
     """
     node = store.require(host)
     if subject in node.view.removed:
@@ -215,8 +243,9 @@ def _fetch_missing_records(host: Host, node: Node, peers: Collection[Member]) ->
     return tuple(record for answer in rpc.bodies(replies).values() for record in answer.records)
 
 
-def _result(node: Node, removing: PeerRemoval) -> Removed:
-    subject, means = removing.subject, removing.means
+def _result(host: Host, node: Node, removing: PeerRemoval) -> Removed:
+    subject = removing.subject
+    means = removing.means
     counts = subject in node.view.removed
     votes = removal_policy.count_text(node.view.tallies.get(subject)) if means is Means.VOTE else ""
     return Removed(
@@ -226,6 +255,8 @@ def _result(node: Node, removing: PeerRemoval) -> Removed:
         counts=counts,
         votes=votes,
         admitter=_admitter_name(node, subject),
+        is_signer=not counts and signer.signer_of(State(host, node)) == subject,
+        majority_possible=counts or record_builder.majority_is_possible(node.roster, subject),
     )
 
 
@@ -234,18 +265,20 @@ def _admitter_name(node: Node, subject: SigningKey) -> str:
     return node.name_of(member.remover) if member and member.remover else ""
 
 
-def _already_removed(node: Node, text: str) -> Removed | None:
-    """The result for a member that is removed already, unless `text` also names a live one."""
+def _already_removed(host: Host, node: Node, text: str) -> Removed | None:
+    """Return the result for a removed member, unless `text` also names a current member."""
     if any(text in (m.display, m.key, m.address.compressed, *m.names) for m in node.view.members):
         return None
     founding = node.roster.founding
     bodies = (founding.genesis, *(entry.body for entry in node.roster.entries.values()))
     for body in bodies:
         if isinstance(body, Admission | Genesis) and body.ed25519 in node.view.removed:
-            key, name, address = body.ed25519, body.name, founding.address_of(body.ed25519)
+            key = body.ed25519
+            name = body.name
+            address = founding.address_of(key)
             if text in (name, key, address.compressed):
                 gone = PeerRemoval(subject=key, name=name, address=address, means=Means.REMOVAL)
-                return _result(node, gone)
+                return _result(host, node, gone)
     return None
 
 
@@ -254,3 +287,4 @@ _DONE = {
     Means.VOTE: "blocked here, and voted on",
     Means.BLOCK: "blocked here",
 }
+"""The verbs of the JSON field `changed`. Programs match them."""

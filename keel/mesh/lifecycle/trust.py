@@ -1,4 +1,7 @@
-"""`keel mesh trust`: which members' operators this node obeys."""
+"""`keel mesh trust`: lists, adds and drops this node's trust roots.
+
+keel.mesh.membership.trust_store says what a trust root may do.
+"""
 
 from keel.errors import Refused
 from keel.mesh.membership import members, trust_store as trust
@@ -13,7 +16,7 @@ from keel.spec.model import Spec
 
 
 def listing(host: Host) -> list[dict[str, str]]:
-    """Each other member's name, address, and `operator`, `joined`, `none` or `blocked`."""
+    """Return each other member's name, address, and `operator`, `joined`, `none` or `blocked`."""
     node = store.require(host)
     origins = {root.key: root.origin.value for root in node.trust.roots}
     origins |= {block.key: "blocked" for block in node.trust.blocks}
@@ -25,12 +28,17 @@ def listing(host: Host) -> list[dict[str, str]]:
 
 
 def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
-    """Add or drop a trust root; it stays a member either way. Adding also lifts a block."""
+    """Add or drop a trust root, which stays a member either way. Adding also lifts a block."""
     with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
-        member, before = members.find(node.view, name), node.trust
+        member = members.find(node.view, name)
+        before = node.trust
         if member.key == node.key:
-            raise Refused("trust-self", "this node needs no trust in itself", "name another member")
+            raise Refused(
+                "trust-self",
+                f"{member.display} is this node, and a node cannot be its own trust root",
+                "give the name of another member. `keel mesh trust list` shows the names",
+            )
         rest = trust.without(before, member.key)
         adds = add and member.key not in trust.operator_roots(before)
         lifts = add and trust.is_blocked(before, member.key)
@@ -40,17 +48,19 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
             wanted = replace(rest, roots=(*rest.roots, root))
         changes = wanted != before
         signs = changes and self_record.due(host, spec, replace(node, trust=wanted)) is not None
+        drops = changes and not add
+        shown = member.display
         host.begin(
-            (lifts, "lift-block", member.display, "this node hears and reaches it again"),
-            (adds, "add-root", member.display, "it may ask this node for acts"),
-            (not add and changes, "drop-root", member.display, "it stays a member"),
-            (signs, "sign-self", "this node", "the others learn whom it trusts"),
+            (lifts, "lift-block", shown, f"unblock {shown} on this node"),
+            (adds, "add-root", shown, f"make {shown} a trust root of this node"),
+            (drops, "drop-root", shown, f"drop {shown} from this node's trust roots"),
+            (signs, "sign-self", "this node", "publish this node's trust roots to the mesh"),
         )
         if not changes:
             return Done(value=member)
         store.save_trust(host, wanted)
         self_record.refresh(host, spec, store.require(host))
     if lifts:
-        units.kick_sync(host)  # which lets it in again
+        units.kick_sync(host)  # the sync adds the member's WireGuard peer again
     what = "trusted" if add else "no longer trusted"
     return Done(value=member, changed=(f"member/{member.display} {what}",))
