@@ -100,7 +100,7 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
             etcd = join_report.EtcdNews(notes=outcome.notes)
     notes = [f"etcd: {note}" for note in etcd.notes]
     if done.changed:
-        text = f"Joined the mesh as {joined.node.name}.\n{etcd.sentence}"
+        text = f"Joined the mesh as {joined.node.name}.\n{etcd.sentence}".rstrip()
     else:
         text = _ALREADY_MEMBER.format(token.mesh)
         notes.insert(0, _INVITE_NOT_USED)
