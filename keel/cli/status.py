@@ -1,14 +1,26 @@
-"""`keel mesh status` and `keel mesh etcd status`: the status document, and its text for people."""
+"""`keel mesh status` and `keel mesh etcd status`, and the text that they print."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable
 from itertools import groupby
-from typing import Any
 
+from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, flag, reads
 from keel.errors import Exit
+from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status as status_flow, status_document
+from keel.mesh.monitoring import status as status_flow
+from keel.mesh.monitoring.etcd_status import ClusterPhase
+from keel.mesh.monitoring.status_document import (
+    ClusterStatus,
+    EtcdMemberRow,
+    EtcdSummary,
+    MemberRow,
+    Status,
+    WarningRow,
+    summarize,
+    to_json,
+)
 from keel.mesh.node import self_record, spec_file
 from keel.ports import Host
 
@@ -17,34 +29,41 @@ from keel.ports import Host
 def status(host: Host, *, check: bool) -> Report:
     """Asks every member for a signed answer and looks at the packets received: up, suspect or down
     is what is seen, never what is configured. Ends with every warning and what to type."""
-    document = collect_document(host)
-    exit = Exit.DIFFERS if check and document["warnings"] else Exit.DONE
-    return Report(text=status_text(document), document=document, exit=exit)
+    found = collect_status(host)
+    exit = Exit.DIFFERS if check and found.warnings else Exit.DONE
+    return Report(text=status_text(found), document=to_json(found), exit=exit)
 
 
 @reads("keel mesh etcd status --json")
 def etcd_status(host: Host) -> Report:
     """Phase, members with role and health, leader, quorum and fault tolerance, certificates with
     their ends, what waits and why, what failed."""
-    document: Mapping[str, Any] = collect_document(host)
-    etcd = document["etcd"]
-    parts = [_etcd_text(etcd)]
-    if rows := [(cert["kind"], cert["not_after"], cert["serial"]) for cert in etcd["certificates"]]:
+    found = collect_status(host)
+    parts = [_etcd_text(found.etcd)]
+    rows = [
+        (certificate.kind, codec.format_time(certificate.not_after), certificate.serial)
+        for certificate in found.etcd.certificates
+    ]
+    if rows:
         parts.append(render.table(("CERTIFICATE", "ENDS", "SERIAL"), rows))
-    fields = {key: document[key] for key in ("schema", "etcd", "warnings")}
-    return Report(text="\n\n".join(parts), document=fields)
+    cluster = ClusterStatus(etcd=found.etcd, warnings=found.warnings)
+    return Report(text="\n\n".join(parts), document=to_json(cluster))
 
 
-def collect_document(host: Host) -> status_document.Document:
+def collect_status(host: Host) -> Status:
     spec = spec_file.load(host)
     mesh, etcd = status_flow.collect_all(State(host, spec=spec))
     capability = self_record.own_capability(host, spec)
-    return status_document.document(spec, mesh, etcd, capability, host.clock.now())
+    return summarize(spec, mesh, etcd, capability, host.clock.now())
+
+
+def collect_document(host: Host) -> object:
+    return to_json(collect_status(host))
 
 
 _SOURCES = {
-    "stale": "there is no leader: this is this node's own copy of the member list",
-    "record": "etcd does not list its members: this is the signer's newest record",
+    Source.STALE: "there is no leader: this is this node's own copy of the member list",
+    Source.RECORD: "etcd does not list its members: this is the signer's newest record",
 }
 """Where the list of members comes from when etcd has no current one."""
 
@@ -54,30 +73,32 @@ _NO_CLUSTER = (
 )
 
 
-def status_text(document: Mapping[str, Any]) -> str:
-    me, mesh = document["self"], document["mesh"]
-    bound = "" if me["tcp_bound"] == "off" else f", TCP {me['tcp_bound']}"
+def status_text(found: Status) -> str:
+    mesh = found.mesh
+    node = found.node
+    bound = "" if node.tcp_bound == "off" else f", TCP {node.tcp_bound}"
     parts = [
-        f"mesh {mesh['id']} ({mesh['prefix']}), roster {mesh['digest'][:12]}\n"
-        f"this node is {me['name']} at {me['address']}, {me['mode']}, WireGuard"
-        f" {me['backend'] or '<missing>'}, MTU {me['mtu'] or '<unknown>'}{bound}",
-        members_text(document["members"]),
+        f"mesh {mesh.id} ({mesh.prefix}), roster {mesh.digest[:12]}\n"
+        f"this node is {node.name} at {node.address}, {node.mode}, WireGuard"
+        f" {node.backend or '<missing>'}, MTU {node.mtu or '<unknown>'}{bound}",
+        members_text(found.members),
     ]
-    if document["etcd"]["phase"] != "none":
-        parts.append(_etcd_text(document["etcd"]))
-    parts += [_warnings_text(document["warnings"])] if document["warnings"] else []
+    if found.etcd.phase is not ClusterPhase.NONE:
+        parts.append(_etcd_text(found.etcd))
+    if found.warnings:
+        parts.append(_warnings_text(found.warnings))
     return "\n\n".join(parts)
 
 
-def members_text(members: list[dict[str, Any]]) -> str:
+def members_text(members: Iterable[MemberRow]) -> str:
     rows = [
         (
-            member["name"],
-            member["state"],
-            member["address"],
-            f"{member['endpoint']} ({member['endpoint_source']})" if member["endpoint"] else "",
+            member.name,
+            member.state,
+            member.address,
+            f"{member.endpoint} ({member.endpoint_source})" if member.endpoint else "",
             _last_packet(member),
-            _seconds(member["clock_offset_seconds"]),
+            _seconds(member.clock_offset_seconds),
         )
         for member in members
     ]
@@ -86,52 +107,55 @@ def members_text(members: list[dict[str, Any]]) -> str:
     return render.table(("NAME", "STATE", "ADDRESS", "ENDPOINT", "HEARD", "CLOCK"), rows)
 
 
-def _etcd_text(etcd: Mapping[str, Any]) -> str:
-    removed = etcd["holder_removed"]
+def _etcd_text(etcd: EtcdSummary) -> str:
+    removed = etcd.removed_signer
     lines = [
-        f"etcd: {etcd['phase']}, signer {etcd['holder'] or '<none>'}"
+        f"etcd: {etcd.phase}, signer {etcd.signer or '<none>'}"
         + (f": {removed} was removed" if removed else "")
     ]
-    if etcd["phase"] == "ready" and not (etcd["waiting"] or removed):
+    if etcd.phase is ClusterPhase.READY and not (etcd.waiting or removed):
         lines.append(_NO_CLUSTER)
-    if etcd["voters"]:
-        names = {member["id"]: member["name"] for member in etcd["members"]}
-        leader = names.get(etcd["leader"], etcd["leader"]) if etcd["leader"] else "<none>"
-        if etcd["source"] != "etcd":
-            lines.append(f"{_SOURCES[etcd['source']]}; silent means no answer just now")
+    if etcd.voters:
+        names = {member.id: member.name for member in etcd.members}
+        leader = names.get(etcd.leader, etcd.leader) if etcd.leader else "<none>"
+        if etcd.source is not Source.ETCD:
+            lines.append(f"{_SOURCES[etcd.source]}; silent means no answer just now")
         lines.append(
-            f"cluster {etcd['cluster_id']}: {etcd['voters']}"
-            f" voter{'s' if etcd['voters'] > 1 else ''}, quorum {etcd['quorum']},"
-            f" fault tolerance {etcd['fault_tolerance']}, leader {leader}"
+            f"cluster {etcd.cluster_id}: {etcd.voters}"
+            f" voter{'s' if etcd.voters > 1 else ''}, quorum {etcd.quorum},"
+            f" fault tolerance {etcd.fault_tolerance}, leader {leader}"
         )
         rows = [
-            (member["name"], member["id"], member["role"], _health(member), member["address"])
-            for member in etcd["members"]
+            (member.name, member.id, member.role, _health(member), member.address)
+            for member in etcd.members
         ]
         lines.append(render.table(("NAME", "ID", "ROLE", "HEALTH", "ADDRESS"), rows))
-    lines += [f"{w['what']} waits for {w['for']}: {w['why']}" for w in etcd["waiting"]]
-    lines += [f"failed since {f['since']}: {f['text']} ({f['code']})" for f in etcd["failures"]]
+    lines += [f"{w.what} waits for {w.waiting_for}: {w.why}" for w in etcd.waiting]
+    lines += [
+        f"failed since {codec.format_time(f.since)}: {f.text} ({f.code})" for f in etcd.failures
+    ]
     return "\n".join(lines)
 
 
-def _health(member: Mapping[str, Any]) -> str:
-    if member["healthy"]:
+def _health(member: EtcdMemberRow) -> str:
+    if member.healthy:
         return "healthy"
-    return "not serving" if member["answers"] else "silent"
+    return "not serving" if member.answers else "silent"
 
 
-def _warnings_text(warnings: list[dict[str, str]]) -> str:
+def _warnings_text(warnings: Iterable[WarningRow]) -> str:
     """Consecutive warnings with the same remedy share one hint."""
     lines = []
-    for remedy, alike in groupby(warnings, key=lambda warning: warning["remedy"]):
-        lines += [f"{w['severity']}: {w['text']} ({w['code']})" for w in alike]
+    for remedy, alike in groupby(warnings, key=lambda warning: warning.remedy):
+        lines += [f"{w.severity}: {w.text} ({w.code})" for w in alike]
         lines.append(f"  hint: {remedy}")
     return "\n".join(lines)
 
 
-def _last_packet(member: Mapping[str, Any]) -> str:
+def _last_packet(member: MemberRow) -> str:
     """The age of the last packet received: a number if it is known, else a range."""
-    ago, at_most = _seconds(member["rx_age_seconds"]), _seconds(member["rx_age_at_most_seconds"])
+    ago = _seconds(member.rx_age_seconds)
+    at_most = _seconds(member.rx_age_at_most_seconds)
     if not ago or ago == at_most:
         return ago
     return f"{ago.removesuffix('s')}-{at_most}" if at_most else f">{ago}"

@@ -15,7 +15,7 @@ from keel import codec
 from keel.errors import KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import alert_state, metrics, status, status_document
+from keel.mesh.monitoring import alert_state, metrics, status, status_warnings
 from keel.mesh.monitoring.alert_state import JOURNAL, Event, Notice
 from keel.mesh.monitoring.alert_watch import Gauge, load_alerts, write_textfile
 from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning, of_failure, warn
@@ -84,7 +84,7 @@ def _take_status(
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
-        warnings = status_document.warnings(state.spec, mesh, etcd, now)
+        warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
         own = warn("etcd-failed", subject="status", detail=error.summary(), remedy=error.remedy())
         return [*failed, own], []

@@ -1,91 +1,213 @@
-"""The document `keel.status/1`, which may gain fields but never changes one, and the warnings
-about the mesh. Pure."""
+"""The status as typed records, and their JSON form `keel.status/1`. Pure.
 
-from collections.abc import Iterator
+The records have the fields of the JSON document, in its order. The document may gain fields, but an
+existing field never changes.
+"""
+
 from datetime import datetime, timedelta
+from ipaddress import IPv6Address
+from typing import Literal
+
+from msgspec import Struct, field, to_builtins
 
 from keel import codec
-from keel.mesh.etcd import ids as etcd_ids
+from keel.mesh.etcd.cluster.etcd_package import Versions
+from keel.mesh.etcd.cluster.member_list import Source
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki import certs
-from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import roster
-from keel.mesh.monitoring import etcd_warnings
-from keel.mesh.monitoring.etcd_status import ROOT, EtcdReport, Role
+from keel.mesh.monitoring.etcd_status import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
-from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
-from keel.mesh.node import units
+from keel.mesh.monitoring.status_warnings import warnings
+from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
 from keel.mesh.node.pending_change import PendingChange
-from keel.ports import CHANNEL_PORT
-from keel.record_types import fields_of, replace
 from keel.spec.model import Spec
-from keel.types import Capability
+from keel.types import Capability, FormationId, MeshId, Mode
 
-CLOCK_LIMIT = timedelta(seconds=60)
-"""The channel refuses at 300 s; the operator should know long before."""
-RECENT_SECONDS = 25.0  # two and a half keepalives: one lost packet is no news on a lossy link
-ALL_SILENT_SECONDS = 600.0
-"""Links usually come back sooner, and the sync has tried ten times by then."""
-HANDSHAKE_LIFE = timedelta(seconds=180)
-"""WireGuard makes a new handshake every two minutes and trusts none for longer than three."""
-
-_UNBLOCK = (
-    "`keel mesh remove {name}` on {by}, which admitted it, or `keel mesh remove --vote"
-    " {name}` on more than half of the members removes it for all; `keel mesh trust add --root"
-    " {name}` lets it in again"
-)
-COPIED_KEY = (
-    "restore this node's own /var/lib/keel/mesh/wireguard.key, then `keel mesh up`. If that key is"
-    " lost: `keel mesh remove {name}` on another member, `keel mesh leave` here, then join again"
-)
-Document = dict[str, object]
+SCHEMA = "keel.status/1"
 
 
-def document(
+class MeshSummary(Struct, frozen=True, kw_only=True):
+    id: MeshId
+    prefix: str
+    digest: str  # of the roster
+
+
+class NodeSummary(Struct, frozen=True, kw_only=True):
+    name: str | None  # None if this node was removed
+    address: IPv6Address
+    mode: Mode
+    capable: bool
+    backend: str | None  # None, like `mtu`, if the interface does not exist
+    mtu: int | None
+    tcp_bound: str
+
+
+class MemberRow(Struct, frozen=True, kw_only=True):
+    """Another member of the mesh. The two `rx_age` fields bound the age of its last packet."""
+
+    name: str
+    address: IPv6Address
+    state: Liveness
+    endpoint: str | None
+    endpoint_source: Literal["static", "learned"]
+    rx_age_seconds: float | None
+    rx_age_at_most_seconds: float | None
+    handshake_age_seconds: float | None
+    clock_offset_seconds: float | None
+    capable: bool
+
+
+class PendingChangeSummary(Struct, frozen=True, kw_only=True):
+    change: Literal["settings", "removal"]
+    member: str | None
+    stage: Literal["armed"] = "armed"
+    opened: datetime
+    undone_at: datetime
+    confirmed_by: Literal["operator", "members"]
+    why: str | None
+
+
+class EtcdMemberRow(Struct, frozen=True, kw_only=True):
+    name: str
+    id: str | None
+    role: Literal["voter", "learner"]
+    healthy: bool
+    answers: bool  # its node responded to the ping, whatever the state of its etcd
+    address: IPv6Address | None
+
+
+class CertificateRow(Struct, frozen=True, kw_only=True):
+    kind: str
+    member: IPv6Address | None  # None for a root
+    serial: str
+    not_after: datetime
+
+
+class CrlSummary(Struct, frozen=True, kw_only=True):
+    number: int
+    next_update: datetime | None
+
+
+class WaitRow(Struct, frozen=True, kw_only=True):
+    what: str
+    waiting_for: str = field(name="for")
+    since: datetime | None
+    why: str
+
+
+class FailureRow(Struct, frozen=True, kw_only=True):
+    code: str
+    text: str
+    since: datetime
+
+
+class EtcdSummary(Struct, frozen=True, kw_only=True):
+    """The four numbers are None if no list of etcd's members is known."""
+
+    phase: ClusterPhase
+    cluster_id: str | None
+    formation: FormationId | None
+    source: Source
+    leader: str | None  # a member's ID
+    voters: int | None
+    learners: int | None
+    quorum: int | None
+    fault_tolerance: int | None
+    signer: str | None = field(name="holder")
+    removed_signer: str | None = field(name="holder_removed")
+    members: tuple[EtcdMemberRow, ...]
+    certificates: tuple[CertificateRow, ...]
+    package: Versions | None
+    crl: CrlSummary
+    waiting: tuple[WaitRow, ...]
+    failures: tuple[FailureRow, ...]
+
+
+class WarningRow(Struct, frozen=True, kw_only=True):
+    code: str
+    severity: Severity
+    text: str
+    remedy: str
+
+
+class Status(Struct, frozen=True, kw_only=True):
+    """The result of `keel mesh status`."""
+
+    schema: str = SCHEMA
+    mesh: MeshSummary
+    node: NodeSummary = field(name="self")
+    members: tuple[MemberRow, ...]
+    pending_change: PendingChangeSummary | None = field(name="window")
+    etcd: EtcdSummary
+    rotation: RotationSummary | None
+    warnings: tuple[WarningRow, ...]
+
+
+class ClusterStatus(Struct, frozen=True, kw_only=True):
+    """The result of `keel mesh etcd status`."""
+
+    schema: str = SCHEMA
+    etcd: EtcdSummary
+    warnings: tuple[WarningRow, ...]
+
+
+def to_json(status: Status | ClusterStatus) -> object:
+    """Convert a status to plain JSON values.
+
+    `codec.to_json` alone would omit the fields that are None. This document has them as null.
+    """
+    values = to_builtins(status, builtin_types=(datetime,), enc_hook=codec.to_json)
+    return codec.to_json(values)
+
+
+def summarize(
     spec: Spec, mesh: MeshReport, etcd: EtcdReport, capability: Capability, now: datetime
-) -> Document:
+) -> Status:
     node = mesh.node
-    digest, prefix = roster.digest(node.roster), node.prefix.compressed
-    fields: Document = {
-        "schema": "keel.status/1",
-        "mesh": {"id": node.mesh, "prefix": prefix, "digest": digest},
-        "self": {
-            "name": node.me.display if node.me else None,
-            "address": node.address,
-            "mode": spec.installation.mode,
-            "capable": capability is Capability.ETCD,
-            "backend": mesh.device.backend if mesh.device else None,
-            "mtu": mesh.device.mtu if mesh.device else None,
-            "tcp_bound": mesh.tcp_bound,
-        },
-        "members": [_member(report, now) for report in mesh.members],
-        "window": _pending_change(mesh.pending_change) if mesh.pending_change else None,
-        "etcd": _etcd(mesh, etcd),
-        "rotation": etcd.rotation,
-        "warnings": [
-            {"code": w.code, "severity": w.severity, "text": w.text, "remedy": w.remedy}
-            for w in _without_implied(warnings(spec, mesh, etcd, now))
-        ],
-    }
-    plain: Document = codec.to_json(fields)
-    return plain
+    shown_warnings = _without_implied(warnings(spec, mesh, etcd, now))
+    return Status(
+        mesh=MeshSummary(
+            id=node.mesh, prefix=node.prefix.compressed, digest=roster.digest(node.roster)
+        ),
+        node=NodeSummary(
+            name=node.me.display if node.me else None,
+            address=node.address,
+            mode=spec.installation.mode,
+            capable=capability is Capability.ETCD,
+            backend=mesh.device.backend if mesh.device else None,
+            mtu=mesh.device.mtu if mesh.device else None,
+            tcp_bound=mesh.tcp_bound,
+        ),
+        members=tuple(_member(report, now) for report in mesh.members),
+        pending_change=_pending_change(mesh.pending_change) if mesh.pending_change else None,
+        etcd=_etcd(mesh, etcd),
+        rotation=etcd.rotation,
+        warnings=tuple(
+            WarningRow(code=w.code, severity=w.severity, text=w.text, remedy=w.remedy)
+            for w in shown_warnings
+        ),
+    )
 
 
-def _member(report: MemberReport, now: datetime) -> Document:
+def _member(report: MemberReport, now: datetime) -> MemberRow:
     handshake = report.peer.latest_handshake if report.peer else None
     endpoint = report.peer.endpoint if report.peer else None
-    return {
-        "name": report.member.display,
-        "address": report.member.address,
-        "state": report.state,
-        "endpoint": endpoint,
-        "endpoint_source": "static" if endpoint in report.member.endpoints else "learned",
-        "rx_age_seconds": _seconds(report.silent_seconds),
-        "rx_age_at_most_seconds": _seconds(report.silent_at_most),
-        "handshake_age_seconds": _seconds(None if handshake is None else now - handshake),
-        "clock_offset_seconds": _seconds(report.clock_offset, 3),
-        "capable": report.member.capable,
-    }
+    return MemberRow(
+        name=report.member.display,
+        address=report.member.address,
+        state=report.state,
+        endpoint=None if endpoint is None else str(endpoint),
+        endpoint_source="static" if endpoint in report.member.endpoints else "learned",
+        rx_age_seconds=_seconds(report.silent_seconds),
+        rx_age_at_most_seconds=_seconds(report.silent_at_most),
+        handshake_age_seconds=_seconds(None if handshake is None else now - handshake),
+        clock_offset_seconds=_seconds(report.clock_offset, 3),
+        capable=report.member.capable,
+    )
 
 
 def _seconds(duration: timedelta | float | None, digits: int = 1) -> float | None:
@@ -94,191 +216,72 @@ def _seconds(duration: timedelta | float | None, digits: int = 1) -> float | Non
     return None if duration is None else round(duration, digits)
 
 
-def _pending_change(change: PendingChange) -> Document:
-    return {
-        "change": "settings" if change.removing is None else "removal",
-        "member": None if change.removing is None else change.removing.name,
-        "stage": "armed",
-        "opened": change.opened,
-        "undone_at": change.ends,
-        "confirmed_by": "operator" if change.why else "members",
-        "why": change.why or None,
-    }
-
-
-def _etcd(mesh: MeshReport, etcd: EtcdReport) -> Document:
-    listed = etcd.members
-    return {
-        "phase": etcd.phase,
-        "cluster_id": None if etcd.cluster_id is None else etcd_ids.id_text(etcd.cluster_id),
-        "formation": etcd.formation,
-        "source": etcd.known.source,
-        "leader": etcd_ids.id_text(etcd.known.leader) if etcd.known.leader else None,
-        "voters": etcd.voters if listed else None,
-        "learners": len(listed) - etcd.voters if listed else None,
-        "quorum": etcd.quorum if listed else None,
-        "fault_tolerance": max(0, etcd.spare_voters) if listed else None,
-        "holder": etcd.signer,
-        "holder_removed": etcd.lost_signer,
-        "members": [
-            {
-                "name": m.name,
-                "id": etcd_ids.id_text(m.id) if m.id else None,
-                "role": "learner" if m.learner else "voter",
-                "healthy": role in (Role.VOTER, Role.LEARNER) and m.id not in etcd.corrupt_ids,
-                "answers": role is not None,
-                "address": None if m.address.is_unspecified else m.address,
-            }
-            for m, role in zip(listed, map(etcd.role_of, listed), strict=True)
-        ],
-        "certificates": [
-            {
-                "kind": kind,
-                "member": mesh.node.address if kind != ROOT else None,
-                "serial": certs.serial_of(certificate),
-                "not_after": certificate.not_valid_after_utc,
-            }
-            for kind, certificate in etcd.certificates
-        ],
-        "package": fields_of(etcd.package) if etcd.package else None,
-        "crl": {"number": etcd.crl_number, "next_update": etcd.crl_next_update},
-        "waiting": [
-            {"what": wait.what, "for": wait.waiting_for, "since": wait.since, "why": wait.why}
-            for wait in etcd.waiting
-        ],
-        "failures": [{"code": f.code, "text": f.text, "since": f.since} for f in etcd.failures],
-    }
-
-
-def _without_implied(warnings: tuple[StatusWarning, ...]) -> list[StatusWarning]:
-    """Drop what another warning implies. Alerts keep those, or they would be reported as over."""
-    codes = {w.code for w in warnings}
-    if "node-removed" in codes:
-        return [w for w in warnings if w.code == "node-removed"]
-    return [w for w in warnings if not (w.code == "member-down" and "all-silent" in codes)]
-
-
-def warnings(
-    spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime
-) -> tuple[StatusWarning, ...]:
-    """All current warnings, for status, alerts and metrics alike."""
-    return etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
-
-
-def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWarning]:
-    """Faults of this node's network come first: they make every other member look silent."""
-    warnings, name = _interface(spec, mesh), mesh.node.name_of
-    remedy = ""
-    if owner := mesh.node.wireguard_key_owner:
-        remedy = COPIED_KEY.format(name=mesh.node.name)
-        detail = f"this node has the key of {owner.display}, so it connects to no member"
-        warnings.append(
-            warn("wireguard-key-twice", subject=mesh.node.name, detail=detail, remedy=remedy)
-        )
-    elif warnings:
-        remedy = "mend this node's own WireGuard interface first: `keel mesh up`; then look again"
-    elif mesh.cut_off:
-        remedy = (
-            "no member answers: see this node's own network first; then whether they run and their"
-            " UDP ports can be reached"
-        )
-    if mesh.device is not None and not mesh.units.listens:
-        warnings.append(warn("channel-down"))
-    if removed := mesh.removed:
-        warnings.append(warn("node-removed", detail=removed.summary(), remedy=removed.remedy()))
-    warnings += _all_silent(mesh)
-    for report in mesh.members:
-        warnings += _member_warnings(report, now, remedy)
-    warnings += _blocks(mesh)
-    for clash in mesh.node.view.warnings:
-        warnings.append(warn(clash.code, subject=name(clash.subject), detail=clash.text))
-    for key, time in mesh.tend_silent_since.items():
-        warnings.append(warn("tend-silent", subject=name(key), detail=codec.time_text(time)))
-    for unit, why in mesh.units.wrong.items():
-        unmask = units.unmask_hint(unit, mesh.units.states[unit]) if why == units.MASKED else ""
-        warnings.append(warn("unit-idle", subject=unit, detail=why, remedy=unmask))
-    return [*warnings, *mesh.local_warnings]
-
-
-def _interface(spec: Spec, mesh: MeshReport) -> list[StatusWarning]:
-    wanted, device, node = spec.network.wireguard, mesh.device, mesh.node
-    if device is None:
-        return [warn("interface-missing", subject=wanted.interface)]
-    changes = []
-    if node.address not in device.addresses:
-        changes.append(f"its address {node.address} is gone")
-    if device.key != node.identity.wireguard.public:
-        changes.append("its key is not this node's")
-    if device.port != wanted.port:
-        changes.append(f"it listens on UDP port {device.port}, not on {wanted.port}")
-    detail = ", ".join(changes)
-    return [warn("interface-changed", subject=wanted.interface, detail=detail)] if changes else []
-
-
-def _all_silent(mesh: MeshReport) -> Iterator[StatusWarning]:
-    """This is all that a node notices if it was removed while it was away."""
-    if mesh.device is None or {report.state for report in mesh.members} != {Liveness.DOWN}:
-        return
-    ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
-    if all(age >= ALL_SILENT_SECONDS for age in ages):
-        detail = f"{min(ages) / 60:.0f} minutes" if ages else "as long as it runs"
-        yield warn("all-silent", subject=mesh.node.name, detail=detail)
-
-
-def _member_warnings(report: MemberReport, now: datetime, remedy: str) -> Iterator[StatusWarning]:
-    """`remedy` is given where the fault is probably this node's."""
-    name, silence, offset = report.member.display, report.silent_seconds, report.clock_offset
-    if report.state is Liveness.DOWN:
-        down = warn("member-down", subject=name, detail=_describe_silence(report), remedy=remedy)
-        yield replace(down, since=None if silence is None else now - timedelta(seconds=silence))
-    elif report.small_packets_only:
-        yield warn("path-mtu", subject=name)
-    elif report.state is Liveness.SUSPECT:
-        remedy = remedy or (_remedy_for_no_answer(report, now) if report.heard else "")
-        yield warn("member-suspect", subject=name, detail=_describe_silence(report), remedy=remedy)
-    if offset is not None and abs(offset) >= CLOCK_LIMIT:
-        yield warn("clock-off", subject=name, detail=f"{abs(offset).total_seconds():.0f} s")
-
-
-def _describe_silence(report: MemberReport) -> str:
-    at_least, at_most = report.silent_seconds, report.silent_at_most
-    if at_least is None:
-        return "nothing was ever received from it"
-    if at_least >= RECENT_SECONDS:
-        return f"no answer, and nothing received for {at_least:.0f} s"
-    if at_most is None:
-        when = "at a time that is not known"
-    elif round(at_most) == round(at_least):
-        when = f"{at_least:.0f} s ago"
-    else:
-        when = f"between {at_least:.0f} and {at_most:.0f} s ago"
-    return f"no answer, though something was received {when}"
-
-
-def _remedy_for_no_answer(report: MemberReport, now: datetime) -> str:
-    """The member's packets arrive. Without a recent handshake they are only attempts at one."""
-    handshake = report.peer.latest_handshake if report.peer else None
-    if handshake is None or abs(now - handshake) >= HANDSHAKE_LIFE:
-        return (
-            "its packets arrive here, and none of this node's there: see whether its UDP port can"
-            " be reached from here, and what its firewall and the one before it let in"
-        )
-    if report.shut:
-        return (
-            f"a firewall on {report.member.display} drops what comes in through WireGuard: `ufw"
-            " allow in on keel0` there lets it in, and docs/install.md has the lines for others"
-        )
-    return (
-        "look again in half a minute: `keel mesh status`, also there; if it stays so, a firewall on"
-        f" one of the two shuts TCP port {CHANNEL_PORT} on the overlay"
+def _pending_change(change: PendingChange) -> PendingChangeSummary:
+    return PendingChangeSummary(
+        change="settings" if change.removing is None else "removal",
+        member=None if change.removing is None else change.removing.name,
+        opened=change.opened,
+        undone_at=change.ends,
+        confirmed_by="operator" if change.why else "members",
+        why=change.why or None,
     )
 
 
-def _blocks(mesh: MeshReport) -> Iterator[StatusWarning]:
-    view = mesh.node.view
-    for block in mesh.node.trust.blocks:
-        if blocked := view.by_key(block.key):
-            remover = view.by_key(blocked.remover) if blocked.remover else None
-            remedy = _UNBLOCK.format(name=blocked.display, by=remover.display) if remover else ""
-            votes = removal_policy.count_text(view.tallies.get(block.key))
-            yield warn("member-blocked", subject=blocked.display, detail=votes, remedy=remedy)
+def _etcd(mesh: MeshReport, etcd: EtcdReport) -> EtcdSummary:
+    listed = etcd.members
+    return EtcdSummary(
+        phase=etcd.phase,
+        cluster_id=None if etcd.cluster_id is None else id_text(etcd.cluster_id),
+        formation=etcd.formation,
+        source=etcd.known.source,
+        leader=id_text(etcd.known.leader) if etcd.known.leader else None,
+        voters=etcd.voters if listed else None,
+        learners=len(listed) - etcd.voters if listed else None,
+        quorum=etcd.quorum if listed else None,
+        fault_tolerance=max(0, etcd.spare_voters) if listed else None,
+        signer=etcd.signer,
+        removed_signer=etcd.lost_signer,
+        members=tuple(_etcd_member(member, etcd) for member in listed),
+        certificates=tuple(
+            CertificateRow(
+                kind=kind,
+                member=None if kind == ROOT else mesh.node.address,
+                serial=certs.serial_of(certificate),
+                not_after=certificate.not_valid_after_utc,
+            )
+            for kind, certificate in etcd.certificates
+        ),
+        package=etcd.package,
+        crl=CrlSummary(number=etcd.crl_number, next_update=etcd.crl_next_update),
+        waiting=tuple(
+            WaitRow(what=wait.what, waiting_for=wait.waiting_for, since=wait.since, why=wait.why)
+            for wait in etcd.waiting
+        ),
+        failures=tuple(
+            FailureRow(code=failure.code, text=failure.text, since=failure.since)
+            for failure in etcd.failures
+        ),
+    )
+
+
+def _etcd_member(member: ClusterMember, etcd: EtcdReport) -> EtcdMemberRow:
+    role = etcd.role_of(member)
+    return EtcdMemberRow(
+        name=member.name,
+        id=id_text(member.id) if member.id else None,
+        role="learner" if member.learner else "voter",
+        healthy=role in (Role.VOTER, Role.LEARNER) and member.id not in etcd.corrupt_ids,
+        answers=role is not None,
+        address=None if member.address.is_unspecified else member.address,
+    )
+
+
+def _without_implied(current: tuple[StatusWarning, ...]) -> list[StatusWarning]:
+    """Drop the warnings that another warning implies.
+
+    Alerts keep them. Otherwise an alert would be reported as resolved while its cause remains.
+    """
+    codes = {w.code for w in current}
+    if "node-removed" in codes:
+        return [w for w in current if w.code == "node-removed"]
+    return [w for w in current if not (w.code == "member-down" and "all-silent" in codes)]
