@@ -1,5 +1,6 @@
-# Alerts for Prometheus on keel's meshes; docs/monitoring.md says how to install them. The limits are
-# for links with a round trip of 250 ms, over which etcd's own rules would always fire.
+# Prometheus alerts for a keel mesh. docs/monitoring.md explains how to install them.
+# The thresholds suit links with a round-trip time of 250 ms. etcd's own rules would fire all the
+# time on such links.
 groups:
   - name: keel
     rules:
@@ -11,8 +12,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.code }}"
           description: >-
-            `keel mesh status` on {{ $labels.instance }} says what is wrong and what to type;
-            /usr/share/doc/keel/docs/trouble.md has a chapter named {{ $labels.code }}.
+            Run `keel mesh status` on {{ $labels.instance }} to see the problem and how to fix it.
+            See also {{ $labels.code }} in /usr/share/doc/keel/docs/trouble.md.
       - alert: KeelWarning
         expr: keel_warning{severity="warning"} == 1
         for: 30m
@@ -21,17 +22,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.code }}"
           description: >-
-            `keel mesh status` on {{ $labels.instance }} says what is wrong and what to type;
-            /usr/share/doc/keel/docs/trouble.md has a chapter named {{ $labels.code }}.
+            Run `keel mesh status` on {{ $labels.instance }} to see the problem and how to fix it.
+            See also {{ $labels.code }} in /usr/share/doc/keel/docs/trouble.md.
       - alert: KeelSilent
         expr: time() - keel_tend_last_success_timestamp_seconds > 1800
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: keel looks after nothing"
+          summary: "{{ $labels.instance }}: keel's etcd timer has not run for 30 minutes"
           description: >-
-            For half an hour nothing was renewed or repaired. `keel mesh etcd tend` on
-            {{ $labels.instance }} does it now, and says what fails.
+            keel renews no certificates and sends no alerts on this node. Run `keel spec apply` on
+            {{ $labels.instance }} to start the timers, and then `keel mesh etcd tend`.
   - name: keel-etcd
     rules:
       - alert: KeelEtcdNoLeader
@@ -40,17 +41,18 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: etcd has no leader and takes no writes"
-          description: "`keel mesh status` names the members that are missing."
+          summary: "{{ $labels.instance }}: etcd has no leader and accepts no writes"
+          description: "Run `keel mesh status` to see which voters are down."
       - alert: KeelEtcdLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[1h]) > 4
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: etcd's leader changes again and again"
+          summary: "{{ $labels.instance }}: etcd's leader changed more than 4 times in an hour"
           description: >-
-            Each change stops writes for seconds. `journalctl -u etcd -g 'lost leader|elected'` has
-            when; `keel mesh status` shows whose link is bad.
+            Each election stops writes for several seconds. Run
+            `journalctl -u etcd -g 'lost leader|elected'` to see the times, and `keel mesh status`
+            to check the links between the members.
       - alert: KeelEtcdSlowDisk
         expr: >-
           histogram_quantile(0.99,
@@ -59,10 +61,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the disk takes {{ $value | humanizeDuration }} for a write"
+          summary: "{{ $labels.instance }}: 1% of etcd's disk writes take over {{ $value | humanizeDuration }}"
           description: >-
-            Every write to etcd waits for it. `cat /proc/pressure/io` on {{ $labels.instance }} shows
-            whether programs wait for the disk, `iotop` which ones.
+            A slow disk delays writes to etcd. Run `cat /proc/pressure/io` on {{ $labels.instance }}
+            to see whether the disk is overloaded, and `iotop` to see which programs use it.
       - alert: KeelEtcdFills
         expr: etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.8
         for: 10m
@@ -71,5 +73,5 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: etcd's database is {{ $value | humanizePercentage }} full"
           description: >-
-            Full, it takes no writes. Delete what nobody needs, then run `keel mesh etcd defrag`:
-            /usr/share/doc/keel/docs/trouble.md has the lines under etcd-full.
+            etcd accepts no new data when its database is full. Delete keys that are not needed, then
+            run `keel mesh etcd defrag`. See etcd-full in /usr/share/doc/keel/docs/trouble.md.

@@ -1,6 +1,6 @@
 """`keel mesh status` and `keel mesh etcd status`, and the text that they print."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from keel import codec
@@ -25,10 +25,18 @@ from keel.mesh.node import self_record, spec_file
 from keel.ports import Host
 
 
-@reads("keel mesh status --check", flag("--check", "exit status 1 when there is any warning"))
+@reads("keel mesh status --check", flag("--check", "exit with status 1 if there is any warning"))
 def status(host: Host, *, check: bool) -> Report:
-    """Asks every member for a signed answer and looks at the packets received: up, suspect or down
-    is what is seen, never what is configured. Ends with every warning and what to type."""
+    """Show the members of the mesh, the etcd cluster, and all current warnings.
+
+    keel contacts every other member. A member is "up" if it responds. A member that does not
+    respond is "suspect" at first, and "down" when no packet has arrived from it for 45 seconds.
+    HEARD is the age of the member's last packet. CLOCK is how far the member's clock is ahead of
+    this node's clock.
+
+    Each warning has a hint that says what to do, and a code in parentheses. The manual explains
+    every code in /usr/share/doc/keel/docs/trouble.md.
+    """
     found = collect_status(host)
     exit = Exit.DIFFERS if check and found.warnings else Exit.DONE
     return Report(text=status_text(found), document=to_json(found), exit=exit)
@@ -36,8 +44,17 @@ def status(host: Host, *, check: bool) -> Report:
 
 @reads("keel mesh etcd status --json")
 def etcd_status(host: Host) -> Report:
-    """Phase, members with role and health, leader, quorum and fault tolerance, certificates with
-    their ends, what waits and why, what failed."""
+    """Show the state of the etcd cluster and of this node's certificates.
+
+    The output has the role and health of each etcd member, the leader, and the fault tolerance,
+    which is the number of voters that can still fail before writes stop. It also shows when each
+    certificate expires, and any work that is waiting or has failed.
+
+    A member is "silent" if its node does not respond. It is "not serving" if the node responds, but
+    its etcd is stopped, has no leader or has corrupt data.
+
+    This command also works while etcd is down. For warnings and hints, run `keel mesh status`.
+    """
     found = collect_status(host)
     parts = [_etcd_text(found.etcd)]
     rows = [
@@ -62,14 +79,18 @@ def collect_document(host: Host) -> object:
 
 
 _SOURCES = {
-    Source.STALE: "there is no leader: this is this node's own copy of the member list",
-    Source.RECORD: "etcd does not list its members: this is the signer's newest record",
+    Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
+    Source.RECORD: (
+        "etcd did not return its member list. The list below is the last one from the signer,\n"
+        "and shows any learner as a voter."
+    ),
 }
-"""Where the list of members comes from when etcd has no current one."""
+"""Where the list of members comes from, if etcd cannot return the current list."""
 
 _NO_CLUSTER = (
-    "no cluster yet: the third capable member's join starts it (`keel mesh invite`);\n"
-    "where three are members already, `keel mesh etcd form` does"
+    "There is no etcd cluster yet. It needs three members that can run etcd.\n"
+    "Run `keel mesh invite` to add members; the third one starts the cluster when it joins.\n"
+    "If the mesh already has three such members, run `keel mesh etcd form`."
 )
 
 
@@ -79,7 +100,7 @@ def status_text(found: Status) -> str:
     bound = "" if node.tcp_bound == "off" else f", TCP {node.tcp_bound}"
     parts = [
         f"mesh {mesh.id} ({mesh.prefix}), roster {mesh.digest[:12]}\n"
-        f"this node is {node.name} at {node.address}, {node.mode}, WireGuard"
+        f"this node is {node.name or '<removed>'} at {node.address}, {node.mode}, WireGuard"
         f" {node.backend or '<missing>'}, MTU {node.mtu or '<unknown>'}{bound}",
         members_text(found.members),
     ]
@@ -103,38 +124,42 @@ def members_text(members: Iterable[MemberRow]) -> str:
         for member in members
     ]
     if not rows:
-        return "no other members; `keel mesh invite` lets the next node in"
+        return "There are no other members. Run `keel mesh invite` to add one."
     return render.table(("NAME", "STATE", "ADDRESS", "ENDPOINT", "HEARD", "CLOCK"), rows)
 
 
 def _etcd_text(etcd: EtcdSummary) -> str:
-    removed = etcd.removed_signer
-    lines = [
-        f"etcd: {etcd.phase}, signer {etcd.signer or '<none>'}"
-        + (f": {removed} was removed" if removed else "")
-    ]
-    if etcd.phase is ClusterPhase.READY and not (etcd.waiting or removed):
+    heading = f"etcd: {etcd.phase}, signer {etcd.signer or '<none>'}"
+    if etcd.removed_signer:
+        heading += f" ({etcd.removed_signer} was removed)"
+    lines = [heading]
+    if etcd.phase is ClusterPhase.READY and not (etcd.waiting or etcd.removed_signer):
         lines.append(_NO_CLUSTER)
     if etcd.voters:
-        names = {member.id: member.name for member in etcd.members}
-        leader = names.get(etcd.leader, etcd.leader) if etcd.leader else "<none>"
-        if etcd.source is not Source.ETCD:
-            lines.append(f"{_SOURCES[etcd.source]}; silent means no answer just now")
-        lines.append(
-            f"cluster {etcd.cluster_id}: {etcd.voters}"
-            f" voter{'s' if etcd.voters > 1 else ''}, quorum {etcd.quorum},"
-            f" fault tolerance {etcd.fault_tolerance}, leader {leader}"
-        )
-        rows = [
-            (member.name, member.id, member.role, _health(member), member.address)
-            for member in etcd.members
-        ]
-        lines.append(render.table(("NAME", "ID", "ROLE", "HEALTH", "ADDRESS"), rows))
-    lines += [f"{w.what} waits for {w.waiting_for}: {w.why}" for w in etcd.waiting]
-    lines += [
-        f"failed since {codec.format_time(f.since)}: {f.text} ({f.code})" for f in etcd.failures
-    ]
+        lines += _cluster_lines(etcd)
+    for wait in etcd.waiting:
+        lines.append(f"{wait.what} is waiting for {wait.waiting_for}: {wait.why}")
+    for failure in etcd.failures:
+        since = codec.time_text(failure.since)
+        lines.append(f"failing since {since}: {failure.text} ({failure.code})")
     return "\n".join(lines)
+
+
+def _cluster_lines(etcd: EtcdSummary) -> Iterator[str]:
+    if etcd.source is not Source.ETCD:
+        yield _SOURCES[etcd.source]
+    names = {member.id: member.name for member in etcd.members}
+    leader = names.get(etcd.leader, etcd.leader) if etcd.leader else "<none>"
+    voters = "1 voter" if etcd.voters == 1 else f"{etcd.voters} voters"
+    yield (
+        f"cluster {etcd.cluster_id}: {voters}, quorum {etcd.quorum},"
+        f" fault tolerance {etcd.fault_tolerance}, leader {leader}"
+    )
+    rows = [
+        (member.name, member.id, member.role, _health(member), member.address)
+        for member in etcd.members
+    ]
+    yield render.table(("NAME", "ID", "ROLE", "HEALTH", "ADDRESS"), rows)
 
 
 def _health(member: EtcdMemberRow) -> str:
@@ -153,7 +178,7 @@ def _warnings_text(warnings: Iterable[WarningRow]) -> str:
 
 
 def _last_packet(member: MemberRow) -> str:
-    """The age of the last packet received: a number if it is known, else a range."""
+    """Return the age of the last packet: one number if the age is known, otherwise a range."""
     ago = _seconds(member.rx_age_seconds)
     at_most = _seconds(member.rx_age_at_most_seconds)
     if not ago or ago == at_most:

@@ -1,1 +1,1 @@
-"""Status, warnings, metrics and alerts."""
+"""Status, warnings, metrics, alerts and the command log."""

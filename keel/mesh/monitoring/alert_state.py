@@ -1,8 +1,11 @@
-"""The content of alerts.json, and what is due to each alert channel. Pure.
+"""The content of alerts.json, and the notices that are due for each alert channel. Pure.
 
-An alert is identified by code and subject; its text may change. It is raised after five minutes, so
-that a restart alarms nobody, or at once if no restart can cause it. Each channel gets it once, then
-daily, and once more when it is over. An alert that no channel accepted ends silently.
+An alert is identified by its code and subject. Its text may change while it is open.
+
+An alert is raised after five minutes, so that a restart does not cause one. The codes in `AT_ONCE`
+cannot result from a restart, and are raised immediately. Each channel is notified once, then once a
+day, and once more when the alert is resolved. A channel that never accepted an alert is not
+notified of its resolution.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,7 +32,7 @@ AT_ONCE = frozenset(
         "tend-silent",
     }
 )
-JOURNAL = "journal"  # the channel that is always there
+JOURNAL = "journal"  # This channel always exists.
 MAX_OPEN = 256
 
 
@@ -40,8 +43,10 @@ class Event(StrEnum):
 
 
 class Alert(StateRecord, frozen=True, kw_only=True):
-    """`told`: when each channel last accepted it. `over`: when the warning ended; the alert stays
-    until those channels know."""
+    """`told` is when each channel last accepted a notice. `over` is when the warning cleared.
+
+    A resolved alert is kept until every channel in `told` has been notified of the resolution.
+    """
 
     code: str
     subject: str
@@ -73,7 +78,7 @@ class Notice(Struct, frozen=True):
     @property
     def text(self) -> str:
         alert = self.alert
-        prefixes = {Event.REMINDER: f"still {alert.severity}", Event.CLOSED: "over"}
+        prefixes = {Event.REMINDER: f"{alert.severity} (reminder)", Event.CLOSED: "resolved"}
         return f"{prefixes.get(self.event, alert.severity)}: {alert.text} ({alert.code})"
 
 
@@ -82,7 +87,7 @@ def new_alert(warning: StatusWarning, now: datetime) -> Alert:
 
 
 def update(alerts: Alerts, warnings: Iterable[StatusWarning], now: datetime) -> Alerts:
-    """Open and end alerts to match the current warnings. One that comes back starts again."""
+    """Open and resolve alerts to match the warnings. A warning that returns is a new alert."""
     new = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
     kept = []
     for old in alerts.open:
@@ -102,18 +107,19 @@ def due(alerts: Alerts, channel: str, now: datetime) -> tuple[Notice, ...]:
 def _event(alert: Alert, sent: datetime | None, now: datetime) -> Event | None:
     if alert.over is not None:
         return Event.CLOSED if sent is not None else None
-    # abs: a time that was recorded while the clock ran ahead must hold no alert back
+    # abs() keeps a time that was recorded while the clock was ahead from delaying an alert.
     if sent is not None:
         return Event.REMINDER if abs(now - sent) >= REMIND else None
     return Event.RAISED if alert.code in AT_ONCE or abs(now - alert.since) >= HOLD else None
 
 
 def mark_sent(alerts: Alerts, channel: str, notices: Iterable[Notice], now: datetime) -> Alerts:
-    """Record that the channel accepted these, and drop the alerts whose end all channels know."""
+    """Record that a channel accepted the notices, and drop resolved alerts with no notice left."""
     events = {(notice.alert.code, notice.alert.subject): notice.event for notice in notices}
     kept = []
     for alert in alerts.open:
-        event, told = events.get((alert.code, alert.subject)), dict(alert.told)
+        event = events.get((alert.code, alert.subject))
+        told = dict(alert.told)
         if event is Event.CLOSED:
             told.pop(channel, None)
         elif event is not None:
@@ -131,7 +137,7 @@ def mark_failed(alerts: Alerts, channel: str, text: str, now: datetime) -> Alert
 
 
 def keep_channels(alerts: Alerts, channels: Iterable[str]) -> Alerts:
-    """Forget all other channels: one that left the spec must keep no alert open."""
+    """Forget the channels that were removed from the spec, so that they keep no alert open."""
     known = {JOURNAL, *channels}
     kept = []
     for alert in alerts.open:

@@ -1,6 +1,8 @@
-"""The part of alerts and metrics that the sync needs, to watch between two passes of the tend.
+"""The checks for alerts that `keel mesh sync` makes between two runs of `keel mesh etcd tend`, and
+the file for the node exporter.
 
-Imports no X.509 code: that would add half to the CPU of a sync, which runs every minute.
+This module imports no X.509 code. That would add 50% to the CPU time of a sync, which runs every
+minute.
 """
 
 import json
@@ -16,7 +18,7 @@ from keel.ports import Host
 from keel.types import LOCALHOST
 
 TENDED = "keel_tend_last_success_timestamp_seconds"
-Gauge = tuple[str, str, str]  # name, help text, and the sample's line in the textfile
+Gauge = tuple[str, str, str]  # The name, the help text, and the sample's line in the textfile.
 
 
 def load_alerts(host: Host) -> alert_state.Alerts:
@@ -24,24 +26,24 @@ def load_alerts(host: Host) -> alert_state.Alerts:
 
 
 def wake_tend_if_due(host: Host, node: Node) -> None:
-    """Start the tend, with a full status, so that an alert does not wait for its timer."""
+    """Start `keel mesh etcd tend` if an alert is due, so that the alert is not delayed."""
     try:
         due = _is_alert_due(host, node)
     except StateCorrupt:
-        return  # the next tend reports the damage
+        return  # The next run of `keel mesh etcd tend` reports the damage.
     if due:
         host.files.remove(host.paths.alerts_checked)
         units.kick_tend(host)
 
 
 def _is_alert_due(host: Host, node: Node) -> bool:
-    """Whether an open alert has lasted long enough, or an urgent one shows without a ping."""
+    """Whether an open alert is due, or a new urgent problem can be seen without a ping."""
     alerts = load_alerts(host)
     if alert_state.due(alerts, alert_state.JOURNAL, host.clock.now()):
         return True
     try:
         errors = host.etcd_at(LOCALHOST).status(timeout_seconds=5.0).errors
-    except EtcdError:  # also where keel runs no etcd
+    except EtcdError:  # This includes nodes that run no etcd.
         errors = ()
     codes = {warning_catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
     codes |= {clash.code for clash in node.view.warnings}
@@ -49,7 +51,7 @@ def _is_alert_due(host: Host, node: Node) -> bool:
 
 
 def report_silent_tend(host: Host) -> None:
-    """If the tend no longer runs, replace its stale metrics with that warning."""
+    """If the etcd timer has stopped, replace its stale metrics with the warning `tend-silent`."""
     if last_pass.silent_seconds(host) is not None:
         tended = host.clock.now() - timedelta(seconds=last_pass.seconds_since_tend(host))
         write_textfile(host, tended, {"tend-silent"})
@@ -66,8 +68,8 @@ def write_textfile(
     """Write the node exporter's textfile, if its directory exists."""
     if not host.files.exists(host.paths.textfile.parent):
         return
-    gauges = [gauge(TENDED, "When a pass of the tend last ended.", tended.timestamp())]
-    text = "Whether a warning holds; docs/trouble.md has each."
+    gauges = [gauge(TENDED, "When keel mesh etcd tend last finished.", tended.timestamp())]
+    text = "1 while the warning is active. docs/trouble.md explains each code."
     for code, kind in warning_catalog.KINDS.items():
         is_set = code in warning_codes
         gauges.append(gauge("keel_warning", text, is_set, code=code, severity=kind.severity))

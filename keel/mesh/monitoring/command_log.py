@@ -1,6 +1,7 @@
-"""`keel mesh log`: events from the roster's records, and typed commands from the members' journals.
+"""Collects the entries of `keel mesh log`: events from the roster, and commands from the journals.
 
-Commands go to the journal because it limits its own size and outlives a mesh that was left.
+Commands are logged to the journal, because the journal limits its own size and remains after the
+node has left the mesh.
 """
 
 import contextlib
@@ -22,16 +23,16 @@ from keel.record_types import fields_of
 
 TAG = "keel-command"
 MAX_ENTRIES = 100
-MAX_ENTRY_BYTES = 150  # so that all entries fit into one answer on the channel
+MAX_ENTRY_BYTES = 150  # All entries must fit into one response on the channel.
 OUTCOMES = {
     Exit.DONE: "done",
     Exit.INCOMPLETE: "not finished",
-    Exit.HERE_ONLY: "on this node alone",
+    Exit.HERE_ONLY: "only on this node",
 }
 
 
 class TypedCommand(Struct, frozen=True, kw_only=True):
-    """`text`: its outcome."""
+    """A command that a user ran. `text` is the outcome."""
 
     time: datetime
     user: str
@@ -44,23 +45,23 @@ class TypedAnswer(Struct, frozen=True, kw_only=True):
 
 
 def log_command(host: Host, command: str, user: str, status: Exit) -> None:
-    """Log a finished command. A failure to log must not make it fail."""
+    """Log a finished command. A failure to log must not make the command fail."""
     text = f"{user}: {command}: {OUTCOMES.get(status, f'exit status {status}')}"
     with contextlib.suppress(KeelError):
         host.proc.run(("logger", "-t", TAG, "--", text))
 
 
 def read(host: Host) -> tuple[TypedCommand, ...]:
-    """This node's latest commands, oldest first; none where there is no journal."""
+    """Return this node's latest commands, oldest first. Without a journal there are none."""
     argv = ("journalctl", "-q", "-t", TAG, "-n", str(MAX_ENTRIES), "-o", "json")
     commands = []
     for line in host.proc.run(argv, check=False).stdout.splitlines():
         entry = json.loads(line)
         message = str(entry.get("MESSAGE"))
         parts = message.split(": ", 2)
-        # anybody may write to the journal
-        is_sane = message.isprintable() and len(message.encode()) <= MAX_ENTRY_BYTES
-        if is_sane and len(parts) == 3:
+        # Any local user can write to the journal, so the entry is checked.
+        is_valid = message.isprintable() and len(message.encode()) <= MAX_ENTRY_BYTES
+        if is_valid and len(parts) == 3:
             when = datetime.fromtimestamp(int(entry["__REALTIME_TIMESTAMP"]) / 10**6, UTC)
             user, command, text = parts
             commands.append(TypedCommand(time=when, user=user, command=command, text=text))
@@ -68,14 +69,17 @@ def read(host: Host) -> tuple[TypedCommand, ...]:
 
 
 class Event(TypedCommand, frozen=True, kw_only=True):
-    """`node` is where `user` typed `command`, as far as that is known."""
+    """An entry of the log. `user` ran `command` on `node`; an unknown field is empty."""
 
     node: str
 
 
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
-    """Every member's latest commands, and the names of those that are silent or too old to ask."""
-    host.console.waiting("asking the members what was typed there")
+    """Return the latest commands of all members, and the names of the members that sent none.
+
+    Such a member did not respond, or runs a version of keel that has no command log.
+    """
+    host.console.waiting("Fetching the command logs of the other members")
     asked = [member for member in others(node) if member.speaks(TYPED)]
     answers = rpc.poll(host, node, asked, Ask(), TYPED, TypedAnswer)
     logs = {node.name: read(host)}
@@ -83,13 +87,15 @@ def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
     typed = (
         Event(node=name, **fields_of(command)) for name, log in logs.items() for command in log
     )
-    return tuple(typed), tuple(sorted({member.display for member in others(node)} - logs.keys()))
+    missing = {member.display for member in others(node)} - logs.keys()
+    return tuple(typed), tuple(sorted(missing))
 
 
 def events(roster: Roster, view: View) -> tuple[Event, ...]:
-    """The roster's events, oldest first by their authors' clocks."""
+    """Return the roster's events, sorted by the times that their authors recorded."""
     genesis = roster.founding.genesis
-    command, text = "keel mesh create", f"the mesh began with {genesis.name}"
+    command = "keel mesh create"
+    text = f"{genesis.name} created the mesh"
     first = Event(time=genesis.time, node=genesis.name, user="", command=command, text=text)
     later = [_event(roster, view, entry) for entry in roster.entries.values()]
     return tuple(sorted((first, *filter(None, later)), key=lambda event: event.time))
@@ -98,21 +104,23 @@ def events(roster: Roster, view: View) -> tuple[Event, ...]:
 def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
     match entry.body:
         case Admission(time=time, admitted_by=by) as admission:
-            command, text = "keel mesh invite", f"{admission.name} joined"
+            command = "keel mesh invite"
+            text = f"{admission.name} joined"
         case Removal(time=time, subject=subject, removed_by=by):
             name = name_of(roster, subject)
-            command, text = f"keel mesh remove {name}", f"{name} was removed"
-            if subject == by:
-                command, text = "keel mesh leave", f"{name} left"
+            command = "keel mesh leave" if subject == by else f"keel mesh remove {name}"
+            text = f"{name} left" if subject == by else f"{name} was removed"
             if entry.record not in view.removed.get(subject, ()):
-                text = f"{name} stayed: {name_of(roster, by)} had no right to remove it"
+                text = f"no effect: {name_of(roster, by)} was not allowed to remove {name}"
         case Vote(time=time, subject=subject, voter=by):
             name = name_of(roster, subject)
-            command, text = f"keel mesh remove {name}", f"a vote to remove {name}"
+            command = f"keel mesh remove {name}"
+            text = f"{name_of(roster, by)} voted to remove {name}"
         case SigningRecord(time=time, ed25519=by, signs=signs, roots=roots):
-            command, text = "", f"etcd's root g{signs} signs, on {name_of(roster, by)}"
+            command = ""
+            text = f"{name_of(roster, by)} signs etcd's certificates with root g{signs}"
             if len(roots) > 1:
-                text += "; another root is trusted as well"
+                text += "; a second root is also trusted"
         case _:
             return None
     return Event(time=time, node=name_of(roster, by), user="", command=command, text=text)

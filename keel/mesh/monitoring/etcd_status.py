@@ -1,4 +1,4 @@
-"""Collects the etcd cluster's status from the local etcd and the members' replies. Read-only."""
+"""Collects the cluster's status from this node's etcd and the members' replies. Read-only."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -33,11 +33,17 @@ from keel.record_types import replace
 from keel.types import EtcdClusterId, FormationId, SigningKey
 
 OPERATOR = "the operator"
-ROOT, INTERMEDIATE = "root", "intermediate"
+
+# The kinds of certificate, as JSON and the metrics name them.
+ROOT = "root"
+INTERMEDIATE = "intermediate"
+MEMBER = "member"
+CLIENT = "client"
+SERVER = "server"
 
 
 class ClusterPhase(StrEnum):
-    """How far this node is with etcd, as `status --json` names it."""
+    """This node's relation to the etcd cluster. The values appear in JSON and in the metrics."""
 
     NONE = "none"
     WAITING = "waiting"
@@ -49,13 +55,13 @@ class ClusterPhase(StrEnum):
 
 
 class Role(StrEnum):
-    """What a member reports of its etcd in reply to a ping."""
+    """The state of a member's etcd, as the member reports it in reply to a ping."""
 
     NONE = "none"
     STARTING = "starting"
     LEARNER = "learner"
     VOTER = "voter"
-    SILENT = "silent"  # in the cluster, but its etcd does not answer or has no leader
+    SILENT = "silent"  # The member is in the cluster, but its etcd is down or has no leader.
 
 
 Roles = Mapping[SigningKey, Role]
@@ -67,30 +73,30 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     waiting: tuple[Waiting, ...]
     failures: tuple[Failure, ...]
     known: MemberList = MemberList()
-    members: tuple[ClusterMember, ...] = ()  # without `health`: status goes by `roles`
+    members: tuple[ClusterMember, ...] = ()  # Their `health` is not set; see `roles`.
     cluster_id: EtcdClusterId | None = None
     formation: FormationId | None = None
     signer: str | None = None
-    lost_signer: str | None = None  # removed, and without a successor
-    first_expiry: tuple[datetime, str] | None = None  # asked for only when the signer is lost
+    lost_signer: str | None = None  # The signer's name, if it was removed and has no successor.
+    first_expiry: tuple[datetime, str] | None = None  # Set only if the signer is lost.
     successor: str | None = None
-    """The signer's name, on a former signer that still has the root's key."""
+    """The signer's name, if this node is a former signer that still has the root key."""
     root_unexported: bool = False
     rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[Program, ...] = ()
     crl_number: int = 0
     crl_next_update: datetime | None = None
-    status: EtcdStatus | None = None  # the local etcd's; None when it does not answer
+    status: EtcdStatus | None = None  # None if this node's etcd does not respond.
     refuses_keel: bool = False
     starting: bool = False
-    disk_restored: bool = False  # the roster knows a higher age of this disk
+    disk_restored: bool = False  # The roster has a higher disk age than this disk.
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
     package: etcd_package.Versions | None = None
 
     def role_of(self, member: ClusterMember) -> Role | None:
-        """None when it did not answer the ping."""
+        """Return None if the member did not report a role."""
         return self.roles.get(member.key) if member.key else None
 
     @property
@@ -111,7 +117,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
 
     @property
     def spare_voters(self) -> int:
-        """How many more may fail before writes stop; negative once they have stopped."""
+        """How many more voters can fail before writes stop. Negative if writes have stopped."""
         return self.voters - len(self.silent_voters) - self.quorum
 
 
@@ -132,7 +138,7 @@ def _role(stage: Stage, status: EtcdStatus | None) -> Role:
 
 
 def ask_local(host: Host) -> LocalStatus:
-    """Ask the local etcd for its status and member list, if keel runs one here."""
+    """Query this node's etcd for its status and member list, if keel runs etcd on this node."""
     try:
         idle = files.load_cluster(host).stage is Stage.IDLE
         return LocalStatus() if idle else local_status.ask_local(host, listing=True)
@@ -147,17 +153,24 @@ def collect(
     unit: UnitState,
     failures: Failures | None,
 ) -> EtcdReport:
-    """A damaged state file is reported as a failure, not raised: status is there to show it.
-    `failures`: those of the tend, if the caller has loaded them."""
+    """Collect the status. A damaged state file does not raise: it is reported as a failure.
+
+    `failures` are the failed steps of `keel mesh etcd tend`, if the caller has already loaded them.
+    """
     roles = {key: Role(reply) for key, reply in replies.items() if reply in set(Role)}
     try:
         failures = failures or files.load_failures(state.host)
         return _collect(state, roles, local, unit, failures)
     except StateCorrupt as error:
-        now, wait = state.host.clock.now(), _wait_for_operator(error)
-        text, remedy = wait.why, wait.remedy
+        now = state.host.clock.now()
+        wait = _wait_for_operator(error)
         damage = Failure(
-            code=error.code, subject="status", text=text, remedy=remedy, since=now, last=now
+            code=error.code,
+            subject="status",
+            text=wait.why,
+            remedy=wait.remedy,
+            since=now,
+            last=now,
         )
         entries = (*failures.entries, damage) if failures else (damage,)
         return EtcdReport(
@@ -168,9 +181,12 @@ def collect(
 def _collect(
     state: State, roles: Roles, local: LocalStatus, unit: UnitState, failures: Failures
 ) -> EtcdReport:
-    host, node, stage, crl = state.host, state.node, state.cluster.stage, state.crl
+    host = state.host
+    node = state.node
+    stage = state.cluster.stage
+    crl = state.crl
     if crl is None:
-        files.load_crl(host)  # raises if it is damaged; one without a trusted root counts as none
+        files.load_crl(host)  # Raises if it is damaged. A CRL of an untrusted root is ignored.
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
     in_cluster = stage is not Stage.IDLE
     known = member_list.best_known(host, local.status, voters) if in_cluster else MemberList()
@@ -178,16 +194,17 @@ def _collect(
     capable = self_record.is_capable(host, state.spec)
     phase = _phase(state, local.status, known, capable)
     signer = signer_member(state)
-    signer_name = signer.display if signer else "a signer of the etcd root"
+    signer_name = signer.display if signer else "the signer"
     with_etcd = [key for key in roles if roles[key] is not Role.NONE]
-    gone = lost(state) if with_etcd else None  # without a cluster, a new root will do
+    # Before a cluster exists, a lost signer does no harm: a new root can be created.
+    gone = lost(state) if with_etcd else None
     waiting = [*_local_waits(state, local, unit)] if capable else []
     waiting += enrol.pending_requests(state)
     if not (waiting or gone) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
-    if known.leader:  # that a learner waits for its vote shows in its role
-        over = (local_plan.A_LEADER, local_plan.A_VOTE)
-        waiting = [wait for wait in waiting if wait.what not in over]
+    if known.leader:  # The role already shows that a learner is waiting for its promotion.
+        obsolete = (local_plan.A_LEADER, local_plan.A_VOTE)
+        waiting = [wait for wait in waiting if wait.what not in obsolete]
     moved = state.signing_record is not None and state.signing_record.ed25519 != node.key
     return EtcdReport(
         phase=phase,
@@ -219,7 +236,7 @@ def _collect(
 
 
 def _identify(node: Node, known: MemberList) -> tuple[ClusterMember, ...]:
-    """Sorted by name. A stranger that never started has none, and is shown by its address."""
+    """Sort etcd's members by name. An unknown member that never started is named by address."""
     named = (replace(entry, name=entry.name or str(entry.address or "")) for entry in known.members)
     return tuple(sorted(member_list.identify(node, named, {}), key=lambda member: member.name))
 
@@ -247,7 +264,7 @@ def _phase(
             return ClusterPhase.FORMING
         case Stage.FORMED if node.is_removed or (known.source is Source.ETCD and not own_entry):
             return ClusterPhase.REMOVED
-        case _:  # also STARTING with a leader, which the next pass records
+        case _:  # Includes STARTING with a leader, which the next pass records as FORMED.
             return ClusterPhase.LEARNER if status and status.learner else ClusterPhase.VOTER
 
 
@@ -259,25 +276,27 @@ def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[Wai
 
 
 def _wait_for_operator(error: KeelError) -> Waiting:
-    why, remedy = error.summary(), error.remedy()
-    return Waiting(what="etcd here", waiting_for=OPERATOR, why=why, remedy=remedy)
+    return Waiting(
+        what="etcd on this node", waiting_for=OPERATOR, why=error.summary(), remedy=error.remedy()
+    )
 
 
 def _admission_wait(state: State, phase: ClusterPhase, roles: Roles, signer: str) -> Waiting | None:
-    """What a capable node outside the cluster waits for; None while there are too few for one."""
+    """Return what keeps this node out of the cluster. None if too few members can run etcd."""
     if phase is ClusterPhase.WAITING and signer_of(state) is None:
-        why = "this mesh has no etcd root: `keel mesh etcd form` makes one"
-        return Waiting(what="the cluster", waiting_for=OPERATOR, why=why)
+        why = "etcd has no root certificate. Run `keel mesh etcd form` to create the cluster"
+        return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
     if phase is ClusterPhase.WAITING:
-        why = "it has not granted this node's certificate yet"
+        why = "the signer has not issued this node's certificate yet"
         return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
     if phase is not ClusterPhase.READY:
         return None
     wait = member_place.queue_wait(state.host, state.node.key, signer)
     if wait is not None and version_policy.MISMATCH in wait.why:
         return replace(wait, waiting_for=OPERATOR)
-    if wait is None and any(role not in (Role.NONE, Role.STARTING) for role in roles.values()):
-        why = "others formed the cluster; this node is in the queue"
+    has_cluster = any(role not in (Role.NONE, Role.STARTING) for role in roles.values())
+    if wait is None and has_cluster:
+        why = "the cluster already exists, and the signer has not added this node yet"
         return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
     return wait
 
@@ -288,7 +307,7 @@ def certificates(state: State) -> Iterator[tuple[str, x509.Certificate]]:
     if state.intermediate is not None:
         yield INTERMEDIATE, state.intermediate[1].certificate
     if state.leaves is not None:
-        yield "member", state.leaves.member.leaf
-        yield "client", state.leaves.client.leaf
+        yield MEMBER, state.leaves.member.leaf
+        yield CLIENT, state.leaves.client.leaf
     if state.server is not None:
-        yield "server", state.server[1].leaf
+        yield SERVER, state.server[1].leaf

@@ -1,6 +1,6 @@
 """Decides which warnings about the etcd cluster apply. Pure.
 
-Each cause gets one warning. Its consequences are appended to that text, not warned of separately.
+Each cause gets one warning. The consequences of a cause are appended to the text of that warning.
 """
 
 from collections.abc import Iterable, Iterator
@@ -13,7 +13,7 @@ from keel.mesh.etcd.cluster.etcd_package import Versions
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.errors import NAMELESS, alarm_in
-from keel.mesh.etcd.ids import PEER_PORT, id_text
+from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT, id_text
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
@@ -30,27 +30,29 @@ from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import Mode
 
-SAFE_VOTERS = 3  # fewer tolerate no failure, however healthy they are
+SAFE_VOTERS = 3  # A smaller cluster tolerates no failure, even if all its voters are healthy.
 LOCAL_CAUSES = frozenset({"etcd-down", "etcd-starting", "etcd-unguarded", "etcd-unit-changed"})
 """The warnings that explain why the local etcd does not serve."""
 HIDING_CAUSES = frozenset({"member-blocked", "clock-off", "etcd-unknown-here"})
-"""These hide a voter from this node alone: it may well be serving."""
+"""These causes hide a voter only from this node. The voter may still be serving."""
 NEED_A_ROOT = frozenset({"etcd-down", "etcd-no-quorum", "etcd-voter-silent"})
 """An expired root causes these warnings, and only a new root clears them."""
 PROGRAM_SOON = timedelta(days=30)
-"""Time enough to carry a new certificate to the machine where it is used."""
+"""Leaves the operator enough time to install a new certificate on another machine."""
 ROOT_SOON = timedelta(days=730)
-"""A rotation takes minutes, but may wait long for a member that is away."""
+"""A rotation takes minutes, but can wait a long time for a member that is offline."""
 BLOCKED_SIGNER = (
-    "`keel mesh trust add --root {subject}` lets it in again; only if it is gone for good: `keel"
-    " mesh remove --lost {subject} --confirm {subject}` on more than half of the members"
+    "to unblock {subject} and make it a trust root, run `keel mesh trust add --root {subject}`."
+    " Only if {subject} is permanently lost, run `keel mesh remove --lost {subject} --confirm"
+    " {subject}` on more than half of the members"
 )
 DAMAGED = (
-    "`journalctl -u etcd` says why; if its data is damaged, `keel mesh etcd recover --replace`:"
-    " docs/trouble.md has etcd's words for it"
+    "run `journalctl -u etcd` to see the reason. If the log shows damaged data (see etcd-down in"
+    " docs/trouble.md), run `keel mesh etcd recover --replace`"
 )
 UNRENEWED = (
-    "nobody can renew it: docs/trouble.md says under signer-lost what to do before that date"
+    "the certificate cannot be renewed without a signer. Replace the signer first; see signer-lost"
+    " in docs/trouble.md"
 )
 
 
@@ -61,8 +63,9 @@ def add_to(
     etcd: EtcdReport,
     now: datetime,
 ) -> tuple[StatusWarning, ...]:
-    """The mesh's warnings and then etcd's, each with its consequences for the cluster."""
-    warnings, mode = list(mesh_warnings), spec.installation.mode
+    """Append the warnings about etcd, and add to each warning its effect on the cluster."""
+    warnings = list(mesh_warnings)
+    mode = spec.installation.mode
     if etcd.in_cluster and mode is not Mode.CLOUD_ADVANCED:
         warnings.append(warn("mode-kept", subject=etcd.phase.value, detail=mode.value))
     warnings += _etcd_warnings(mesh, etcd, now)
@@ -76,11 +79,13 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
         remedy = _replace_root(etcd, now)
         causes = [replace(w, remedy=remedy) if w.code in NEED_A_ROOT else w for w in causes]
     yield from causes
-    if not causes and not (etcd.in_cluster and etcd.silent_voters):  # else those explain the waits
+    waits_are_explained = bool(causes) or (etcd.in_cluster and bool(etcd.silent_voters))
+    if not waits_are_explained:
         failed = {failure.text for failure in etcd.failures}
         yield from (_waiting(wait) for wait in etcd.waiting if wait.why not in failed)
     for failure in etcd.failures:
-        if not any(cause.code in LOCAL_CAUSES and failure.text in cause.text for cause in causes):
+        is_reported = any(w.code in LOCAL_CAUSES and failure.text in w.text for w in causes)
+        if not is_reported:
             yield of_failure(failure)
     yield from _certificates(etcd, now)
     if etcd.rotation is not None:
@@ -103,9 +108,10 @@ def _update(package: Versions) -> Iterator[StatusWarning]:
 
 
 def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
-    """What keeps the cluster or this member from serving, or would after one more failure."""
+    """Find what stops the cluster or this member, or would stop it after one more failure."""
     if etcd.phase is ClusterPhase.REMOVED:
-        return [warn("etcd-removed")]
+        # A node that was removed from the mesh cannot be added to etcd again.
+        return [warn("etcd-removed", remedy=mesh.removed.remedy() if mesh.removed else "")]
     warnings = list(_unit_changes(etcd))
     if not etcd.in_cluster:
         return warnings
@@ -114,13 +120,15 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
     if not warnings and _is_down(mesh, etcd):
         warnings.append(_why_down(etcd))
     warnings += _alarms(etcd)
-    needed = f"{etcd.quorum} of {etcd.voters} voters are needed"
     if not etcd.known.leader and (etcd.status is not None or etcd.spare_voters < 0):
-        return [*warnings, _no_quorum(mesh, etcd, needed)]
-    causes = [_why_silent(voter, mesh, etcd) for voter in etcd.silent_voters]
-    warnings += [warn(code, subject=name) for code, name in causes if code == "etcd-voter-silent"]
+        return [*warnings, _no_quorum(mesh, etcd)]
+    for voter in etcd.silent_voters:
+        code, name = _why_silent(voter, mesh, etcd)
+        if code == "etcd-voter-silent":
+            detail = "is not serving" if etcd.role_of(voter) else "did not report its state"
+            warnings.append(warn(code, subject=name, detail=detail))
     if etcd.voters < SAFE_VOTERS:
-        detail = f"{needed} and no more are healthy"
+        detail = "it has only one voter" if etcd.voters == 1 else "it needs both of its two voters"
         warnings.append(warn("etcd-no-fault-tolerance", detail=detail))
     return warnings
 
@@ -128,81 +136,97 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
 def _unit_changes(etcd: EtcdReport) -> Iterator[StatusWarning]:
     if local_plan.UNGUARDED in etcd.waiting:
         yield warn("etcd-unguarded")
-    if local_plan.UNGUARDED_NO_DROP_IN in etcd.waiting:  # a restart needs the drop-in back first
-        yield warn("etcd-unguarded", remedy="`keel mesh etcd tend`, then `systemctl restart etcd`")
+    if local_plan.UNGUARDED_NO_DROP_IN in etcd.waiting:
+        remedy = (
+            "run `keel mesh etcd tend` to restore keel's drop-in, then `systemctl restart etcd`"
+        )
+        yield warn("etcd-unguarded", remedy=remedy)
     for wait in etcd.waiting:
         if wait.what == local_plan.UNIT_CHANGED:
             yield warn("etcd-unit-changed", detail=wait.why)
 
 
 def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
-    """Whether the local etcd does not serve, for another reason than a lost quorum."""
+    """Whether this node's etcd is not serving, for a reason other than a lost quorum."""
     if etcd.status is None:
         return etcd.roles.get(mesh.node.key) is not Role.STARTING
     return etcd.status.leader == 0 and etcd.known.leader != 0
 
 
 def _why_down(etcd: EtcdReport) -> StatusWarning:
-    detail, remedy = "no answer on [::1]:2379", ""
     if etcd.status is not None:
-        detail = "it hears no leader, and the cluster has one"
+        detail = "it has no contact with the cluster's leader"
         remedy = (
-            "`journalctl -u etcd` names whom it does not reach; a firewall here may shut TCP port"
-            f" {PEER_PORT} on the overlay"
+            "run `journalctl -u etcd` to see which members are unreachable. Check that no firewall"
+            f" blocks TCP port {PEER_PORT} inside the mesh"
         )
-    elif local_plan.MASKED in etcd.waiting:
-        detail = "its unit is masked, and keel takes no operator's mask off"
-        remedy = "`systemctl unmask etcd`, then `keel mesh etcd tend`"
-    elif local_plan.CRASHING in etcd.waiting:
-        detail, remedy = "it ends whenever it is started", DAMAGED
-    elif wait := next((wait for wait in etcd.waiting if wait.remedy), None):
-        detail, remedy = wait.why, wait.remedy
-    elif etcd.starting:
+        return warn("etcd-down", detail=detail, remedy=remedy)
+    if local_plan.MASKED in etcd.waiting:
+        remedy = "run `systemctl unmask etcd`, then `keel mesh etcd tend`"
+        return warn("etcd-down", detail="etcd.service is masked", remedy=remedy)
+    if local_plan.CRASHING in etcd.waiting:
+        return warn("etcd-down", detail="it exits after every start", remedy=DAMAGED)
+    if wait := next((wait for wait in etcd.waiting if wait.remedy), None):
+        return warn("etcd-down", detail=wait.why, remedy=wait.remedy)
+    if etcd.starting:
         return warn("etcd-starting")
-    return warn("etcd-down", detail=detail, remedy=remedy)
+    return warn("etcd-down", detail=f"it does not respond on port {CLIENT_PORT}")
 
 
 def _alarms(etcd: EtcdReport) -> Iterator[StatusWarning]:
     names: dict[int, str] = {member.id: member.name for member in etcd.members}
-    alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors if etcd.status else ())))
-    if etcd.status is None:  # keel stops a corrupt etcd; the other members still have its alarm
+    if etcd.status is None:  # keel stops a corrupt etcd, but the other members keep its alarm.
         named = sorted(etcd.known.corrupt - {NAMELESS})
         alarms = dict.fromkeys((member, Alarm.CORRUPT) for member in named)
+    else:
+        alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors)))
     if (NAMELESS, Alarm.CORRUPT) in alarms:
         del alarms[NAMELESS, Alarm.CORRUPT]
         alarms |= dict.fromkeys((member, Alarm.CORRUPT) for member in sorted(etcd.corrupt_ids))
         if not etcd.corrupt_ids:
             remedy = (
-                "bring silent voters back; with two voters you decide whose is wrong: `keel mesh"
-                " etcd compare NAME` shows what differs, and docs/trouble.md what to do then"
+                "start any voters that are offline, so that keel can find the corrupt member. With"
+                " only two voters, run `keel mesh etcd compare NAME` and decide which data is"
+                " wrong; see etcd-corrupt in docs/trouble.md"
             )
             yield warn("etcd-corrupt", subject="a member", remedy=remedy)
     for member, alarm in alarms:
         subject = names.get(member, f"member {id_text(member)}")
-        remedy = "" if member in names else "it is gone: the signer's `keel mesh etcd tend` ends it"
+        remedy = ""
+        if alarm is Alarm.CORRUPT and member not in names:
+            remedy = (
+                "that member is no longer in the cluster. Run `keel mesh etcd tend` on the signer"
+                " to clear the alarm"
+            )
         yield warn(ALARMS[alarm], subject=subject, remedy=remedy)
 
 
-def _no_quorum(mesh: MeshReport, etcd: EtcdReport, needed: str) -> StatusWarning:
-    """Without a leader no voter serves, so blame only the unreachable ones if they explain it."""
+def _no_quorum(mesh: MeshReport, etcd: EtcdReport) -> StatusWarning:
+    """No voter serves without a leader. So name only the unreachable voters, if they are enough to
+    explain the lost quorum."""
     blamed = [voter for voter in etcd.silent_voters if voter.address != mesh.node.address]
     unreachable = [voter for voter in blamed if etcd.role_of(voter) is None]
-    how, remedy = "not serving", ""
+    problem = "etcd is not serving on"
     if etcd.voters - len(unreachable) < etcd.quorum:
-        how, blamed = "silent", unreachable
+        problem = "there is no response from"
+        blamed = unreachable
+    detail = f"the quorum is {etcd.quorum} of {etcd.voters} voter{'' if etcd.voters == 1 else 's'}"
+    names = ", ".join(voter.name for voter in blamed)
+    if names:
+        detail += f", and {problem} {names}"
+    firewall = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
+    remedy = ""
     if mesh.cut_off:
-        remedy = "the others may still serve: see `keel mesh status` on another member"
+        remedy = "run `keel mesh status` on another member. The other voters may still be serving"
+    elif not blamed:
+        remedy = f"run `journalctl -u etcd` to see the reason. {firewall}"
     elif all(_why_silent(voter, mesh, etcd)[0] == "etcd-voter-silent" for voter in blamed):
-        remedy = (
-            "their nodes answer on the mesh: `keel mesh etcd status` on each of them; or a firewall"
-            f" shuts TCP port {PEER_PORT} on the overlay"
-        )
-    names = ", ".join(voter.name for voter in blamed) or "<none>"
-    return warn("etcd-no-quorum", detail=f"{needed}; {how}: {names}", remedy=remedy)
+        remedy = f"run `keel mesh status` on {names} to see why etcd is not serving. {firewall}"
+    return warn("etcd-no-quorum", detail=detail, remedy=remedy)
 
 
 def _why_silent(voter: ClusterMember, mesh: MeshReport, etcd: EtcdReport) -> tuple[str, str]:
-    """Code and subject of the warning that explains this voter's silence."""
+    """Return the code and subject of the warning that explains why a voter is not serving."""
     if voter.address == mesh.node.address:
         return "etcd-down", ""
     if voter.removed:
@@ -216,13 +240,15 @@ def _why_silent(voter: ClusterMember, mesh: MeshReport, etcd: EtcdReport) -> tup
         return "path-mtu", voter.name
     if report.state is not Liveness.UP:
         return f"member-{report.state.value}", voter.name
-    if etcd.role_of(voter) is None and abs(report.clock_offset or timedelta()) >= clock_skew.LIMIT:
+    clocks_differ = abs(report.clock_offset or timedelta()) >= clock_skew.LIMIT
+    if clocks_differ and etcd.role_of(voter) is None:
         return "clock-off", voter.name
     return "etcd-voter-silent", voter.name
 
 
 def _unknown_member_code(mesh: MeshReport) -> str:
-    """If no other member knows it either, it was added by hand; else this roster may be old."""
+    """An etcd member that no roster has was added by hand. If the members' rosters differ, this
+    node's roster may just be out of date."""
     return "etcd-stranger" if mesh.rosters_agree else "etcd-unknown-here"
 
 
@@ -242,10 +268,10 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
 
 def _signer(etcd: EtcdReport) -> Iterator[StatusWarning]:
     if etcd.lost_signer:
-        detail = "when the first one ends no member says just now"
+        detail = "No member reported when its certificate expires"
         if etcd.first_expiry is not None:
             when, whose = etcd.first_expiry
-            detail = f"the first one ends {codec.format_time(when)}, that of {whose}"
+            detail = f"The certificate of {whose} expires first, at {codec.format_time(when)}"
         yield warn("signer-lost", subject=etcd.lost_signer, detail=detail)
     if etcd.root_unexported:
         yield warn("signer-unexported")
@@ -254,10 +280,11 @@ def _signer(etcd: EtcdReport) -> Iterator[StatusWarning]:
 
 
 def _waiting(wait: Waiting) -> StatusWarning:
-    if wait.waiting_for != etcd_status.OPERATOR:
-        return warn("etcd-waits", subject=wait.what, detail=wait.waiting_for)
-    detail = f"{wait.waiting_for}: {wait.why}" if wait.remedy else wait.waiting_for
-    return warn("etcd-waits", subject=wait.what, detail=detail, remedy=wait.remedy or wait.why)
+    if wait.waiting_for == etcd_status.OPERATOR and not wait.remedy:
+        # Such a wait has its instructions in `why`.
+        return warn("etcd-waits", subject=wait.what, detail=wait.waiting_for, remedy=wait.why)
+    detail = f"{wait.waiting_for}: {wait.why}"
+    return warn("etcd-waits", subject=wait.what, detail=detail, remedy=wait.remedy)
 
 
 def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
@@ -266,56 +293,79 @@ def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
         if kind == etcd_status.ROOT:
             yield from _root(certificate, etcd, now)
         elif expiry - now < CERTIFICATE_SOON:
-            ends = codec.format_time(expiry)
-            remedy = UNRENEWED if etcd.lost_signer else _unless_renewable(expiry, etcd, now)
-            yield warn("certificate-ends", subject=kind, detail=ends, remedy=remedy)
+            needs_signer = not _renews_locally(kind, expiry, etcd)
+            remedy = _renewal_obstacle(expiry, etcd, now, needs_signer=needs_signer)
+            yield warn("certificate-ends", subject=kind, detail=_expiry(expiry, now), remedy=remedy)
     for program in etcd.programs:
-        if program.not_after - now < PROGRAM_SOON:
+        expiry = program.not_after
+        if expiry - now < PROGRAM_SOON:
             code = "certificate-ends" if program.owner else "credential-ends"
-            ends = codec.format_time(program.not_after)
-            remedy = _unless_renewable(program.not_after, etcd, now)
-            yield warn(code, subject=program.name, detail=ends, remedy=remedy)
+            remedy = _renewal_obstacle(expiry, etcd, now, needs_signer=True)
+            yield warn(code, subject=program.name, detail=_expiry(expiry, now), remedy=remedy)
+
+
+def _expiry(expiry: datetime, now: datetime) -> str:
+    return f"{'expires' if expiry > now else 'expired'} at {codec.format_time(expiry)}"
+
+
+def _renews_locally(kind: str, expiry: datetime, etcd: EtcdReport) -> bool:
+    """Whether this node can extend the certificate with its own intermediate certificate."""
+    intermediate = dict(etcd.certificates).get(etcd_status.INTERMEDIATE)
+    if intermediate is None or kind not in (etcd_status.MEMBER, etcd_status.CLIENT):
+        return False
+    return expiry < intermediate.not_valid_after_utc
 
 
 def _root_expiry(etcd: EtcdReport) -> datetime | None:
-    """When the last of the trusted roots expires."""
+    """Return the time at which the last trusted root expires."""
     roots = (certificate for kind, certificate in etcd.certificates if kind == etcd_status.ROOT)
     return max((root.not_valid_after_utc for root in roots), default=None)
 
 
-def _unless_renewable(expiry: datetime, etcd: EtcdReport, now: datetime) -> str:
-    """No certificate outlives its root, so a renewal cannot extend one that expires with it."""
+def _renewal_obstacle(
+    expiry: datetime, etcd: EtcdReport, now: datetime, *, needs_signer: bool
+) -> str:
+    """Return the remedy for a certificate that cannot be renewed, or "" if it can be."""
+    if needs_signer and etcd.lost_signer:
+        return UNRENEWED
+    # No certificate outlives its root, so a renewal cannot extend one that expires with the root.
     root_expiry = _root_expiry(etcd)
     return _replace_root(etcd, now) if root_expiry and expiry >= root_expiry else ""
 
 
 def _replace_root(etcd: EtcdReport, now: datetime) -> str:
-    """The remedy for a root that expires soon, or has expired."""
+    """Return the remedy for a root that expires soon or has expired."""
     if (expiry := _root_expiry(etcd)) and expiry > now:
         return warn("root-ends").remedy
-    return warn("root-not-valid", subject=etcd.signer or "NODE").remedy
+    return _replace_root_now(etcd)
+
+
+def _replace_root_now(etcd: EtcdReport) -> str:
+    return warn("root-not-valid", subject=etcd.signer or "NAME").remedy
 
 
 def _root(root: x509.Certificate, etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
-    """Nothing renews a root, so one that was made under a wrong clock stays wrong."""
-    start, end = root.not_valid_before_utc, root.not_valid_after_utc
-    replace_now = warn("root-not-valid", subject=etcd.signer or "NODE").remedy
+    """A root is never renewed, so a root that was created with a wrong clock stays wrong."""
+    start = root.not_valid_before_utc
+    expiry = root.not_valid_after_utc
     if start > now:
         remedy = (
-            "first `keel mesh doctor`: if this node's clock is behind, correct it; otherwise the"
-            f" root was made while a clock was ahead, and {replace_now}"
+            "run `keel mesh doctor` first. If this node's clock is behind, correct the clock."
+            " Otherwise the root was created while a clock was ahead. In that case,"
+            f" {_replace_root_now(etcd)}"
         )
-        detail = f"begins {codec.format_time(start)} only"
+        detail = f"is not valid before {codec.format_time(start)}"
         yield warn("root-not-valid", detail=detail, remedy=remedy)
-    elif end <= now:
-        yield warn("root-not-valid", detail=f"ended {codec.format_time(end)}", remedy=replace_now)
-    elif end - now < ROOT_SOON:
-        yield warn("root-ends", detail=codec.format_time(end))
+    elif expiry <= now:
+        yield warn("root-not-valid", detail=_expiry(expiry, now), remedy=_replace_root_now(etcd))
+    elif expiry - now < ROOT_SOON:
+        yield warn("root-ends", detail=codec.format_time(expiry))
 
 
 def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[StatusWarning]:
-    """Warn of a rotation that the operator forgot to finish, or that a member holds up."""
-    since, age = codec.time_text(rotation.since), now - rotation.since
+    """Warn about a rotation that the operator has not finished, or that a member delays."""
+    since = codec.time_text(rotation.since)
+    age = now - rotation.since
     if rotation.phase is phases.RotationPhase.SWITCHED:
         if age > timedelta(days=7):
             yield warn("rotation-open", detail=since)
@@ -324,7 +374,7 @@ def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[StatusWarnin
 
 
 def _effect_on_quorum(warning: StatusWarning, mesh: MeshReport, etcd: EtcdReport) -> str:
-    """The text to append if the warning explains a voter's silence."""
+    """Return the sentence to append to a warning that explains why a voter is not serving."""
     if not etcd.in_cluster or etcd.refuses_keel or not etcd.known.leader:
         return ""
     causes = {_why_silent(voter, mesh, etcd) for voter in etcd.silent_voters}
@@ -332,31 +382,37 @@ def _effect_on_quorum(warning: StatusWarning, mesh: MeshReport, etcd: EtcdReport
     if (code, warning.subject) not in causes:
         return ""
     if code in HIDING_CAUSES:
-        return "; whether its etcd serves cannot be seen from here"
+        return ". This node cannot check whether etcd is serving on that member"
     hidden = sum(cause in HIDING_CAUSES for cause, _ in causes)
     if etcd.voters < SAFE_VOTERS or etcd.spare_voters + hidden > 0:
         return ""
     if code in ("etcd-still-listed", "etcd-stranger"):
-        return "; while it is listed the cluster has no fault tolerance"
-    return "; without it the cluster has no fault tolerance"
+        return ". Until it is removed from etcd, the cluster has no fault tolerance"
+    return ". Without this voter, the etcd cluster has no fault tolerance"
 
 
 def _with_effect_on_signing(
     warning: StatusWarning, mesh: MeshReport, etcd: EtcdReport
 ) -> StatusWarning:
-    """If the signer is down or blocked, add what waits for it and how long the rest works."""
+    """If the signer is down or blocked, add what stops working and what continues to work."""
     if warning.subject != etcd.signer or warning.code not in ("member-down", "member-blocked"):
         return warning
     if warning.code == "member-blocked":
         warning = replace(warning, remedy=BLOCKED_SIGNER.format(subject=warning.subject))
-    own = dict(etcd.certificates).get(etcd_status.INTERMEDIATE)
-    if mesh.cut_off or (own is None and all(role is Role.NONE for role in etcd.roles.values())):
+    intermediate = dict(etcd.certificates).get(etcd_status.INTERMEDIATE)
+    has_cluster = any(role is not Role.NONE for role in etcd.roles.values())
+    if mesh.cut_off or (intermediate is None and not has_cluster):
         return warning
-    text = (
-        f"{warning.text}; it is the signer: until it is back nobody comes into the cluster, and no"
-        " certificate is revoked"
-    )
-    if own is not None:
-        text += f"; this node renews its own until {codec.format_time(own.not_valid_after_utc)}"
-        text += "; if it is gone for good, `keel mesh etcd signer replace` here"
-    return replace(warning, text=text)
+    text = f"{warning.text}. This member is the signer"
+    remedy = warning.remedy
+    if warning.code == "member-down":  # A blocked signer still works for the other members.
+        text += ". While the signer is down, no node can join etcd and no certificate is revoked"
+        if intermediate is not None:
+            remedy += (
+                f". If {warning.subject} is permanently lost, run `keel mesh etcd signer replace"
+                " --from PATH` on this node; see signer-lost in docs/trouble.md"
+            )
+    if intermediate is not None:
+        until = codec.format_time(intermediate.not_valid_after_utc)
+        text += f". This node can renew its own certificates without the signer until {until}"
+    return replace(warning, text=text, remedy=remedy)

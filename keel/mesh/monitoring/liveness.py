@@ -1,7 +1,8 @@
-"""Whether a member is up, judged by received packets and a signed answer. Pure.
+"""Decides whether a member is up, from its received packets and its signed response. Pure.
 
-Keepalives raise a living peer's byte counter every 10 s. keel only samples it, so it knows just the
-interval in which the last packet came. Times are monotonic: setting the clock changes no verdict.
+WireGuard's keepalives increase the byte counter of a running peer every 10 seconds. keel only
+samples that counter, so it knows only the interval in which the last packet arrived. All times are
+monotonic, so a change of the clock has no effect on the result.
 """
 
 from collections.abc import Collection, Mapping
@@ -14,7 +15,7 @@ from keel.record_types import StateRecord, replace
 from keel.types import Endpoint, WgKey
 
 DOWN_SECONDS = 45.0
-"""Four keepalives lost, and the three WireGuard handshakes that follow 15 s of silence."""
+"""Covers four lost keepalives, and the three handshakes that follow 15 seconds of silence."""
 
 
 class Liveness(StrEnum):
@@ -24,8 +25,11 @@ class Liveness(StrEnum):
 
 
 class PeerSample(Struct, frozen=True, kw_only=True):
-    """A peer's counter. Its last packet came from `heard_at`, between `heard_after` and
-    `heard_before`; all three are None until one has come."""
+    """A sample of a peer's byte counter.
+
+    The peer's last packet came from the endpoint `heard_at`, between `heard_after` and
+    `heard_before`. These three fields are None until a packet has arrived.
+    """
 
     received_bytes: int
     sampled_at: float
@@ -35,7 +39,7 @@ class PeerSample(Struct, frozen=True, kw_only=True):
 
     @property
     def answered_at(self) -> float | None:
-        """None unless the last packet was an answer: others may be handshakes that fail."""
+        """None unless the last packet was a response. Other packets may be failed handshakes."""
         return self.heard_before if self.heard_after == self.heard_before else None
 
 
@@ -46,7 +50,7 @@ class Samples(StateRecord, frozen=True, kw_only=True):
 def take(
     previous: Samples, device: WgDevice | None, *, now: float, answered: Collection[WgKey] = ()
 ) -> Samples:
-    """Sample the peers of `device`, and forget those that are gone."""
+    """Sample the peers of `device`, and drop the samples of peers that no longer exist."""
     peers: dict[str, PeerSample] = {
         peer.key: _sample(previous.peers.get(peer.key), peer, now, peer.key in answered)
         for peer in (device.peers if device else ())
@@ -55,10 +59,11 @@ def take(
 
 
 def _sample(last: PeerSample | None, peer: WgPeerState, now: float, answered: bool) -> PeerSample:
-    if last is None or last.sampled_at > now:  # from another boot, where /run survives one
+    # A sample from the future is from an earlier boot, on a system that keeps /run.
+    if last is None or last.sampled_at > now:
         last = PeerSample(received_bytes=0, sampled_at=0.0)
     sample = replace(last, received_bytes=peer.received_bytes, sampled_at=now)
-    # a lower counter counts too: it started again with the interface
+    # A lower counter also means new packets, because a new interface counts from zero.
     if answered or peer.received_bytes not in (0, last.received_bytes):
         after = now if answered else last.sampled_at
         return replace(sample, heard_after=after, heard_before=now, heard_at=peer.endpoint)
@@ -74,12 +79,12 @@ def judge(sample: PeerSample | None, *, now: float, answered: bool) -> Liveness:
 
 
 def silent_seconds(sample: PeerSample | None, *, now: float) -> float | None:
-    """The lower bound of the last packet's age; None when none ever came."""
+    """Return the lower bound of the last packet's age, or None if no packet has arrived."""
     if sample is None or sample.heard_before is None:
         return None
     return max(0.0, now - sample.heard_before)
 
 
 def silent_at_most(sample: PeerSample | None, *, now: float) -> float | None:
-    """The upper bound of the last packet's age; None when it came before the first sample."""
+    """Return the upper bound of the last packet's age, or None if it predates the first sample."""
     return max(0.0, now - sample.heard_after) if sample and sample.heard_after else None

@@ -1,4 +1,4 @@
-"""liveness.json in /run: the peers' counters as the last sync or status sampled them."""
+"""Reads and writes /run/keel/liveness.json, the latest samples of the peers' byte counters."""
 
 from collections.abc import Mapping
 
@@ -15,7 +15,7 @@ def load(host: Host) -> Samples:
 
 
 def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]) -> Samples:
-    """Sample the counters and save them. `answers`: each member's reply or error of just now."""
+    """Sample the counters and save them. `answers` has each member's latest reply or error."""
     answered = [member.wireguard for member in broadcast.answered(answers) if member.wireguard]
     samples = liveness.take(load(host), device, now=host.clock.monotonic(), answered=answered)
     store.save_hint(host, host.paths.liveness, samples)

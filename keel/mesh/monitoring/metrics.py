@@ -1,4 +1,7 @@
-"""The Prometheus gauges of a status. Pure. Labels are bounded: no serials, no addresses."""
+"""Converts a status to Prometheus gauges. Pure.
+
+No label contains a serial number or an address, so the number of time series stays bounded.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -14,32 +17,34 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
     yield gauge("keel_build_info", "The version of keel.", 1, version=VERSION)
     states = Counter(report.state for report in mesh.members)
     for state in Liveness:
-        text = "Other members by state."
+        text = "The number of other members in each state."
         yield gauge("keel_mesh_members", text, states[state], state=state.value)
     for phase in ClusterPhase:
-        text = "How far this node is with etcd."
+        text = "1 for this node's current phase in the etcd cluster, otherwise 0."
         yield gauge("keel_etcd_phase", text, etcd.phase is phase, phase=phase.value)
     if etcd.members:
-        text, learners = "Members that etcd lists.", len(etcd.members) - etcd.voters
+        learners = len(etcd.members) - etcd.voters
+        text = "The number of etcd members in each role."
         yield gauge("keel_etcd_members", text, etcd.voters, role="voter")
         yield gauge("keel_etcd_members", text, learners, role="learner")
-        yield gauge("keel_etcd_quorum", "Voters that writes need.", etcd.quorum)
-        text = "Voters that may fail still."
+        yield gauge("keel_etcd_quorum", "The number of voters that a write needs.", etcd.quorum)
+        text = "The number of voters that can still fail before writes stop."
         yield gauge("keel_etcd_fault_tolerance", text, max(0, etcd.spare_voters))
-    ends = {kind: certificate.not_valid_after_utc for kind, certificate in etcd.certificates}
+    expiries = {kind: certificate.not_valid_after_utc for kind, certificate in etcd.certificates}
     if etcd.programs:
-        ends["program"] = min(program.not_after for program in etcd.programs)
-    for kind, end in ends.items():
+        expiries["program"] = min(program.not_after for program in etcd.programs)
+    for kind, expiry in expiries.items():
         name = "keel_etcd_certificate_not_after_timestamp_seconds"
-        yield gauge(name, "When a certificate of this node ends.", end.timestamp(), kind=kind)
-    if etcd.rotation is not None:  # on the signer, while one is open
+        yield gauge(name, "When a certificate of this node expires.", expiry.timestamp(), kind=kind)
+    if etcd.rotation is not None:  # Only the signer knows about a rotation in progress.
         name = "keel_etcd_rotation_since_timestamp_seconds"
-        text = "When this phase of a rotation began."
-        since, waits_for = etcd.rotation.since.timestamp(), len(etcd.rotation.waits_for)
-        yield gauge(name, text, since, phase=etcd.rotation.phase.value)
-        text = "Members that an open rotation waits for."
-        yield gauge("keel_etcd_rotation_waits_for_members", text, waits_for)
+        text = "When the current phase of the root rotation began."
+        yield gauge(name, text, etcd.rotation.since.timestamp(), phase=etcd.rotation.phase.value)
+        text = "The number of members that the root rotation is waiting for."
+        yield gauge("keel_etcd_rotation_waits_for_members", text, len(etcd.rotation.waits_for))
     if etcd.crl_next_update is not None:
-        name, text = "keel_crl_next_update_timestamp_seconds", "By when the CRL should be replaced."
-        yield gauge("keel_crl_number", "The number of the CRL in use.", etcd.crl_number)
+        text = "The sequence number of the certificate revocation list in use."
+        yield gauge("keel_crl_number", text, etcd.crl_number)
+        name = "keel_crl_next_update_timestamp_seconds"
+        text = "When the next certificate revocation list is due."
         yield gauge(name, text, etcd.crl_next_update.timestamp())

@@ -1,7 +1,14 @@
-"""Turns warnings into alerts (the tend's last step), and delivers them (keel-mesh-alert.service).
+"""Turns warnings into alerts, and sends the alerts to their channels.
 
-An alert is on disk before it is sent, and marked as sent only once a channel has accepted it: after
-a kill in between it comes twice, but is never lost. A failing channel is an alert for the others.
+`raise_alerts` is the last step of `keel mesh etcd tend`. `deliver` runs in keel-mesh-alert.service.
+
+Invariants:
+
+(A1) An alert is stored before it is sent, and is marked as sent only after the channel has accepted
+     it. If the process is killed in between, the channel receives the alert twice.
+(A2) A channel that fails does not delay or stop the other channels. The failure itself becomes an
+     alert.
+(A3) A failure to write the metrics stops no alert, because the metrics are written last.
 """
 
 import hashlib
@@ -27,18 +34,19 @@ from keel.spec.model import AlertChannel, CommandTarget, MailChannel, Spec, Webh
 from keel.unit_names import ALERT_UNIT
 
 STATUS_INTERVAL_SECONDS = 60.0
-"""The least time between two full statuses: each pings all members, and passes may come fast."""
+"""The minimum time between two checks. Each check pings all members, and passes can be frequent."""
 QUIET_INTERVAL_SECONDS = 240.0
-"""The same while no alert is open and no step fails: just below the slow timer's period."""
+"""The minimum while no alert is open and no step fails. It is just below the timer's period."""
 SEND_SECONDS = 30.0
-REMEDY = "see monitor.channels in the spec; `keel mesh etcd alert --test` tries each"
+REMEDY = "check monitor.channels in the spec, then run `keel mesh etcd alert --test`"
 
 
 def raise_alerts(state: State, failures: Failures) -> StepResult:
-    """Take a full status; update alerts, journal and metrics; start the unit that delivers."""
-    host, channels = state.host, channel_names(state.spec)
+    """Check the status, update alerts and metrics, and start the unit that sends the alerts."""
+    host = state.host
+    channels = channel_names(state.spec)
     if _is_status_recent(host, failures):
-        return nothing("looked a moment ago")
+        return nothing("skipped, because the last check was recent")
     now = host.clock.now()
     warnings, gauges = _take_status(state, failures, now)
     with store.locked(host):
@@ -49,24 +57,34 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         if alerts != before:
             store.save_anyway(host, host.paths.alerts, alerts)
     for notice in notices:
-        host.console.say(f"alert: {notice.text}; {notice.alert.remedy}")
+        host.console.say(f"alert: {_with_hint(notice, separator='; ')}")
     unit_failed = False
     if any(alert_state.due(alerts, key, now) for key in channels):
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
-    # last: a textfile that cannot be written must stop no alert
-    write_textfile(host, now, {warning.code for warning in warnings}, gauges)
+    write_textfile(host, now, {warning.code for warning in warnings}, gauges)  # (A3)
     if unit_failed:
-        remedy = f"`journalctl -u {ALERT_UNIT}`; `keel mesh etcd alert --test` tries each channel"
-        raise Refused("alert-not-told", f"no channel was told: {ALERT_UNIT} failed", remedy)
+        raise Refused(
+            "alert-not-told",
+            f"alerts may not have been sent, because {ALERT_UNIT} failed",
+            f"check `journalctl -u {ALERT_UNIT}`, then run `keel mesh etcd alert --test`",
+        )
     if alerts.failing:
         first = alerts.failing[0]
-        text = f"{channels[first.channel]} takes no alerts since {codec.time_text(first.since)}"
+        since = codec.time_text(first.since)
+        text = f"the channel {channels[first.channel]} has accepted no alerts since {since}"
         raise Refused("alert-not-told", f"{text}: {first.text}", REMEDY)
     if notices:
         return done("; ".join(notice.text for notice in notices))
-    return nothing(f"{len(alerts.open)} open, nothing new to tell")
+    return nothing(f"no new alerts, {len(alerts.open)} open")
+
+
+def _with_hint(notice: Notice, *, separator: str) -> str:
+    """Return the text of a notice, followed by its remedy unless the alert is resolved."""
+    if notice.event is Event.CLOSED:
+        return notice.text
+    return f"{notice.text}{separator}hint: {notice.alert.remedy}"
 
 
 def _is_status_recent(host: Host, failures: Failures) -> bool:
@@ -79,37 +97,49 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 def _take_status(
     state: State, failures: Failures, now: datetime
 ) -> tuple[list[StatusWarning], list[Gauge]]:
-    """Warnings and gauges. A failure of the tend alerts at once, so it is added even where status
-    has folded it into another warning, or has itself failed."""
+    """Return the current warnings and gauges.
+
+    A failed step raises an alert immediately. So each failure gets its own warning, even if the
+    status has merged it into another warning, or if the status cannot be collected.
+    """
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
         warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
-        own = warn("etcd-failed", subject="status", detail=error.summary(), remedy=error.remedy())
-        return [*failed, own], []
-    return [*warnings, *(w for w in failed if w not in warnings)], [*metrics.gauges(mesh, etcd)]
+        detail = error.summary()
+        status_failed = warn("etcd-failed", subject="status", detail=detail, remedy=error.remedy())
+        return [*failed, status_failed], []
+    merged = [warning for warning in failed if warning not in warnings]
+    return [*warnings, *merged], list(metrics.gauges(mesh, etcd))
 
 
 def deliver(
     host: Host, spec: Spec, *, is_trial: bool = False
 ) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
-    """Send each channel what is due, in parallel; return the names of those that accepted it."""
-    labels, alerts, now = channel_names(spec), load_alerts(host), host.clock.now()
+    """Send the due notices to all channels in parallel. Return the channels that accepted them."""
+    labels = channel_names(spec)
+    alerts = load_alerts(host)
+    now = host.clock.now()
     due = {key: notices for key in labels if (notices := alert_state.due(alerts, key, now))}
     if is_trial:
-        text = "this is a trial; nothing is wrong"
-        trial = StatusWarning(code="trial", severity=Severity.WARNING, text=text, remedy="nothing")
+        trial = StatusWarning(
+            code="trial",
+            severity=Severity.WARNING,
+            text="this is a test alert",
+            remedy="no action is needed",
+        )
         due = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
     if not due:
         host.begin(Plan())
         return Done(value=())
     node = store.require(host)
     texts = {labels[key]: "; ".join(notice.text for notice in due[key]) for key in due}
-    host.begin(*((True, "tell", label, text) for label, text in texts.items()))
+    host.begin(*((True, "tell", label, f"notify {label}: {text}") for label, text in texts.items()))
     channels = {_identify(channel)[0]: channel for channel in spec.monitor.channels}
     sends = {key: partial(_send, host, node, channels[key], due[key], now) for key in due}
-    accepted, missing = [], []
+    accepted = []
+    missing = []
     for key, error in host.alerts.at_once(sends, timeout_seconds=SEND_SECONDS):
         if error is None:
             accepted.append(labels[key])
@@ -117,7 +147,8 @@ def deliver(
             missing.append(f"{labels[key]}: {error.problem}")
         if not is_trial:
             with store.locked(host):
-                alerts, now = load_alerts(host), host.clock.now()
+                alerts = load_alerts(host)
+                now = host.clock.now()
                 if error is None:
                     alerts = alert_state.mark_sent(alerts, key, due[key], now)
                 else:
@@ -125,17 +156,17 @@ def deliver(
                 store.save_anyway(host, host.paths.alerts, alerts)
     if missing:
         return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
-    return Done(value=tuple(accepted), changed=tuple(f"told {label}" for label in accepted))
+    return Done(value=tuple(accepted), changed=tuple(f"notified {label}" for label in accepted))
 
 
 def channel_names(spec: Spec) -> dict[str, str]:
-    """Each channel's name for people, by its key in alerts.json."""
+    """Map each channel's key in alerts.json to its name for people."""
     channels = enumerate(map(_identify, spec.monitor.channels))
     return {key: f"monitor.channels[{index}], {label}" for index, (key, label) in channels}
 
 
 def _identify(channel: AlertChannel) -> tuple[str, str]:
-    """A key that survives a reordering of the spec, and a label. Neither shows a secret."""
+    """Return a key that does not depend on the spec's order, and a label. Neither has a secret."""
     match channel:
         case WebhookChannel(url=url):
             return f"webhook {_short_hash(url)}", f"webhook to {urlsplit(url).hostname}"
@@ -159,14 +190,14 @@ def _send(
             subject = f"keel on {node.name}: {notices[0].text}"
             if len(notices) > 1:
                 subject += f" and {len(notices) - 1} more"
-            text = "\n\n".join(f"{notice.text}\n  do: {notice.alert.remedy}" for notice in notices)
+            text = "\n\n".join(_with_hint(notice, separator="\n  ") for notice in notices)
             host.alerts.mail(to, subject, text, timeout_seconds=SEND_SECONDS)
         case CommandTarget(argv=argv):
             host.alerts.command(argv, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
 
 
 def _document(node: Node, notices: Sequence[Notice], now: datetime) -> bytes:
-    """A webhook's body, and a command's stdin."""
+    """Return the JSON that a webhook receives as its body, and a command on standard input."""
     fields = ("code", "subject", "severity", "text", "remedy", "since")
     alerts = [
         {"event": notice.event, **{name: getattr(notice.alert, name) for name in fields}}

@@ -1,4 +1,4 @@
-"""Who the signer is, whether it answers, and how long the cluster works without it."""
+"""Finds the signer, whether it responds, and how long the cluster can work without it."""
 
 import contextlib
 from collections.abc import Collection
@@ -20,18 +20,17 @@ from keel.types import SigningKey
 
 
 class SignerView(Struct, frozen=True, kw_only=True):
-    """keel.signer/1. `member`: False once the signer was removed. `ends`, `ends_of`: when the first
-    intermediate expires, and whose it is. `exported`: when this node last exported its keys."""
+    """The fields of the JSON document `keel.signer/1`."""
 
     signer: str
-    here: bool
-    member: bool
+    here: bool  # This node is the signer.
+    member: bool  # False if the signer was removed from the mesh.
     answers: bool
     generation: int
     since: datetime | None
-    ends: datetime | None
-    ends_of: str | None
-    exported: datetime | None
+    ends: datetime | None  # When the first intermediate certificate expires.
+    ends_of: str | None  # The member that has that certificate.
+    exported: datetime | None  # When this node last exported its keys.
 
 
 def describe_signer(host: Host, node: Node) -> SignerView:
@@ -39,14 +38,17 @@ def describe_signer(host: Host, node: Node) -> SignerView:
     key = signer.signer_of(state)
     if key is None:
         raise Refused(
-            "no-signer", "this mesh has no etcd root, and no signer", "`keel mesh etcd form`"
+            "no-signer",
+            "this mesh has no signer, because etcd has no root certificate yet",
+            "run `keel mesh etcd form` on a member that can run etcd",
         )
-    member, record = node.view.by_key(key), state.signing_record
+    member = node.view.by_key(key)
+    record = state.signing_record
     here = key == node.key
     answers = broadcast.ping(host, node, (member,)) if member is not None and not here else {}
     capable = [other.key for other in others(node) if other.capable]
     export = signer_export.last_export(host)
-    ends, ends_of = first_expiry(state, capable) or (None, None)
+    expiry, expiring_member = first_expiry(state, capable) or (None, None)
     return SignerView(
         signer=node.name_of(key),
         here=here,
@@ -54,15 +56,20 @@ def describe_signer(host: Host, node: Node) -> SignerView:
         answers=here or bool(broadcast.answered(answers)),
         generation=1 if record is None else record.signs,
         since=None if record is None else record.time,
-        ends=ends,
-        ends_of=ends_of,
+        ends=expiry,
+        ends_of=expiring_member,
         exported=None if export is None else export.time,
     )
 
 
 def first_expiry(state: State, keys: Collection[SigningKey]) -> tuple[datetime, str] | None:
-    """When the first intermediate expires, and whose. Each member reports only its own."""
-    host, node, own = state.host, state.node, state.intermediate
+    """Return the earliest expiry of an intermediate certificate, and the name of its member.
+
+    Each member reports only its own certificate, so members that do not respond are left out.
+    """
+    host = state.host
+    node = state.node
+    own = state.intermediate
     expiries = [(own[1].certificate.not_valid_after_utc, node.name)] if own else []
     asked = [member for member in others(node) if member.key in keys]
     replies = rpc.poll(host, node, asked, Tell(), TELL, TellAnswer, timeout_seconds=TELL_SECONDS)

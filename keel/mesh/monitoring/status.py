@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
+from functools import cache, partial
 
 from msgspec import Struct
 
 from keel import codec
 from keel.errors import PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
@@ -43,15 +43,15 @@ class MemberReport(Struct, frozen=True, kw_only=True):
     silent_seconds: float | None
     silent_at_most: float | None
     clock_offset: timedelta | None
-    heard: bool  # its packets arrived during the ping
-    shut: bool  # the TCP connection to it was neither accepted nor refused
+    heard: bool  # Packets from the member arrived during the ping.
+    shut: bool  # The TCP connection to the member was neither accepted nor refused.
     small_packets_only: bool = False
 
 
 class MeshReport(Struct, frozen=True, kw_only=True):
     node: Node
     device: WgDevice | None
-    members: tuple[MemberReport, ...]  # the other members, sorted by name
+    members: tuple[MemberReport, ...]  # The other members, sorted by name.
     tcp_bound: str
     pending_change: pendingchange.PendingChange | None
     etcd_roles: Mapping[SigningKey, str]
@@ -60,21 +60,22 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     removed: Refused | None
     tend_silent_since: Mapping[SigningKey, datetime]
     rosters_agree: bool
-    """Every other member answered with this node's digest, so no member is unknown here."""
+    """All other members responded and have this node's roster, so this node knows every member."""
 
     @property
     def cut_off(self) -> bool:
-        """Several members are down and none is up: more likely the fault is here."""
+        """Whether several members exist and all are down. The fault is then probably local."""
         down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
         return down == len(self.members) > 1
 
 
 def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
-    """Collect the status of the mesh and of etcd. The local etcd is asked during the ping."""
-    host = state.host
-    local: list[LocalStatus] = []
-    mesh = collect(host, state.spec, state.node, lambda: local.append(etcd_status.ask_local(host)))
-    return mesh, etcd_status.collect(state, mesh.etcd_roles, local[0], mesh.units.etcd, failures)
+    """Collect the status of the mesh and of etcd."""
+    # The query runs once, during the ping, so that the two timeouts overlap.
+    query_etcd = cache(partial(etcd_status.ask_local, state.host))
+    mesh = collect(state.host, state.spec, state.node, meanwhile=query_etcd)
+    etcd = etcd_status.collect(state, mesh.etcd_roles, query_etcd(), mesh.units.etcd, failures)
+    return mesh, etcd
 
 
 def collect(
@@ -92,29 +93,31 @@ def collect(
 
     def report_on(member: Member) -> MemberReport:
         answer = answers.get(member)
-        old, peer = find_peer(before, member.wireguard), find_peer(device, member.wireguard)
-        its_time = broadcast.time_answered(answer)
+        peer = find_peer(device, member.wireguard)
+        peer_before = find_peer(before, member.wireguard)
+        received_before = peer_before.received_bytes if peer_before else 0
+        remote_time = broadcast.time_answered(answer)
         sample = samples.get(member.wireguard or "")
         silence = liveness.silent_seconds(sample, now=now)
         return MemberReport(
             member=member,
-            state=liveness.judge(sample, now=now, answered=its_time is not None),
+            state=liveness.judge(sample, now=now, answered=remote_time is not None),
             peer=peer,
             silent_seconds=silence,
-            silent_at_most=silence if its_time else liveness.silent_at_most(sample, now=now),
-            clock_offset=clock_skew.ahead_by(its_time, started, ended) if its_time else None,
-            heard=peer is not None and peer.received_bytes > (old.received_bytes if old else 0),
+            silent_at_most=silence if remote_time else liveness.silent_at_most(sample, now=now),
+            clock_offset=clock_skew.ahead_by(remote_time, started, ended) if remote_time else None,
+            heard=peer is not None and peer.received_bytes > received_before,
             shut=isinstance(answer, PeerError) and answer.shut,
         )
 
     reports = [report_on(m) for m in sorted(store.others(node), key=lambda m: m.display)]
-    # a second time-out is only worth it for a member whose packets arrive
+    # A second ping can cost another timeout, so it goes only to members whose packets arrive.
     suspects = [r.member for r in reports if r.heard and r.state is liveness.Liveness.SUSPECT]
     small = broadcast.small_only(host, node, suspects)
     hellos = {member.key: hello for member, hello in rpc.bodies({**answers, **small}).items()}
-    untended = {key: hello.tend_silent_seconds for key, hello in hellos.items()}
+    tend_overdue = {key: hello.tend_silent_seconds for key, hello in hellos.items()}
     if self_record.is_capable(host, spec):
-        untended[node.key] = last_pass.silent_seconds(host)
+        tend_overdue[node.key] = last_pass.silent_seconds(host)
     digests = {hello.digest for hello in hellos.values()}
     change = store.load_pending_change(host)
     return MeshReport(
@@ -128,7 +131,9 @@ def collect(
         local_warnings=tuple(_local_warnings(host, spec, node, change)),
         removed=refusal(host) if node.is_removed else None,
         tend_silent_since={
-            key: ended - timedelta(seconds=age) for key, age in untended.items() if age is not None
+            key: ended - timedelta(seconds=age)
+            for key, age in tend_overdue.items()
+            if age is not None
         },
         rosters_agree=len(hellos) == len(reports) and digests == {roster.digest(node.roster)},
     )
@@ -137,41 +142,56 @@ def collect(
 def _local_warnings(
     host: Host, spec: Spec, node: Node, change: pendingchange.PendingChange | None
 ) -> Iterator[StatusWarning]:
-    """The warnings that follow from this node's files alone."""
+    """Return the warnings that depend only on this node's files."""
     yield from exposed_directories(host)
-    # A ping brings only one of the clone's two records, which displaces the roster's proof.
+    # A ping carries only one of a clone's two records. That record displaces the proof in the
+    # roster, so the roster alone may not show the clone.
     if node.me and len(node.me.self_hashes) < 2 and clone_watch.is_cloned(host, node):
-        yield warn("clone", subject=node.name, detail="another machine signs with this node's key")
-    for path, became in set_aside.list_damaged(host):
-        yield warn("state-damaged", subject=path, detail=became)
+        yield warn("clone", subject=node.name)
+    for path, outcome in set_aside.list_damaged(host):
+        yield warn("state-damaged", subject=path, detail=outcome)
     if failure := last_pass.failed_sync(host):
         text, remedy = failure
         yield warn("sync-failed", detail=text, remedy=remedy)
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
     if host.files.exists(host.paths.pending_join(node.mesh)):
-        join = load_pending_join(host, node.mesh)  # None if it ended just now
+        join = load_pending_join(host, node.mesh)  # None if the join has just completed.
         inviter = node.view.by_key(join.inviter) if join else None
-        yield warn("join-unconfirmed", subject=inviter.display if inviter else "its inviter")
+        yield warn("join-unconfirmed", subject=inviter.display if inviter else "the inviter")
     if change is not None:
-        what, ends, why = pendingchange.describe(change), codec.time_text(change.ends), change.why
-        who = f"only you can confirm it: {why}" if why else "most members have to answer"
-        yield warn("window-open", detail=f"{what} is undone at {ends}; {who}")
+        yield warn("window-open", detail=_describe_pending(change))
+
+
+def _describe_pending(change: pendingchange.PendingChange) -> str:
+    deadline = codec.time_text(change.ends)
+    text = f"{pendingchange.describe(change)} will be undone at {deadline}"
+    if change.why:
+        return f"{text}. Only you can confirm the change, because {change.why}"
+    return f"{text}, unless most members respond or you confirm the change"
 
 
 def exposed_directories(host: Host) -> tuple[StatusWarning, ...]:
-    """Repairs nothing: a key that others could read may have been read; a person judges that."""
-    paths, warnings = host.paths, []
+    """Warn about directories with keys or data that other users can access.
+
+    keel does not fix the permissions. The keys may already have been copied, and the operator must
+    decide what to do about that.
+    """
+    paths = host.paths
     owners = dict.fromkeys((paths.mesh, paths.etcd), "root")
     owners |= dict.fromkeys((paths.etcd_data.parent, paths.etcd_data, paths.etcd_config), "etcd")
+    warnings = []
     for path, owner in owners.items():
-        mode, actual = host.files.access(path) or (0, owner)
-        if actual != owner:
-            why = f"it belongs to {actual}, not to {owner}"
+        mode, actual_owner = host.files.access(path) or (0, owner)
+        if actual_owner != owner:
+            why = f"it is owned by {actual_owner} instead of {owner}"
         elif mode & 0o077:
-            why = f"its mode {mode:04o} lets others use it"
+            why = f"its mode {mode:04o} gives other users access"
         else:
             continue
-        remedy = f"`chown {owner}: {path} && chmod 700 {path}`; who could read it may have"
+        remedy = (
+            f"run `chown {owner}: {path} && chmod 700 {path}`. Anyone who could read the directory"
+            " may have copied its files"
+        )
         warnings.append(warn("file-exposed", subject=str(path), detail=why, remedy=remedy))
     return tuple(warnings)

@@ -33,15 +33,15 @@ SCHEMA = "keel.status/1"
 class MeshSummary(Struct, frozen=True, kw_only=True):
     id: MeshId
     prefix: str
-    digest: str  # of the roster
+    digest: str  # The digest of the roster.
 
 
 class NodeSummary(Struct, frozen=True, kw_only=True):
-    name: str | None  # None if this node was removed
+    name: str | None  # None if this node was removed.
     address: IPv6Address
     mode: Mode
     capable: bool
-    backend: str | None  # None, like `mtu`, if the interface does not exist
+    backend: str | None  # None, like `mtu`, if the interface does not exist.
     mtu: int | None
     tcp_bound: str
 
@@ -76,13 +76,13 @@ class EtcdMemberRow(Struct, frozen=True, kw_only=True):
     id: str | None
     role: Literal["voter", "learner"]
     healthy: bool
-    answers: bool  # its node responded to the ping, whatever the state of its etcd
+    answers: bool  # The node responded to the ping, whatever the state of its etcd.
     address: IPv6Address | None
 
 
 class CertificateRow(Struct, frozen=True, kw_only=True):
     kind: str
-    member: IPv6Address | None  # None for a root
+    member: IPv6Address | None  # None for a root.
     serial: str
     not_after: datetime
 
@@ -106,13 +106,13 @@ class FailureRow(Struct, frozen=True, kw_only=True):
 
 
 class EtcdSummary(Struct, frozen=True, kw_only=True):
-    """The four numbers are None if no list of etcd's members is known."""
+    """The counts and the quorum are None if no list of etcd's members is known."""
 
     phase: ClusterPhase
     cluster_id: str | None
     formation: FormationId | None
     source: Source
-    leader: str | None  # a member's ID
+    leader: str | None  # The leader's member ID.
     voters: int | None
     learners: int | None
     quorum: int | None

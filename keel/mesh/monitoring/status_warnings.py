@@ -16,137 +16,164 @@ from keel.record_types import replace
 from keel.spec.model import Spec
 
 CLOCK_LIMIT = timedelta(seconds=60)
-"""The channel refuses at 300 s; the operator should know long before."""
-RECENT_SECONDS = 25.0  # two and a half keepalives: one lost packet is no news on a lossy link
+"""Members reject each other's messages at 300 seconds, so the warning comes well before that."""
+RECENT_SECONDS = 25.0
+"""Two and a half keepalive intervals. One lost packet is normal on a bad link."""
 ALL_SILENT_SECONDS = 600.0
-"""Links usually come back sooner, and the sync has tried ten times by then."""
+"""Most links recover sooner, and the sync has retried ten times by then."""
 HANDSHAKE_LIFE = timedelta(seconds=180)
-"""WireGuard makes a new handshake every two minutes and trusts none for longer than three."""
+"""WireGuard repeats its handshake every two minutes, and discards a session after three."""
 
 _UNBLOCK = (
-    "`keel mesh remove {name}` on {by}, which admitted it, or `keel mesh remove --vote"
-    " {name}` on more than half of the members removes it for all; `keel mesh trust add --root"
-    " {name}` lets it in again"
+    "to remove {name} from the mesh, run `keel mesh remove {name}` on {by}, which admitted it, or"
+    " `keel mesh remove --vote {name}` on more than half of the members. To unblock {name} and make"
+    " it a trust root, run `keel mesh trust add --root {name}`"
 )
 COPIED_KEY = (
-    "restore this node's own /var/lib/keel/mesh/wireguard.key, then `keel mesh up`. If that key is"
-    " lost: `keel mesh remove {name}` on another member, `keel mesh leave` here, then join again"
+    "restore this node's own /var/lib/keel/mesh/wireguard.key, then run `keel mesh up`. If that key"
+    " is lost, run `keel mesh remove {name}` on another member and `keel mesh leave` on this node."
+    " Then join again"
+)
+REPAIR_INTERFACE = (
+    "repair this node's WireGuard interface first with `keel mesh up`. Then run `keel mesh status`"
+    " again"
+)
+CHECK_OWN_NETWORK = (
+    "no other member responds, so check this node's own network first. Then check that the other"
+    " members are running and that their UDP ports are reachable"
 )
 
 
 def warnings(
     spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime
 ) -> tuple[StatusWarning, ...]:
-    """All current warnings, for status, alerts and metrics alike."""
+    """Return all current warnings. Status, alerts and metrics use the same list."""
     return etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
 
 
 def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWarning]:
-    """Faults of this node's network come first: they make every other member look silent."""
-    warnings, name = _interface(spec, mesh), mesh.node.name_of
-    remedy = ""
-    if owner := mesh.node.wireguard_key_owner:
-        remedy = COPIED_KEY.format(name=mesh.node.name)
-        detail = f"this node has the key of {owner.display}, so it connects to no member"
-        warnings.append(
-            warn("wireguard-key-twice", subject=mesh.node.name, detail=detail, remedy=remedy)
+    """Return the warnings that do not concern the etcd cluster.
+
+    Faults in this node's network come first, because they make every other member appear down.
+    """
+    node = mesh.node
+    found = _interface(spec, mesh)
+    local_remedy = ""
+    if owner := node.wireguard_key_owner:
+        local_remedy = COPIED_KEY.format(name=node.name)
+        detail = f"this node has a copy of the WireGuard key of {owner.display}"
+        found.append(
+            warn("wireguard-key-twice", subject=node.name, detail=detail, remedy=local_remedy)
         )
-    elif warnings:
-        remedy = "mend this node's own WireGuard interface first: `keel mesh up`; then look again"
+    elif found:
+        local_remedy = REPAIR_INTERFACE
     elif mesh.cut_off:
-        remedy = (
-            "no member answers: see this node's own network first; then whether they run and their"
-            " UDP ports can be reached"
-        )
+        local_remedy = CHECK_OWN_NETWORK
     if mesh.device is not None and not mesh.units.listens:
-        warnings.append(warn("channel-down"))
+        found.append(warn("channel-down"))
     if removed := mesh.removed:
-        warnings.append(warn("node-removed", detail=removed.summary(), remedy=removed.remedy()))
-    warnings += _all_silent(mesh)
+        found.append(warn("node-removed", detail=removed.summary(), remedy=removed.remedy()))
+    found += _all_silent(mesh)
     for report in mesh.members:
-        warnings += _member_warnings(report, now, remedy)
-    warnings += _blocks(mesh)
-    for clash in mesh.node.view.warnings:
-        warnings.append(warn(clash.code, subject=name(clash.subject), detail=clash.text))
+        found += _member_warnings(spec, report, now, local_remedy)
+    found += _blocks(mesh)
+    for clash in node.view.warnings:
+        found.append(warn(clash.code, subject=node.name_of(clash.subject), detail=clash.text))
     for key, time in mesh.tend_silent_since.items():
-        warnings.append(warn("tend-silent", subject=name(key), detail=codec.time_text(time)))
+        found.append(warn("tend-silent", subject=node.name_of(key), detail=codec.time_text(time)))
     for unit, why in mesh.units.wrong.items():
         unmask = units.unmask_hint(unit, mesh.units.states[unit]) if why == units.MASKED else ""
-        warnings.append(warn("unit-idle", subject=unit, detail=why, remedy=unmask))
-    return [*warnings, *mesh.local_warnings]
+        found.append(warn("unit-idle", subject=unit, detail=why, remedy=unmask))
+    return [*found, *mesh.local_warnings]
 
 
 def _interface(spec: Spec, mesh: MeshReport) -> list[StatusWarning]:
-    wanted, device, node = spec.network.wireguard, mesh.device, mesh.node
+    wanted = spec.network.wireguard
+    device = mesh.device
+    node = mesh.node
     if device is None:
         return [warn("interface-missing", subject=wanted.interface)]
     changes = []
     if node.address not in device.addresses:
-        changes.append(f"its address {node.address} is gone")
+        changes.append(f"the address {node.address} is missing")
     if device.key != node.identity.wireguard.public:
-        changes.append("its key is not this node's")
+        changes.append("the key is not this node's key")
     if device.port != wanted.port:
-        changes.append(f"it listens on UDP port {device.port}, not on {wanted.port}")
+        changes.append(f"the UDP port is {device.port} instead of {wanted.port}")
     detail = ", ".join(changes)
     return [warn("interface-changed", subject=wanted.interface, detail=detail)] if changes else []
 
 
 def _all_silent(mesh: MeshReport) -> Iterator[StatusWarning]:
-    """This is all that a node notices if it was removed while it was away."""
+    """For a node that was removed while it was offline, this is the only sign of the removal."""
     if mesh.device is None or {report.state for report in mesh.members} != {Liveness.DOWN}:
         return
     ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
     if all(age >= ALL_SILENT_SECONDS for age in ages):
-        detail = f"{min(ages) / 60:.0f} minutes" if ages else "as long as it runs"
+        detail = f"for {min(ages) / 60:.0f} minutes" if ages else "since the interface came up"
         yield warn("all-silent", subject=mesh.node.name, detail=detail)
 
 
-def _member_warnings(report: MemberReport, now: datetime, remedy: str) -> Iterator[StatusWarning]:
-    """`remedy` is given where the fault is probably this node's."""
-    name, silence, offset = report.member.display, report.silent_seconds, report.clock_offset
+def _member_warnings(
+    spec: Spec, report: MemberReport, now: datetime, local_remedy: str
+) -> Iterator[StatusWarning]:
+    """`local_remedy` is set if the fault is probably on this node."""
+    name = report.member.display
     if report.state is Liveness.DOWN:
-        down = warn("member-down", subject=name, detail=_describe_silence(report), remedy=remedy)
-        yield replace(down, since=None if silence is None else now - timedelta(seconds=silence))
+        silence = report.silent_seconds
+        since = None if silence is None else now - timedelta(seconds=silence)
+        detail = _describe_silence(report)
+        down = warn("member-down", subject=name, detail=detail, remedy=local_remedy)
+        yield replace(down, since=since)
     elif report.small_packets_only:
         yield warn("path-mtu", subject=name)
     elif report.state is Liveness.SUSPECT:
-        remedy = remedy or (_remedy_for_no_answer(report, now) if report.heard else "")
+        remedy = local_remedy or (_remedy_for_no_answer(spec, report, now) if report.heard else "")
         yield warn("member-suspect", subject=name, detail=_describe_silence(report), remedy=remedy)
+    offset = report.clock_offset
     if offset is not None and abs(offset) >= CLOCK_LIMIT:
-        yield warn("clock-off", subject=name, detail=f"{abs(offset).total_seconds():.0f} s")
+        direction = "ahead of" if offset > timedelta() else "behind"
+        detail = f"{abs(offset).total_seconds():.0f} s {direction}"
+        yield warn("clock-off", subject=name, detail=detail)
 
 
 def _describe_silence(report: MemberReport) -> str:
-    at_least, at_most = report.silent_seconds, report.silent_at_most
+    at_least = report.silent_seconds
+    at_most = report.silent_at_most
     if at_least is None:
-        return "nothing was ever received from it"
+        return "it did not respond, and no packet has arrived from it"
     if at_least >= RECENT_SECONDS:
-        return f"no answer, and nothing received for {at_least:.0f} s"
+        return f"it did not respond, and no packet has arrived for {at_least:.0f} s"
     if at_most is None:
-        when = "at a time that is not known"
-    elif round(at_most) == round(at_least):
-        when = f"{at_least:.0f} s ago"
+        return "it did not respond, and the time of its last packet is unknown"
+    if round(at_most) == round(at_least):
+        age = f"{at_least:.0f} s"
     else:
-        when = f"between {at_least:.0f} and {at_most:.0f} s ago"
-    return f"no answer, though something was received {when}"
+        age = f"between {at_least:.0f} and {at_most:.0f} s"
+    return f"it did not respond, and its last packet arrived {age} ago"
 
 
-def _remedy_for_no_answer(report: MemberReport, now: datetime) -> str:
-    """The member's packets arrive. Without a recent handshake they are only attempts at one."""
+def _remedy_for_no_answer(spec: Spec, report: MemberReport, now: datetime) -> str:
+    """Return the remedy for a member whose packets arrive, but which does not respond.
+
+    If there is no recent handshake, those packets are only failed attempts at a handshake.
+    """
+    name = report.member.display
     handshake = report.peer.latest_handshake if report.peer else None
     if handshake is None or abs(now - handshake) >= HANDSHAKE_LIFE:
         return (
-            "its packets arrive here, and none of this node's there: see whether its UDP port can"
-            " be reached from here, and what its firewall and the one before it let in"
+            f"packets from {name} arrive, but the WireGuard handshake does not complete. Check that"
+            f" this node can reach the UDP port of {name} through every firewall on the way"
         )
     if report.shut:
         return (
-            f"a firewall on {report.member.display} drops what comes in through WireGuard: `ufw"
-            " allow in on keel0` there lets it in, and docs/install.md has the lines for others"
+            f"a firewall on {name} probably drops traffic from the mesh. With ufw, run `ufw allow"
+            f" in on {spec.network.wireguard.interface}` on {name}. For other firewalls, see"
+            " docs/install.md"
         )
     return (
-        "look again in half a minute: `keel mesh status`, also there; if it stays so, a firewall on"
-        f" one of the two shuts TCP port {CHANNEL_PORT} on the overlay"
+        f"run `keel mesh status` again in 30 seconds, on this node and on {name}. If the warning"
+        f" remains, check that no firewall blocks TCP port {CHANNEL_PORT} inside the mesh"
     )
 
 

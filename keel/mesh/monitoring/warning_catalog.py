@@ -1,4 +1,4 @@
-"""Severity, text and remedy of every warning and alert. docs/trouble.md has a chapter for each."""
+"""The severity, text and remedy of every warning. docs/trouble.md has a chapter for each code."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -9,9 +9,11 @@ from msgspec import Struct
 
 from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcdstate import Failure
+from keel.mesh.node.step_titles import title_of
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import Alarm
+from keel.record_types import replace
 from keel.spec.model import MIN_MTU
 
 
@@ -21,7 +23,10 @@ class Severity(StrEnum):
 
 
 class WarningKind(Struct, frozen=True):
-    """`text` and `remedy` are templates that take `subject` and `detail`."""
+    """`text` and `remedy` are templates with the fields `subject`, `detail` and `title`.
+
+    `title` is for a subject that names a step of `keel mesh etcd tend`.
+    """
 
     severity: Severity
     text: str
@@ -35,7 +40,7 @@ class StatusWarning(Struct, frozen=True, kw_only=True):
     remedy: str
     subject: str = ""
     since: datetime | None = None
-    """When it began, if that is known. Otherwise its alert counts from the first sighting."""
+    """When the problem began. If that is unknown, the alert counts from the first detection."""
 
 
 _critical = partial(WarningKind, Severity.CRITICAL)
@@ -45,235 +50,265 @@ _warning = partial(WarningKind, Severity.WARNING)
 KINDS: Mapping[str, WarningKind] = {
     "member-down": _critical(
         "{subject} is down: {detail}",
-        "see whether {subject} runs and its UDP port can be reached; then `keel mesh status` there",
+        "check that {subject} is running and that its UDP port is reachable. Then run `keel mesh"
+        " status` on {subject}",
     ),
     "member-suspect": _warning(
-        "{subject} is suspect: {detail}", "look again in half a minute: `keel mesh status`"
+        "{subject} may be down: {detail}", "run `keel mesh status` again in 30 seconds"
     ),
     "path-mtu": _critical(
-        "{subject} answers small messages and no full packets: the network between drops them,"
-        " and with them rosters, joins and etcd's larger writes",
-        f"network.wireguard.mtu: {MIN_MTU} in the spec on both sides, `keel spec apply`; if"
-        f" it is so already, the network between has to carry packets of {FULL_PACKET} bytes",
+        "the network between this node and {subject} drops full-size packets. Small messages"
+        " arrive, but joins, membership updates and large etcd writes fail on this path",
+        f"set network.wireguard.mtu: {MIN_MTU} in the spec on both members, and run `keel spec"
+        f" apply` on each. If the MTU is already {MIN_MTU}, fix the network so that it carries"
+        f" packets of {FULL_PACKET} bytes",
     ),
     "clock-off": _warning(
-        "the clock of {subject} differs by {detail}",
-        "set the wrong clock right: `timedatectl set-ntp true`",
+        "the clock of {subject} is {detail} this node's clock",
+        "run `timedatectl set-ntp true` on the machine whose clock is wrong",
     ),
     "clone": _critical(
-        "{subject} runs twice: {detail}",
-        "shut the copy down; this warning ends five minutes later. If etcd on {subject} does not"
-        " serve then, run `keel mesh etcd recover --replace` there. Erase /var/lib/keel and"
-        " /var/lib/keel-etcd on the copy before it joins as a new member. Do not run `keel mesh"
-        " leave`: it would remove both machines",
+        "two machines are running with the keys of {subject}",
+        "shut down the copy. This warning clears five minutes later. If etcd on {subject} is not"
+        " serving by then, run `keel mesh etcd recover --replace` on the original. Erase"
+        " /var/lib/keel and /var/lib/keel-etcd on the copy before it joins as a new member. Do not"
+        " run `keel mesh leave`: it would remove both machines",
     ),
     "wireguard-key-twice": _critical(
-        "{subject} claims another member's WireGuard key: {detail}",
-        "its keys are a copy: `keel mesh leave` on {subject} gives it new ones, then join it again",
+        "{subject} cannot connect to the mesh: {detail}",
+        "run `keel mesh remove {subject}` on another member, and `keel mesh leave` on {subject}."
+        " Then join {subject} again, which creates new keys",
     ),
     "name-twice": _warning(
-        "two members are called {subject}: {detail}",
-        "name them by address in commands; rename one in its spec before it joins again",
+        "two members have the same name: {detail}",
+        "use their addresses in commands. To rename one of them, change node.name in its spec"
+        " before it joins again",
     ),
     "endpoint-twice": _warning(
-        "{subject} names another member's endpoint as its own: {detail}",
-        "correct network.wireguard.endpoints on the copied node, then `keel spec apply` there",
+        "{subject} has the same public endpoint as another member: {detail}",
+        "correct network.wireguard.endpoints in the spec of the member whose endpoint is wrong."
+        " Then run `keel spec apply` on that member",
     ),
     "join-unconfirmed": _warning(
-        "this node's join is not confirmed by {subject} yet",
-        "see whether {subject} can be reached: `keel mesh sync` tries again at once",
+        "{subject} has not confirmed this node's join yet",
+        "check that {subject} is reachable, then run `keel mesh sync` to retry",
     ),
     "window-open": _warning(
-        "a change to the network waits: {detail}",
-        "`keel network confirm` keeps it, `keel network undo` takes it back at once",
+        "a network change is pending: {detail}",
+        "run `keel network confirm` to keep the change, or `keel network undo` to undo it now",
     ),
     "member-blocked": _warning(
-        "{subject} is blocked on this node and still a member: {detail}",
-        "`keel mesh remove --vote {subject}` on more than half of the members removes it for"
-        " all; `keel mesh trust add --root {subject}` lets it in again",
+        "{subject} is blocked on this node, but is still a member of the mesh: {detail}",
+        "to remove {subject} from the mesh, run `keel mesh remove --vote {subject}` on more than"
+        " half of the members. To unblock {subject} and make it a trust root, run `keel mesh trust"
+        " add --root {subject}`",
     ),
     "spec-invalid": _critical(
-        "the spec cannot be read, and what was applied last holds: {detail}",
-        "mend the spec, then run `keel spec check`",
+        "the spec is invalid, so keel keeps the settings that were applied last: {detail}",
+        "fix /etc/keel/spec.yaml, then run `keel spec check`",
     ),
     "all-silent": _critical(
-        "no other member was heard for {detail}: this node is cut off, or was removed while it"
-        " could not hear of that",
-        "see this node's own network first; then `keel mesh status` on another member: only"
-        " where that does not list this node, `keel mesh invite` there and `keel mesh join` here:"
-        " it hears then that it was removed, and says what to do",
+        "no packet has arrived from any other member {detail}. This node may be cut off, it may"
+        " have been removed while it was offline, or all other members may be down",
+        "check this node's network first. Then run `keel mesh status` on another member. If that"
+        " member does not list this node, run `keel mesh invite` there and `keel mesh join` on this"
+        " node. The join reports that this node was removed, and shows the next step",
     ),
-    "node-removed": _critical("{detail}", "`keel mesh leave` here; then join with a new invite"),
+    "node-removed": _critical(
+        "{detail}", "run `keel mesh leave` on this node. It can then join again with a new invite"
+    ),
     "mode-kept": _warning(
-        "installation.mode is {detail} in the spec, and etcd still counts this node as its"
-        " {subject}: a member does not leave the cluster by its mode",
-        "set `installation: {{mode: cloud_advanced}}` back, or nothing renews its"
-        " certificates; `keel mesh leave` takes it out",
+        "installation.mode is {detail} in the spec, but this node is still a {subject} in the etcd"
+        " cluster. Its certificates are not renewed in this mode",
+        "restore `installation: {{mode: cloud_advanced}}` in the spec. To take this node out of"
+        " etcd and out of the mesh instead, run `keel mesh leave`",
     ),
     "interface-missing": _critical(
         "the WireGuard interface {subject} does not exist",
-        "`keel mesh up`; then `journalctl -u keel-mesh.service`",
+        "run `keel mesh up` to create the interface. `journalctl -u keel-mesh.service` shows"
+        " earlier errors",
     ),
     "interface-changed": _critical(
-        "the WireGuard interface {subject} is not as keel raises it: {detail}",
-        "`keel mesh up` puts it right, or says what keeps it from that",
+        "the WireGuard interface {subject} has wrong settings: {detail}",
+        "run `keel mesh up` to restore the settings",
     ),
     "channel-down": _critical(
-        "the channel does not listen: no member can ask this node anything",
-        f"see who has TCP port {CHANNEL_PORT}, `ss -ltnp`; then `keel mesh sync` starts it",
+        "keel-channel.socket is not listening, so other members cannot send requests to this node",
+        "run `keel mesh sync` to start the socket. If that fails, run `ss -ltnp` to find the"
+        f" program that uses TCP port {CHANNEL_PORT}, and stop that program",
     ),
     "unit-idle": _critical(
-        "{subject}, which keel needs, {detail}",
-        "`keel spec apply` starts and enables it; `journalctl -u {subject}` says why",
+        "the unit {subject} {detail}",
+        "run `keel spec apply` to enable and start keel's units. `journalctl -u {subject}` shows"
+        " the unit's errors",
     ),
     "sync-failed": _critical(
-        "this node learns and tells nothing new: {detail}", "`keel mesh sync` says what is wrong"
+        "the last `keel mesh sync` failed, so this node may miss new and removed members: {detail}",
+        "run `keel mesh sync` to retry",
     ),
     "state-damaged": _warning(
-        "{subject} could not be read and was set aside: {detail}",
-        "see what ails the disk: `dmesg`, `smartctl -a`; once you know it,"
-        " `rm -r /var/lib/keel/damaged` ends this warning",
+        "the state file {subject} was damaged: {detail}",
+        "check the disk with `dmesg` and `smartctl -a DEVICE`. keel keeps damaged files in"
+        " /var/lib/keel/damaged. When you know the cause, run `rm -r /var/lib/keel/damaged` to"
+        " clear this warning",
     ),
     "file-exposed": _critical(
-        "{subject} is not secret: {detail}",
-        "make it its owner's alone, `chmod 700`; who could read it may have",
+        "the directory {subject} is not private: {detail}",
+        "run `chmod 700 {subject}`. Anyone who could read the directory may have copied its files",
     ),
     "etcd-down": _critical(
-        "etcd on this node does not serve: {detail}",
-        "`journalctl -u etcd`; `keel mesh etcd tend` starts it when it may",
+        "etcd on this node is not serving: {detail}",
+        "run `keel mesh etcd tend` to start etcd. If etcd does not start, `journalctl -u etcd`"
+        " shows the reason",
     ),
     "etcd-starting": _warning(
-        "etcd on this node is starting and does not serve yet",
-        "look again in half a minute: `keel mesh status`; if it stays so, `journalctl -u etcd`",
+        "etcd on this node is starting, and is not serving yet",
+        "run `keel mesh status` again in 30 seconds. If etcd is still starting, check `journalctl"
+        " -u etcd`",
     ),
     "etcd-unguarded": _critical(
-        "etcd on this node was started without keel's guard: it may be no member of the"
-        " cluster, or run with other settings than the others",
-        "`systemctl restart etcd`",
+        "etcd on this node was started without keel's safety checks. It may be running outside the"
+        " cluster, or with wrong settings",
+        "run `systemctl restart etcd`",
     ),
     "etcd-unit-changed": _critical(
-        "somebody changed how etcd is started: {detail}",
-        "take it out of etcd.service, then `systemctl daemon-reload`",
+        "etcd.service has an unsafe change: {detail}",
+        "remove the change from etcd.service or its drop-in, then run `systemctl daemon-reload`",
     ),
     "etcd-setting-ignored": _warning(
-        "{detail} in a drop-in of etcd.service has no effect: keel sets that itself",
-        "take it out: `systemctl edit etcd`",
+        "the setting {detail} in etcd.service has no effect, because keel overrides it",
+        "run `systemctl edit etcd` and remove the setting",
     ),
     "etcd-no-quorum": _critical(
-        "etcd has no leader: {detail}",
-        "start the members that are off, or mend their network; etcd goes on by itself",
+        "this node sees no etcd leader: {detail}",
+        "start the voters that are offline, or repair their network. etcd then recovers"
+        " automatically",
     ),
     "etcd-auth": _critical(
-        "etcd's users are enabled, and it refuses keel: whether it serves cannot be seen,"
-        " nobody is brought in or taken out, and no snapshot is taken",
-        f"{DISABLE_USERS}; docs/trouble.md says what keeps others out",
+        "user authentication is enabled in etcd, so etcd rejects keel's requests. keel cannot check"
+        " the cluster, add or remove etcd members, or take snapshots",
+        f"run {DISABLE_USERS}. See etcd-auth in docs/trouble.md for how access is controlled",
     ),
     "etcd-full": _critical(
-        "etcd's database on {subject} has reached its quota: the cluster takes no more writes",
-        "delete keys that nobody needs, then `keel mesh etcd defrag`: it ends the alarm",
+        "the etcd database on {subject} has reached its quota, so the cluster accepts only reads"
+        " and deletions",
+        "delete keys that are not needed. Then run `keel mesh etcd defrag` to free the space and"
+        " clear the alarm",
     ),
     "etcd-corrupt": _critical(
-        "etcd's data on {subject} is corrupt: the cluster takes no writes",
-        "`keel mesh etcd recover --replace` on {subject}; the signer ends the alarm then",
+        "the etcd data on {subject} is corrupt, so the cluster accepts no writes",
+        "run `keel mesh etcd recover --replace` on {subject}; the signer then clears the alarm",
     ),
     "etcd-removed": _critical(
-        "this node is no member of the cluster any more",
-        "its place is gone: if that was wanted, `keel mesh leave`; if not, `keel mesh etcd"
-        " recover --replace` brings it in again, with the others' data",
+        "this node was removed from the etcd cluster",
+        "to add this node again with a copy of the cluster's data, run `keel mesh etcd recover"
+        " --replace`. If the removal was intended, run `keel mesh leave` to leave the mesh as well",
     ),
     "etcd-voter-silent": _warning(
-        "etcd on {subject} does not answer this node",
-        "`keel mesh etcd status` on {subject}; `journalctl -u etcd` there",
+        "etcd on {subject} {detail}", "run `keel mesh status` and `journalctl -u etcd` on {subject}"
     ),
     "etcd-no-fault-tolerance": _warning(
-        "etcd has no fault tolerance: {detail}",
-        "invite another capable node, or make a member capable; `keel mesh etcd form` on the"
-        " signer brings the ready ones in",
+        "the etcd cluster has no fault tolerance: {detail}",
+        "run `keel mesh invite` to add nodes that can run etcd, until there are three voters. If"
+        " the mesh already has such members, run `keel mesh etcd form` on the signer",
     ),
     "restored": _critical(
-        "this disk was put back or copied: its peers know a later state of it",
-        "restore the newest disk. If there is none, run `systemctl stop etcd` and then `keel mesh"
-        " etcd recover --replace`",
+        "this node's disk was restored from a backup or copied. Other members remember a later"
+        " state of the disk",
+        "restore the newest copy of the disk. If there is no newer copy, run `systemctl stop etcd`"
+        " and then `keel mesh etcd recover --replace`",
     ),
     "etcd-still-listed": _warning(
-        "etcd still counts {subject}, which was removed from the mesh",
-        "bring the voters that are down back: any member's timer takes it out then",
+        "{subject} was removed from the mesh, but is still a member of the etcd cluster",
+        "start any other voters that are offline. Then run `keel mesh etcd tend`, or wait for the"
+        " etcd timer, to complete the removal",
     ),
     "etcd-stranger": _warning(
-        "etcd lists {subject}, and no member of the mesh knows it: member {detail}",
+        "etcd has a member that is not in the mesh: {subject}, with ID {detail}",
         "keel did not add this member. If it is not needed, run"
         ' `eval "$(keel mesh etcd env)"; etcdctl member remove {detail}`',
     ),
     "etcd-unknown-here": _warning(
-        "etcd lists {subject}, which this node does not know: member {detail} may be new",
-        "`keel mesh sync` fetches what is missing, or says what is in the way",
+        "etcd has a member that this node does not know: {subject}, with ID {detail}. It may have"
+        " joined recently",
+        "run `keel mesh sync` to update this node's list of members",
     ),
     "etcd-update": _warning(
-        "etcd-server {detail}", "run `keel mesh etcd upgrade` on one member after the other"
+        "etcd-server {detail}", "run `keel mesh etcd upgrade` on each member, one at a time"
     ),
     "etcd-waits": _warning(
-        "etcd: {subject} waits for {detail}", "nothing: the timer goes on by itself"
+        "{subject} is waiting for {detail}",
+        "keel continues automatically when the wait is over. To check again now, run `keel mesh"
+        " etcd tend`",
     ),
     "etcd-failed": _critical(
-        "etcd: {subject} failed: {detail}",
-        "`keel mesh etcd tend` tries again and says what is wrong",
+        'the task "{title}" failed: {detail}', "run `keel mesh etcd tend` to retry"
     ),
     "signer-moved": _warning(
-        "{subject} signs now, and this node, which did before, still has the root's key",
-        "`keel mesh etcd signer move {subject}` here destroys this copy",
+        "{subject} has replaced this node as the signer, but this node still has a copy of the root"
+        " key",
+        "run `keel mesh etcd signer move {subject}` on this node to destroy the copy",
     ),
     "signer-unexported": _warning(
-        "this node alone has the key that signs etcd's certificates, and nobody a copy of it",
-        "`keel mesh etcd signer export FILE`; keep the file anywhere but on the members",
+        "this node is the signer, and has not exported its keys. If this disk is lost and no export"
+        " exists, etcd needs a new root certificate",
+        "run `keel mesh etcd signer export FILE`, and store the file outside the mesh",
     ),
     "signer-lost": _critical(
-        "the signer, {subject}, was removed: nobody can grant, renew or revoke a certificate"
-        " any more; {detail}",
-        "`keel mesh etcd signer replace --from PATH` here: an export of its keys, or the"
-        " /var/lib/keel/etcd of its disk; without either leave --from out: docs/trouble.md",
+        "the signer, {subject}, was removed from the mesh. Until it is replaced, no node can join"
+        " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}",
+        "run `keel mesh etcd signer replace --from PATH` on an etcd member. PATH is an export of"
+        " the signer's keys, or /var/lib/keel/etcd from its disk. If you have neither, see"
+        " signer-lost in docs/trouble.md",
     ),
-    "snapshot-failed": _warning(
-        "{detail}", "`keel mesh etcd backup now` tries again and says what is wrong"
-    ),
-    "snapshot-not-copied": _warning("{detail}", "`keel mesh etcd backup copy` tries again"),
+    "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
+    "snapshot-not-copied": _warning("{detail}", "run `keel mesh etcd backup copy` to retry"),
     "snapshot-copy-unencrypted": _warning(
-        "{detail}", "`keel mesh etcd backup copy` names the files and checks again"
+        "{detail}", "run `keel mesh etcd backup copy` to list the files and check again"
     ),
     "certificate-ends": _critical(
-        "the {subject} certificate ends {detail}", "`keel mesh etcd tend` renews what is due"
+        "this node's {subject} certificate {detail}",
+        "run `keel mesh etcd tend` to renew the certificate",
     ),
     "credential-ends": _warning(
-        "the certificate of {subject}, which is used elsewhere, ends {detail}",
-        "`keel mesh etcd credentials {subject} --out DIR` makes the next one; if nobody uses"
-        " it any more, `keel mesh etcd credentials {subject} --revoke`",
+        "the exported certificate of {subject} {detail}",
+        "run `keel mesh etcd credentials {subject} --out DIR`, and install the new files where"
+        " {subject} runs. If the certificate is not used anymore, run `keel mesh etcd credentials"
+        " {subject} --revoke`",
     ),
-    "credential-command": _warning("{detail}", "the timer runs it again every five minutes"),
+    "credential-command": _warning(
+        "{detail}", "fix the command. keel retries it every five minutes"
+    ),
     "root-not-valid": _critical(
-        "etcd's root is not valid: it {detail}",
-        "`keel mesh etcd replace-ca-now --confirm {subject}` on the signer, {subject},"
-        " makes a new root; programs on other machines then need new certificates",
+        "etcd's root certificate {detail}",
+        "run `keel mesh etcd replace-ca-now --confirm {subject}` on the signer, {subject}, to"
+        " create a new root. Programs on other machines then need new certificates",
     ),
     "root-ends": _warning(
-        "etcd's root ends {detail}, and every certificate under it",
-        "`keel mesh etcd rotate-ca` on the signer shows how it is replaced",
+        "etcd's root certificate expires at {detail}. No other certificate is valid after that",
+        "run `keel mesh etcd rotate-ca` on the signer to see the steps that replace the root",
     ),
     "rotation-waits": _warning(
-        "the rotation of etcd's root waits for {subject} since {detail}",
-        "`keel mesh etcd rotate-ca` says why; `keel mesh remove` a member that is gone for good",
+        "the root rotation is waiting for {subject}. Its current phase began at {detail}",
+        "run `keel mesh etcd rotate-ca` to see the reason. If a member is permanently lost, run"
+        " `keel mesh remove NAME`",
     ),
     "rotation-open": _warning(
-        "etcd trusts two roots since {detail}",
-        "`keel mesh etcd rotate-ca drop-old` ends the old one, `keel mesh etcd rotate-ca"
-        " rollback` the new one",
+        "the root rotation is not finished. The new root has been in use since {detail}, and etcd"
+        " still trusts the old root",
+        "check that all programs work, then run `keel mesh etcd rotate-ca drop-old`. If a program"
+        " fails with the new root, run `keel mesh etcd rotate-ca` to see the possible steps",
     ),
     "tend-silent": _critical(
-        "nothing tends etcd on {subject} since {detail}",
-        "on {subject}: `keel spec apply` starts keel's timers, and `keel mesh etcd tend` runs a"
-        " pass now",
+        "the etcd timer has not completed a run on {subject} since {detail}. {subject} renews no"
+        " certificates and sends no alerts",
+        "on {subject}, run `keel spec apply` to start keel's timers, and then `keel mesh etcd"
+        " tend`",
     ),
     "crl-old": _warning(
-        "the CRL should have been replaced by {detail}",
-        "see whether the signer is up: `keel mesh etcd status`",
+        "this node's certificate revocation list is out of date. An update was due at {detail}",
+        "run `keel mesh etcd signer` to check that the signer responds. Then run `keel mesh etcd"
+        " tend` on the signer, and on this node",
     ),
 }
 
@@ -281,20 +316,23 @@ ALARMS = {Alarm.FULL: "etcd-full", Alarm.CORRUPT: "etcd-corrupt"}
 
 
 def of_failure(failure: Failure) -> StatusWarning:
-    """The warning for a failing step of the tend: `etcd-failed`, unless its code has its own."""
-    own = failure.code in KINDS
-    code = failure.code if own else "etcd-failed"
-    subject = "" if own else failure.subject
-    return warn(code, subject=subject, detail=failure.text, remedy=failure.remedy)
+    """Return the warning for a failed step of `keel mesh etcd tend`.
+
+    A failure whose code is also a warning's code becomes that warning, with the failure's text.
+    """
+    if failure.code in KINDS:
+        return replace(warn(failure.code, remedy=failure.remedy), text=failure.text)
+    return warn("etcd-failed", subject=failure.subject, detail=failure.text, remedy=failure.remedy)
 
 
 def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") -> StatusWarning:
-    """`remedy` replaces the table's where the cause has a better one."""
+    """Fill in the templates of a warning. `remedy` replaces the default for a specific cause."""
     kind = KINDS[code]
+    fields = {"subject": subject, "detail": detail, "title": title_of(subject)}
     return StatusWarning(
         code=code,
         severity=kind.severity,
-        text=kind.text.format(subject=subject, detail=detail),
-        remedy=remedy or kind.remedy.format(subject=subject, detail=detail),
+        text=kind.text.format_map(fields),
+        remedy=remedy or kind.remedy.format_map(fields),
         subject=subject,
     )
