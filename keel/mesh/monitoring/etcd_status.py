@@ -205,7 +205,9 @@ def _collect(
     if known.leader:  # The role already shows that a learner is waiting for its promotion.
         obsolete = (local_plan.A_LEADER, local_plan.A_VOTE)
         waiting = [wait for wait in waiting if wait.what not in obsolete]
-    moved = state.signing_record is not None and state.signing_record.ed25519 != node.key
+    # If the successor was removed, this node's copy of the root key may be the last one.
+    record = state.signing_record
+    has_successor = signer is not None and record is not None and record.ed25519 != node.key
     return EtcdReport(
         phase=phase,
         roles=roles,
@@ -218,7 +220,7 @@ def _collect(
         signer=signer.display if signer else None,
         lost_signer=node.name_of(gone) if gone else None,
         first_expiry=signer_view.first_expiry(state, with_etcd) if gone else None,
-        successor=signer_name if moved and host.files.names(host.paths.roots) else None,
+        successor=signer_name if has_successor and host.files.names(host.paths.roots) else None,
         root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
         rotation=load_summary(host),
         certificates=tuple(certificates(state)),
