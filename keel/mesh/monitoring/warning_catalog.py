@@ -80,12 +80,12 @@ KINDS: Mapping[str, WarningKind] = {
         " Then join {subject} again, which creates new keys",
     ),
     "name-twice": _warning(
-        "two members have the same name: {detail}",
-        "use their addresses in commands. To rename one of them, change node.name in its spec"
-        " before it joins again",
+        "{detail}",
+        "refer to these two members by address in commands. To rename a member, change node.name"
+        " in its spec before it joins again",
     ),
     "endpoint-twice": _warning(
-        "{subject} has the same public endpoint as another member: {detail}",
+        "{subject} has a duplicate endpoint: {detail}",
         "correct network.wireguard.endpoints in the spec of the member whose endpoint is wrong."
         " Then run `keel spec apply` on that member",
     ),
