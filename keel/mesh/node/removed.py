@@ -16,10 +16,12 @@ def refuse_removed(host: Host, node: Node) -> None:
 
 
 def refusal(host: Host) -> Refused:
-    remedy = (
-        "run `keel mesh leave` on this node, then join with a new invite. That command moves the"
-        " keys and the state to /var/lib/keel/left and deletes nothing"
+    has_root_key = bool(host.files.names(host.paths.roots))
+    warning = ". Keep those files, because they may include the only copy of etcd's root key"
+    return Refused(
+        "node-removed",
+        "this node was removed from the mesh",
+        "run `keel mesh leave` on this node, then join with a new invite. Leaving moves the keys"
+        " and the state to /var/lib/keel/left and deletes nothing"
+        f"{warning if has_root_key else ''}",
     )
-    if host.files.names(host.paths.roots):
-        remedy += ". Keep those files: they may include the only copy of etcd's root key"
-    return Refused("node-removed", "this node was removed from the mesh", remedy)

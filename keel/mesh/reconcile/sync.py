@@ -139,7 +139,7 @@ def _plan(host: Host, spec: Spec) -> Plan:
     is_outdated = self_record.due(host, spec, node) is not None
     return Plan.of(
         *(
-            (True, "forget-invite", state.invite, f"delete the old invite {state.invite}")
+            (True, "forget-invite", state.invite, f"discard the old invite {state.invite}")
             for state in obsolete
         ),
         *(
