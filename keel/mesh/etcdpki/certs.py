@@ -34,6 +34,7 @@ T = TypeVar("T", bound=x509.ExtensionType)
 
 MAX_CERTIFICATE_BYTES = 4096  # keel's own are below 800 bytes, with RSA below 2 KiB
 MAX_KEY_BYTES = 4096
+MAX_GENERATION = 999_999  # the name of a root has room for six digits
 RSA_BITS = 4096
 KEY_ENTROPY_BYTES = 40  # FIPS 186-5 A.2.1: 64 bits more than the order, so that no key is likelier
 P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551

@@ -198,6 +198,7 @@ def roll_back(host: Host, node: Node) -> None:
             "`keel mesh etcd rotate-ca drop-old` once all your programs work",
         )
     signing.refuse_unready(host)
+    signer_record.next_epoch(host, node)  # refuses if no epoch is left
     host.begin(ROLLBACK)
     if record.direction is Direction.BACK:
         return
@@ -256,6 +257,7 @@ def _require_signer(state: State) -> None:
             "type the same command there; `keel mesh etcd status` names it",
         )
     signing.refuse_unready(state.host)
+    signer_record.next_epoch(state.host, state.node)  # refuses if no epoch is left
 
 
 @contextmanager

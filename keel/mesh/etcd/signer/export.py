@@ -86,6 +86,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     """Become the signer, from an export or (without `ask`) from a copy of the old signer's
     /var/lib/keel/etcd. Returns the old signer's name."""
     gone = _require_signer_gone(host, node)
+    signer_record.next_epoch(host, node)  # refuses if no epoch is left
     encrypted = read_export(source) if ask else None  # a wrong file is refused before the prompt
     instead = f"with the same root, instead of {gone}; nothing restarts"
     host.begin((True, "sign", "this node", instead))
@@ -140,8 +141,8 @@ def _require_signer_gone(host: Host, node: Node) -> str:
 def begin_new_root(host: Host, node: Node) -> None:
     """Become the signer with a new root, because the old root's key is lost."""
     gone = _require_signer_gone(host, node)
+    root = f"g{_next_generation(host, node)}"
     _refuse_unwanted(host, node, gone)
-    root = f"g{signer_record.next_epoch(host, node)}"
     loads = "each loads both roots; one at a time, the leader last"
     host.begin(
         (True, "make-root", root, "it is trusted beside the old one, whose key is lost"),
@@ -152,11 +153,16 @@ def begin_new_root(host: Host, node: Node) -> None:
     with State(host).locked() as current:
         node = current.node
         old = signer.signing_root(current) or current.roots[0]
-        number = signer_record.next_epoch(host, node)  # above the number of any earlier root
+        number = _next_generation(host, node)
         stale_signer.suspend_signing(host)  # until every running etcd has loaded the new root
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signer_record.decide(host, node, signs=number, roots=(new.certificate, old))
     _announce(host)
+
+
+def _next_generation(host: Host, node: Node) -> int:
+    """Return the next epoch, which is above the number of every earlier root."""
+    return signer_record.next_epoch(host, node, limit=certs.MAX_GENERATION)
 
 
 def _refuse_unwanted(host: Host, node: Node, name: str) -> None:

@@ -128,6 +128,7 @@ def handle_sign_on(request: Request) -> RotationAnswer:
 
 def _check_move(host: Host, node: Node, to: Member) -> None:
     signing.require_signer(host)
+    signer_record.next_epoch(host, node)  # refuses if no epoch is left
     if to.key == node.key:
         raise Refused("signer-here", "this node signs already", "name another member")
     if not to.capable or not to.speaks(records.HANDOVER):

@@ -14,12 +14,20 @@ from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, trust_store
-from keel.mesh.membership.records import SIGNING, Direction, SignerRecord, SigningRecord
+from keel.mesh.membership.records import (
+    MAX_COUNTER,
+    SIGNING,
+    Direction,
+    SignerRecord,
+    SigningRecord,
+)
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.types import Fingerprint
+
+MAX_SUCCESSOR_LEAD = 1000  # epochs; a rotation uses at most four
 
 
 def decide(
@@ -62,9 +70,40 @@ def draft(
     return seal_by_root(SIGNING, record, authority, member=node.identity.signing)
 
 
-def next_epoch(host: Host, node: Node) -> int:
-    published = (body.epoch for body, _ in _published(node))
-    return 1 + max([signer.signer_epoch(State(host)), *published])
+def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
+    """Return an epoch above that of every record that a member could accept.
+
+    Any member can publish a record with any epoch, so other records do not count. Raises Refused
+    if the epoch would exceed `limit`.
+    """
+    state = State(host, node)
+    newer = find_newer(state)
+    epoch = signer.signer_epoch(state) if newer is None else dsse.reopen(SigningRecord, newer).epoch
+    if signer.verified_signer(state) in node.view.removed:
+        epoch = max([epoch, *_successor_epochs(node, epoch)])
+    if epoch >= limit:
+        raise Refused(
+            "signer-epoch",
+            f"cannot change the signer or the root: the current signing record has epoch {epoch},"
+            " which leaves no higher epoch to use",
+            "treat the signer as stolen, because keel does not sign such a record. Create a new"
+            " mesh as SECURITY.md describes",
+        )
+    return epoch + 1
+
+
+def _successor_epochs(node: Node, accepted: int) -> list[int]:
+    """Return the epochs of members that claim to succeed a removed signer with a new root.
+
+    This node may reject such a claim while other members accept it, because each member has its own
+    trust roots. A real successor continues from the `accepted` epoch, so a claim far above that
+    epoch is ignored.
+    """
+    return [
+        body.epoch
+        for body, raw in _published(node)
+        if body.epoch <= accepted + MAX_SUCCESSOR_LEAD and _verified_root(body, raw) is not None
+    ]
 
 
 def draft_takeover(host: Host, node: Node, state: signer_state.SignerState) -> bytes:
