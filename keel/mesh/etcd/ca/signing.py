@@ -1,7 +1,7 @@
 """The signer's work: makes roots, grants intermediates, signs its statement."""
 
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
 
@@ -11,7 +11,15 @@ from keel.mesh.etcdmsg import KIND_ENROLMENT, Enrolment, Grant, seal_by_root
 from keel.mesh.etcdmsg.verifygrants import ASK_AGAIN, open_request, rejected_as
 from keel.mesh.etcdpki import Request, certs, check_request, crls
 from keel.mesh.etcdpki.certs import Algorithm, Authority, Generation
-from keel.mesh.etcdpki.ledger import Event, Ledger, granted_to, line_of, live_grant, owner_of
+from keel.mesh.etcdpki.ledger import (
+    Event,
+    GrantLine,
+    Ledger,
+    granted_to,
+    line_of,
+    live_grant,
+    owner_of,
+)
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
@@ -183,26 +191,37 @@ def check_enrolment(
 
 
 def _refuse_full_branch(node: Node, key: SigningKey, ledger: Ledger, now: datetime) -> None:
-    """A member that is in several branches needs room in only one of them."""
+    unexpired = [
+        line
+        for line in ledger.lines
+        if line.event is Event.GRANTED and line.not_after and line.not_after > now
+    ]
+    if head := full_branch(node, key, unexpired, MAX_OF_BRANCH):
+        raise Refused(
+            "enrolment-too-many",
+            f"{node.name_of(head)} and the nodes that joined through that member have"
+            f" {MAX_OF_BRANCH} unexpired intermediate certificates, which is the limit",
+            "check in `keel mesh status` that you know every member. Then run `keel mesh invite`"
+            f" on {node.name}, and join {node.name_of(key)} again with that token",
+        )
+
+
+def full_branch(
+    node: Node, key: SigningKey, lines: Iterable[GrantLine], limit: int
+) -> SigningKey | None:
+    """Return the head of the member's branch if `limit` or more of `lines` belong to that branch.
+
+    A member that is in several branches needs room in only one of them.
+    """
     founder = node.roster.founding.genesis.ed25519
     entries = node.roster.entries.values()
     admissions = [entry for entry in entries if entry.kind == records.ADMISSION]
     heads = branches.heads(node.roster.distance, admissions, trunk=(founder, node.key))
-    unexpired = Counter(
-        head
-        for line in ledger.lines
-        if line.event is Event.GRANTED and line.not_after and line.not_after > now
-        for head in heads.get(line.ed25519, ())
-    )
+    counts = Counter(head for line in lines for head in heads.get(line.ed25519, ()))
     own = heads.get(key)
-    if own and all(unexpired[head] >= MAX_OF_BRANCH for head in own):
-        raise Refused(
-            "enrolment-too-many",
-            f"the nodes that joined through {node.name_of(min(own))} have {MAX_OF_BRANCH}"
-            " unexpired intermediate certificates, which is the limit",
-            "run `keel mesh invite` on the signer and join this node with that token; check in"
-            " `keel mesh status` that you know every member",
-        )
+    if own and all(counts[head] >= limit for head in own):
+        return min(own)
+    return None
 
 
 def trusted_ders(host: Host, authority: Authority) -> tuple[bytes, ...]:

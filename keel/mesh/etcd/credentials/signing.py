@@ -1,7 +1,7 @@
 """The signer's side of certificates for programs and client ports: sign, revoke, list."""
 
 from collections.abc import Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from keel.errors import PkiRejected, Refused
 from keel.mesh import etcdpki
@@ -12,6 +12,7 @@ from keel.mesh.etcdpki import certs, chain
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import (
     Event,
+    Ledger,
     line_of,
     live_grant,
     unexpired_credentials,
@@ -26,7 +27,13 @@ from keel.ports import Host
 from keel.types import SigningKey
 
 MAX_NAMES = 8  # programs per member
-MAX_UNEXPIRED = 128  # per member, revoked ones included: the CRL has room for about 1200
+MAX_UNEXPIRED = 128  # certificates per member, including revoked ones
+MAX_OF_BRANCH = 576
+"""The limit for a member together with all nodes that joined through that member.
+
+The CRL has room for about 920 entries, and the intermediates of one branch can take 320 of them.
+Monthly renewal leaves 14 certificates per program, so the limit allows about 40 programs.
+"""
 RESEND_FOR = timedelta(days=25)  # less than the month between renewals
 
 
@@ -71,7 +78,9 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
             "let programs of one user share one; `keel mesh etcd credentials` lists them, and"
             " `--revoke` ends one",
         )
-    name_is_unique = store.require(host).view.named(member.name) == (member,)
+    node = store.require(host)
+    _refuse_full_branch(node, member, ledger, now)
+    name_is_unique = node.view.named(member.name) == (member,)
     certificate = etcdpki.sign_leaf(
         authority,
         CertificateKind.PROGRAM if name else CertificateKind.SERVER,
@@ -84,6 +93,19 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, now, name)
     files.append_grant(host, line)
     return certs.der(certificate)
+
+
+def _refuse_full_branch(node: Node, member: Member, ledger: Ledger, now: datetime) -> None:
+    """Count every certificate that the CRL would have to list if it were revoked."""
+    revocable = unexpired_credentials(ledger, now - revocation.KEEP_EXPIRED)
+    if head := signing.full_branch(node, member.key, revocable, MAX_OF_BRANCH):
+        raise Refused(
+            "credential-too-many",
+            f"{node.name_of(head)} and the nodes that joined through that member have received"
+            f" {MAX_OF_BRANCH} certificates for programs in 13 months, which is the limit",
+            "check in `keel mesh etcd credentials` that you know every member and program. Let"
+            " programs share a certificate, and try again when older certificates have expired",
+        )
 
 
 def revoke(host: Host, node: Node, member: Member, name: str, newest: bytes | None = None) -> int:
