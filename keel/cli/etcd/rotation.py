@@ -1,4 +1,4 @@
-"""`keel mesh etcd rotate-ca` and `replace-ca-now`: a new root for etcd's certificates."""
+"""`keel mesh etcd rotate-ca` and `replace-ca-now` replace the root of etcd's certificates."""
 
 from contextlib import suppress
 from typing import Any
@@ -6,19 +6,22 @@ from typing import Any
 from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
-from keel.errors import LockHeld, UsageError
-from keel.mesh.etcd.rotation import signer
+from keel.errors import LockHeld, Refused, UsageError
+from keel.mesh.etcd.rotation import fixed_progress, progress, signer
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
 from keel.mesh.etcdpki import certs
-from keel.mesh.membership import records
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import Direction
 from keel.mesh.node import store
 from keel.mesh.reconcile import tend
 from keel.outcome import Plan, Planned
 from keel.ports import Host
 from keel.record_types import replace
 
-START, DROP_OLD, ROLLBACK = "start", "drop-old", "rollback"
-FOLLOW = flag("--follow", "stay until it is a person's turn, or over")
+START = "start"
+DROP_OLD = "drop-old"
+ROLLBACK = "rollback"
+FOLLOW = flag("--follow", "show the progress until the work is complete or needs your action")
 
 
 @changes(
@@ -26,19 +29,23 @@ FOLLOW = flag("--follow", "stay until it is a person's turn, or over")
     argument(
         "step",
         None,
-        "begin; end the old root's life; or go back to it. Without it: where it stands",
+        "start a rotation, stop trusting the old root, or return to the old root",
         nargs="?",
         choices=(START, DROP_OLD, ROLLBACK),
     ),
     argument(
         "--algorithm",
         None,
-        "start with keys of this kind, from the root to the programs' certificates;"
-        " without it they stay of the kind that they are",
+        "with start: use this key type for the new root and all certificates"
+        " (default: the current key type)",
         choices=("p256", "rsa4096"),
     ),
     FOLLOW,
-    flag("--two-voters", "start with two voters: each restart stops writing for seconds"),
+    flag(
+        "--two-voters",
+        "with start: accept that each restart blocks writes for some seconds, because etcd has"
+        " only two members",
+    ),
     read_only=lambda options: options["step"] is None,
 )
 def rotate_ca(
@@ -50,16 +57,28 @@ def rotate_ca(
     two_voters: bool,
     dry_run: bool,
 ) -> Report:
-    """On the signer. Every member first trusts a new root beside the old one, then the new one
-    signs, and at last the old one goes, when you say so. etcd serves all the while: its members
-    restart one at a time. Until the old root goes, `rollback` leads back."""
+    """Replace the root certificate of etcd while etcd continues to serve.
+
+    Run this command on the signer, the member that has the root's key. Without a step, the command
+    shows the state of the rotation and changes nothing.
+
+    `start` creates a new root. etcd restarts on one member at a time to trust both roots, and then
+    the new root signs all certificates. You are asked to replace the certificates that you created
+    with `keel mesh etcd credentials NAME --out DIR`.
+
+    When your programs work with the new root, run `drop-old`. etcd restarts once more on each
+    member, and the old root's key is deleted. Until you run `drop-old`, `rollback` returns to the
+    old root, provided that the signer has its key.
+    """
     if algorithm is not None and step not in (None, START):
-        raise UsageError(f"--algorithm goes with `{START}`")
-    node, kind = store.require(host), None if algorithm is None else certs.Algorithm(algorithm)
-    acting, plan = replace(host, dry_run=dry_run), None
+        raise UsageError(f"--algorithm can only be used with `{START}`")
+    node = store.require(host)
+    key_type = None if algorithm is None else certs.Algorithm(algorithm)
+    acting = replace(host, dry_run=dry_run)
+    plan = None
     try:
         if step == START:
-            signer.start(acting, node, algorithm=kind, two_voters=two_voters)
+            signer.start(acting, node, algorithm=key_type, two_voters=two_voters)
         elif step == DROP_OLD:
             signer.drop_old(acting, node)
         elif step == ROLLBACK:
@@ -68,63 +87,117 @@ def rotate_ca(
         plan = stop.plan
     rotation = _status(host, follow=follow and not dry_run)
     if step is None and rotation.phase is RotationPhase.IDLE:
-        plan = signer.preview(host, store.require(host), kind)
-    return _report(rotation, plan, step or START)
+        plan = signer.preview(host, store.require(host), key_type)
+    return _report(host, rotation, plan, dry_run=step is not None)
 
 
 @changes(
     "keel mesh etcd replace-ca-now --confirm a --follow",
-    argument("--confirm", "NODE", "this node's name, to show that the outage is fine now"),
+    argument("--confirm", "NODE", "give this node's name to confirm the outage"),
     FOLLOW,
 )
 def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
-    """On the signer. A new root signs, and nobody trusts the old one any more, in whatever phase a
-    rotation is, and also without a leader. All members restart at once: nobody can write for some
-    seconds. Programs elsewhere need new certificates afterwards. Typed again it goes on. For a
-    stolen member, `keel mesh remove` it."""
+    """Replace the root certificate of etcd at once, and stop trusting the old root.
+
+    Use this command if the root's key was stolen, or if the certificates have expired. Run it on
+    the signer, the member that has the root's key. It also works during a rotation, and while etcd
+    has no leader.
+
+    etcd restarts on all members at the same time, so writes fail for some seconds. Certificates
+    that were created with `keel mesh etcd credentials NAME --out DIR` stop working, and you must
+    create them again. There is no rollback. If the command is interrupted, run it again.
+
+    This command does not lock out a stolen member. Use `keel mesh remove` for that.
+    """
     signer.replace_now(host, store.require(host), typed=confirm)
-    return _report(_status(host, follow=follow))
+    return _report(host, _status(host, follow=follow))
 
 
 def _status(host: Host, *, follow: bool) -> RotationStatus:
-    """With `follow`, run tend passes until the rotation is over or needs the operator."""
+    """Return the status. With `follow`, first run passes until no automatic step is left."""
     while True:
         rotation = signer.fetch_status(host, store.require(host))
-        manual = rotation.waiting and all(wait.remedy for wait in rotation.waiting)
-        if not follow or manual or rotation.phase in (RotationPhase.IDLE, RotationPhase.SWITCHED):
+        needs_operator = rotation.waiting and all(wait.remedy for wait in rotation.waiting)
+        at_rest = rotation.phase in (RotationPhase.IDLE, RotationPhase.SWITCHED)
+        if not follow or needs_operator or at_rest:
             host.console.end()
             return rotation
-        left = "; ".join(wait.text for wait in rotation.waiting)
-        host.console.waiting(f"{rotation.phase.value}{left and ': '}{left}")
-        with suppress(LockHeld):  # another pass is at work with it already
-            tend.tend(host)
+        line = progress.line(rotation)
+        host.console.waiting(line)
+        with suppress(LockHeld):  # another pass is already doing the same work
+            tend.tend(fixed_progress.showing(host, line))
         host.clock.sleep(0.5)
 
 
-def _report(rotation: RotationStatus, plan: Plan | None = None, step: str = START) -> Report:
-    """Where the rotation stands, and the `plan` of what `step` would do."""
-    record, waiting = rotation.record, rotation.waiting
-    since, signs = (None, 1) if record is None else (record.time, record.signs)
-    commands = [{"command": wait.remedy or None} for wait in waiting]
-    rows = [a | b for a, b in zip(render.waiting_rows(waiting), commands, strict=True)]
-    fields: dict[str, Any] = {"since": since, "signs": signs, "waiting": rows}
-    text, notes = _text(rotation), [f"hint: {signer.NEXT[rotation.phase]}"]
+def _report(
+    host: Host, rotation: RotationStatus, plan: Plan | None = None, *, dry_run: bool = False
+) -> Report:
+    """Report the state of the rotation, and the `plan` of a dry run or of the next rotation."""
+    record = rotation.record
+    rows = [
+        row | {"command": wait.remedy or None}
+        for row, wait in zip(render.waiting_rows(rotation.waiting), rotation.waiting, strict=True)
+    ]
+    fields: dict[str, Any] = {
+        "since": None if record is None else record.time,
+        "signs": 1 if record is None else record.signs,
+        "waiting": rows,
+    }
+    if rotation.phase is RotationPhase.IDLE:
+        text, hint = _describe_idle(rotation, just_finished=plan is None)
+    else:
+        text, hint = _describe_open(rotation), _hint(host, rotation)
     if plan is not None:
-        if rotation.phase is RotationPhase.IDLE:
-            again = record is not None and record.direction is records.Direction.BACK
-            suffix = " again, as before the last rotation" if again else ""
-            text, notes = f"no rotation is open: root g{signs} signs{suffix}", []
-        text += f"\n`keel mesh etcd rotate-ca {step}` would do this:\n{render.plan_text(plan)}"
+        preview = f"`keel mesh etcd rotate-ca start` would:\n{render.plan_list(plan)}"
+        text += f"\n{render.plan_text(plan) if dry_run else preview}"
         fields["steps"] = render.plan_fields(plan)["steps"]
+    notes = [f"hint: {hint}"] if hint else []
     return report("keel.rotation/1", text, phase=rotation.phase, **fields, notes=notes)
 
 
-def _text(rotation: RotationStatus) -> str:
+def _describe_idle(rotation: RotationStatus, *, just_finished: bool) -> tuple[str, str]:
+    """Return the text and the hint for a mesh without an open rotation."""
+    record = rotation.record
+    signs = f"Root g{1 if record is None else record.signs} signs all certificates."
+    if record is not None and record.direction is Direction.BACK:
+        if just_finished:
+            return f"Rolled back the rotation. {signs}", ""
+        return f"No rotation is in progress. The last rotation was rolled back. {signs}", ""
+    if just_finished:
+        hint = "back up the new root's key with `keel mesh etcd signer export FILE`"
+        return f"Replaced the root certificate. {signs}", hint
+    return f"No rotation is in progress. {signs}", ""
+
+
+def _describe_open(rotation: RotationStatus) -> str:
     lines = [f"phase: {rotation.phase.value}"]
     if rotation.record is not None:
         lines.append(f"since: {codec.time_text(rotation.record.time)}")
+    if rotation.members.total:
+        lines.append(f"members: {rotation.members.done} of {rotation.members.total} done")
     for wait in rotation.waiting:
-        lines.append(wait.text)
         if wait.remedy:
+            lines.append(f"waiting for you: {wait.why}")
             lines.append(f"  {wait.waiting_for}# {wait.remedy}")
+        else:
+            lines.append(f"waiting for {wait.waiting_for}: {wait.why}")
     return "\n".join(lines)
+
+
+def _hint(host: Host, rotation: RotationStatus) -> str:
+    """Return what the operator should do next. Only steps that would be accepted are named."""
+    if any(wait.remedy for wait in rotation.waiting):
+        return 'run each command below "waiting for you", then `keel mesh etcd rotate-ca --follow`'
+    if rotation.phase is not RotationPhase.SWITCHED:
+        return "keel continues in the background. To watch, run `keel mesh etcd rotate-ca --follow`"
+    if rotation.waiting:
+        return "wait for the programs above, then run `keel mesh etcd rotate-ca` again"
+    state = State(host)
+    try:
+        signer.require_ready(state)
+    except Refused as refusal:
+        return f"{refusal.remedy()}. No step is possible now, because {refusal.summary()}"
+    finish = "check that your programs work, then run `keel mesh etcd rotate-ca drop-old`"
+    if signer.can_roll_back(host, state.node):
+        return f"{finish}. To return to the old root, run `keel mesh etcd rotate-ca rollback`"
+    return f"{finish}. A rollback is not possible, because the old root's key is lost or damaged"

@@ -23,36 +23,43 @@ COMMAND = "keel mesh etcd credentials"
 
 
 def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
+    """Return the programs that may still use a certificate of the root that is being retired."""
     root = _remaining_root(record)
     target = certs.generation_of(root)
-    leaving = set(map(certs.generation_of, signer.roots(record))) - {target}
-    live = ledger.valid_credentials(files.load_ledger(host), host.clock.now())
-    affected = {(line.ed25519, line.name or "") for line in live if line.generation in leaving}
+    retiring = set(map(certs.generation_of, signer.roots(record))) - {target}
+    valid = ledger.valid_credentials(files.load_ledger(host), host.clock.now())
+    affected = {(line.ed25519, line.name or "") for line in valid if line.generation in retiring}
     reports = credentials.fetch_programs(host, node, {key for key, _ in affected})
     waiting = []
     for key, name in sorted(affected):
-        lines = [line for line in live if (line.ed25519, line.name) == (key, name)]
-        # In a rollback, certificates from before the rotation do not count as new.
+        lines = [line for line in valid if (line.ed25519, line.name) == (key, name)]
+        # In a rollback, a certificate from before the rotation is still valid. It does not count,
+        # because the program may have replaced it with a newer one.
         newest = lines[-1].generation
-        newer = {line.credential for line in lines if newest == line.generation == target}
-        program, remedy = reports.get(key, {}).get(name), ""
-        if program is not None and program.in_use and program.certificate in newer:
+        renewed = {line.credential for line in lines if newest == line.generation == target}
+        program = reports.get(key, {}).get(name)
+        if program is not None and program.in_use and program.certificate in renewed:
             continue
+        member = node.name_of(key)
+        remedy = ""
         if program is not None and program.owner is not None:
-            why = "it is renewed there, and then the program's command has to end well"
-        elif key not in reports:
             why = (
-                "it does not say which files are in use; of a program elsewhere"
-                f" `{COMMAND} {name} --out DIR` there makes new ones"
+                f'{member} must renew the certificate of "{name}" and run its --run command, if any'
             )
-        elif newer:
-            why = "nobody has said that its new files are in place"
+        elif key not in reports:
+            why = f'{member} has not reported which certificate "{name}" uses'
+        elif renewed:
+            why = f'install the new files of "{name}", then acknowledge them on {member}'
             shown = root.fingerprint(hashes.SHA256()).hex(":").upper()  # as openssl prints it
             remedy = f"{COMMAND} {name} --acknowledge {shown}"
         else:
-            why, remedy = f"it has none of root g{target} yet", f"{COMMAND} {name} --out DIR"
-        what, whom = credentials.describe(name), node.name_of(key)
-        waiting.append(Waiting(what=what, waiting_for=whom, why=why, remedy=remedy))
+            why = (
+                f'create new credentials for "{name}" on {member}, because the newest ones are from'
+                f" root g{newest}"
+            )
+            remedy = f"{COMMAND} {name} --out DIR"
+        what = credentials.describe(name)
+        waiting.append(Waiting(what=what, waiting_for=member, why=why, remedy=remedy))
     return tuple(waiting)
 
 
@@ -86,8 +93,8 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.Cre
     if certificate is None or not certs.is_issued_by(certificate, root):
         raise Refused(
             "credential-old",
-            f"{name} has no certificate of root g{number} yet",
-            f"`{COMMAND} {name} --out DIR` makes one; put its files in place, then this again",
+            f"the newest certificate of {name} is not from root g{number}",
+            f"run `{COMMAND} {name} --out DIR`, install the new files, and acknowledge them",
         )
     if fingerprint.rpartition("=")[2].replace(":", "").lower() != certs.fingerprint(root):
         raise Refused(

@@ -16,6 +16,7 @@ from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.rotation import fixed_progress
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdmsg import Ask, RotationAnswer, verifygrants
 from keel.mesh.etcdpki import certs, crls
@@ -118,10 +119,27 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     switched = root == roots(record)[0]
     if len(record.roots) == 1 or not (switched or record.direction is Direction.BACK):
         return None
-    # A client that lacks the signing root should fail now, while there is a way back.
-    # So end the connections: they are made again with the certificates on disk.
-    others = [member.address for member in capable_others(node)]
-    return restart.in_turn(host, node, lambda: host.overlay.end_connections(others))
+    return _reopen_connections(host, node)
+
+
+def _reopen_connections(host: Host, node: Node) -> Waiting | None:
+    """Close etcd's connections, so that they are reopened with the certificates on disk.
+
+    A client that lacks the signing root then fails while both roots are still trusted. Members take
+    turns by the protocol for restarts. Its texts are replaced here, because nothing restarts.
+    """
+    others = capable_others(node)
+    addresses = [member.address for member in others]
+    line = "Certificates are up to date, reopening etcd's connections member by member"
+    waiting = restart.in_turn(
+        fixed_progress.showing(host, line), node, lambda: host.overlay.end_connections(addresses)
+    )
+    if waiting is None:
+        return None
+    awaited, why = waiting.waiting_for, waiting.why
+    if awaited in {member.display for member in others}:
+        why = f"members reopen etcd's connections one at a time, and {awaited} has not agreed yet"
+    return Waiting(what=WHAT, waiting_for=awaited, why=why)
 
 
 def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:

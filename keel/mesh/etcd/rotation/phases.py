@@ -29,11 +29,24 @@ class Action(StrEnum):
     DESTROY = "destroy"  # the retired root's key is removed
 
 
+class MemberProgress(Struct, frozen=True, kw_only=True):
+    """How far etcd's members have followed the signing record."""
+
+    total: int = 0  # 0 if etcd's member list is not available
+    lagging: tuple[Waiting, ...] = ()
+    offline: frozenset[str] = frozenset()  # the names of lagging members that did not respond
+
+    @property
+    def done(self) -> int:
+        return max(0, self.total - len(self.lagging))
+
+
 class RotationStatus(Struct, frozen=True, kw_only=True):
     phase: RotationPhase
     record: SigningRecord | None = None  # None before the first rotation
-    action: Action | None = None  # the signer's next step, if it is due
-    waiting: tuple[Waiting, ...] = ()
+    action: Action | None = None  # the signer's next step, if that step is due
+    waiting: tuple[Waiting, ...] = ()  # the members and programs that the next step waits for
+    members: MemberProgress = MemberProgress()
 
 
 class RotationSummary(Struct, frozen=True, kw_only=True):
@@ -49,27 +62,33 @@ def assess(
     record: SigningRecord,
     *,
     switched: bool,
-    members: tuple[Waiting, ...],
+    members: MemberProgress,
     programs: tuple[Waiting, ...],
 ) -> RotationStatus:
-    """`switched`: the newest root signs. `members` and `programs` are those that lag behind."""
+    """Return the status of an open rotation.
+
+    `switched` says whether the newest root signs. `programs` are the programs that may still use a
+    certificate of the root that is being retired.
+    """
 
     def step(
         phase: RotationPhase, action: Action | None, waiting: tuple[Waiting, ...]
     ) -> RotationStatus:
         due = None if waiting else action
-        return RotationStatus(phase=phase, record=record, action=due, waiting=waiting)
+        return RotationStatus(
+            phase=phase, record=record, action=due, waiting=waiting, members=members
+        )
 
+    lagging = members.lagging
     if record.direction is Direction.BACK:
         if len(record.roots) == 1:
             return step(RotationPhase.ROLLING_BACK, Action.DESTROY, ())
-        return step(RotationPhase.ROLLING_BACK, Action.FORGET, members + programs)
+        return step(RotationPhase.ROLLING_BACK, Action.FORGET, lagging + programs)
     if len(record.roots) == 1:
-        return step(RotationPhase.DROPPING, Action.DESTROY, members)
+        return step(RotationPhase.DROPPING, Action.DESTROY, lagging)
     if switched:
-        return step(
-            RotationPhase.SWITCHING if members else RotationPhase.SWITCHED, None, members + programs
-        )
+        phase = RotationPhase.SWITCHING if lagging else RotationPhase.SWITCHED
+        return step(phase, None, lagging + programs)
     if record.programs is not None:
-        return step(RotationPhase.AWAITING_CREDENTIALS, Action.SWITCH, members + programs)
-    return step(RotationPhase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, members)
+        return step(RotationPhase.AWAITING_CREDENTIALS, Action.SWITCH, lagging + programs)
+    return step(RotationPhase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, lagging)

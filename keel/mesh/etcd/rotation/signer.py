@@ -5,11 +5,11 @@ taken only if the signing record has not changed meanwhile.
 """
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 
-from keel.errors import KeelError, Refused
+from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import health_probe, revocation, signing
@@ -17,7 +17,7 @@ from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.credentials import gate as credential_gate
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member, phases
-from keel.mesh.etcd.rotation.phases import Action, RotationPhase, RotationStatus
+from keel.mesh.etcd.rotation.phases import Action, MemberProgress, RotationPhase, RotationStatus
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.record import decide
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
@@ -31,23 +31,11 @@ from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
-from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
+from keel.outcome import Plan, Planned, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.record_types import replace
 
 FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
-GOES_ON = "it goes on by itself; `keel mesh etcd rotate-ca --follow` shows how"
-NEXT = {
-    RotationPhase.IDLE: "`keel mesh etcd rotate-ca start` begins another one",
-    RotationPhase.DISTRIBUTING: GOES_ON,
-    RotationPhase.AWAITING_CREDENTIALS: "it goes on once all programs' new files are in place; what is to"
-    " be typed stands under each that is used elsewhere",
-    RotationPhase.SWITCHING: GOES_ON,
-    RotationPhase.SWITCHED: "see that all programs still work; then `keel mesh etcd rotate-ca drop-old`, or"
-    " `keel mesh etcd rotate-ca rollback`",
-    RotationPhase.DROPPING: GOES_ON,
-    RotationPhase.ROLLING_BACK: "it goes on by itself, but certificates that are used elsewhere have to be"
-    " made again; `keel mesh etcd rotate-ca --follow` shows how",
-}
 ROLLBACK = Plan.of(
     (True, "renew", "every member", "the old root signs again, without restarts"),
     (True, "destroy", "the new root's key", "once nobody needs it"),
@@ -63,7 +51,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
     return phases.assess(
         record,
         switched=record.signs == generation_of(roots(record)[0]),
-        members=_lagging_members(host, node, record),
+        members=_member_progress(host, node, record),
         programs=credential_gate.pending_programs(host, node, record),
     )
 
@@ -122,7 +110,7 @@ def start(
 
 def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     """The plan of a rotation. Refuses whatever would stop it halfway."""
-    _require_signer(State(host, node))
+    require_ready(State(host, node))
     phase = fetch_status(host, node).phase
     if phase is not RotationPhase.IDLE:
         raise Refused(
@@ -206,10 +194,20 @@ def roll_back(host: Host, node: Node) -> None:
         decide(host, node, signs=generation_of(old), roots=roots(record), direction=Direction.BACK)
 
 
+def can_roll_back(host: Host, node: Node) -> bool:
+    """Return whether `roll_back` would pass its checks."""
+    try:
+        with suppress(Planned):
+            roll_back(replace(host, dry_run=True), node)
+    except KeelError:
+        return False
+    return True
+
+
 def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
     """Replace the root at once, after a theft or when all certificates have expired. This needs no
     leader and waits for nobody. Repeated before all members followed, it makes no further root."""
-    _require_signer(State(host, node))
+    require_ready(State(host, node))
     record = files.load_signing_record(host)
     resumes = record and record.direction is Direction.NOW and _retired_keys(host, record)
     names = list_names(peer for peer in node.view.members if peer.capable)
@@ -237,7 +235,7 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
 
 
 def _require_open(host: Host, node: Node) -> RotationStatus:
-    _require_signer(State(host, node))
+    require_ready(State(host, node))
     status = fetch_status(host, node)
     if status.phase is RotationPhase.IDLE:
         raise Refused(
@@ -248,7 +246,7 @@ def _require_open(host: Host, node: Node) -> RotationStatus:
     return status
 
 
-def _require_signer(state: State) -> None:
+def require_ready(state: State) -> None:
     if state.authority is None:
         signer = signer_member(state)
         raise Refused(
@@ -335,11 +333,13 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
         )
 
 
-def _lagging_members(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
+def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberProgress:
+    """Ask each member of etcd whether its running etcd matches the record."""
     try:
         listed = _etcd_members(host, node)
     except Refused as error:
-        return (Waiting(what=member.WHAT, waiting_for="etcd's list", why=error.summary()),)
+        waiting = Waiting(what=member.WHAT, waiting_for="etcd's member list", why=error.summary())
+        return MemberProgress(lagging=(waiting,))
     others = [peer for peer in listed if peer.key != node.key]
     asks = {peer: Ask() for peer in others if peer.speaks(ROTATION)}
     replies = rpc.call_all(
@@ -351,15 +351,23 @@ def _lagging_members(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
         if isinstance(reply, KeelError):
             return reply.text
         if reply is None and peer.key != node.key:
-            return "its keel knows no second root: upgrade it there"
+            return f"keel on {peer.display} is too old for a rotation, and must be upgraded"
         report = member.verify_progress(host, node) if reply is None else reply.body
-        return report.why if report.epoch == record.epoch else "it has not followed yet"
+        if report.epoch != record.epoch:
+            return f"{peer.display} has not finished this phase yet"
+        return report.why
 
-    return tuple(
+    lagging = tuple(
         Waiting(what=member.WHAT, waiting_for=peer.display, why=why)
         for peer in sorted(listed, key=lambda peer: peer.display)
         if (why := reason(peer)) is not None
     )
+    offline = frozenset(
+        peer.display
+        for peer, reply in replies.items()
+        if isinstance(reply, PeerError) and reply.reason in ("timeout", "unreachable")
+    )
+    return MemberProgress(total=len(listed), lagging=lagging, offline=offline)
 
 
 def _next_generation(host: Host, node: Node) -> int:
