@@ -1,4 +1,4 @@
-"""`keel mesh etcd credentials`: certificates for programs, on a member and elsewhere."""
+"""`keel mesh etcd credentials` manages the certificates with which programs connect to etcd."""
 
 from functools import partial
 from pathlib import Path
@@ -25,19 +25,30 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
 
 @changes(
     "keel mesh etcd credentials patroni --owner postgres",
-    argument("name", "NAME", "what the program is called here", nargs="?"),
-    argument("--owner", "USER", "for a program of this user on this member"),
-    argument("--run", "COMMAND", "with --owner: what to run, as root, after each renewal"),
-    argument("--out", "DIR", "for use elsewhere: write to a new directory", type=absolute),
+    argument("name", "NAME", "a name of your choice for the program", nargs="?"),
+    argument("--owner", "USER", "install the files on this node, readable only by this user"),
+    argument("--run", "COMMAND", "with --owner: run this command as root after each renewal"),
+    argument(
+        "--out", "DIR", "write the files to a new directory, for use elsewhere", type=absolute
+    ),
     argument(
         "--acknowledge",
         "FINGERPRINT",
-        "while the root is replaced: new files are in place elsewhere, and openssl prints"
-        " this fingerprint of their ca.pem",
+        "during a root rotation: confirm that the program uses its new files from --out; get the"
+        " value with `openssl x509 -noout -fingerprint -sha256 -in ca.pem`",
     ),
-    argument("--bundle", "FILE", "as --out, for a week, from a signer's export", type=absolute),
-    argument("--passphrase-file", "FILE", "its first line opens --bundle; - for stdin"),
-    flag("--revoke", "end every certificate that it was given"),
+    argument(
+        "--bundle",
+        "FILE",
+        "sign with this export of the signer's keys, and write to --out (default: ./NAME)",
+        type=absolute,
+    ),
+    argument(
+        "--passphrase-file",
+        "FILE",
+        "with --bundle: read the passphrase from the first line of FILE (- for standard input)",
+    ),
+    flag("--revoke", "revoke all certificates of the program, and remove its files from this node"),
     read_only=lambda options: not any(map(options.get, ACTS)),
     own_files_only=lambda options: options["bundle"],
 )
@@ -53,29 +64,41 @@ def credentials(
     passphrase_file: str | None,
     revoke: bool,
 ) -> Report:
-    """Without options: a list of all. With --owner: certificate, key and roots below
-    /etc/keel/credentials/NAME, readable by that user alone and renewed every month, for ever. With
-    --out: the same in a new directory, for a year, to be taken elsewhere. All of a member's go with
-    it when it is removed. With --bundle it needs no cluster, and no root for your own files."""
+    """Create, list or revoke the certificates that programs need to connect to etcd.
+
+    Without options, the command lists the certificates of all members. Every certificate gives full
+    access to etcd.
+
+    For a program on this node, use --owner. The certificate, its key and the root certificates are
+    installed in /etc/keel/credentials/NAME, and keel renews them every month.
+
+    For a program in a container or on another machine, use --out. That certificate is valid for a
+    year, and is not renewed.
+
+    A certificate belongs to the member on which you create it. Run --revoke on that member. When a
+    member is removed, all its certificates are revoked.
+
+    If the signer is unreachable, use --bundle with a file from `keel mesh etcd signer export`. That
+    works on any machine, and needs no root privileges. The certificate is valid for a week, and
+    cannot be revoked.
+    """
     chosen = [bool(owner), bool(out or bundle), bool(acknowledge), revoke]
     if sum(chosen) > 1:
-        raise UsageError("choose one of --owner, --out, --acknowledge and --revoke")
-    if (run is not None and not owner) or (passphrase_file and not bundle):
-        raise UsageError("--run goes with --owner, and --passphrase-file with --bundle")
+        raise UsageError("use only one of --owner, --out (or --bundle), --acknowledge and --revoke")
+    if run is not None and not owner:
+        raise UsageError("--run can only be used with --owner")
+    if passphrase_file and not bundle:
+        raise UsageError("--passphrase-file can only be used with --bundle")
     if not any(chosen):
         return _list(host, name)
-    if name is None:
-        raise UsageError("name the program")
-    try:
-        name = parse_name(name)
-    except ValueError as error:
-        raise UsageError(str(error)) from error
+    name = _read_name(name)
     if bundle:
         return _from_bundle(host, name, bundle, passphrase_file, out or absolute(name))
-    node, answer = store.require(host), partial(report, "keel.credential/1")
+    node = store.require(host)
+    answer = partial(report, "keel.credential/1")
     if acknowledge:
         credential_gate.acknowledge(host, name, acknowledge)
-        return answer(f"{name} has its new files", name=name, acknowledged=True)
+        return answer(f"Acknowledged that {name} uses its new files.", name=name, acknowledged=True)
     result: credential_commands.ListedProgram | Waiting | None
     if owner:
         result = credential_commands.provide(host, node, name, owner, run)
@@ -84,12 +107,23 @@ def credentials(
     else:
         result = credential_commands.revoke(host, node, name)
     if isinstance(result, Waiting):
-        return answer(f"{result.text}; the timer goes on", name=name, waiting=result.text)
+        pending = f"Not finished yet: {result.text}. keel retries automatically."
+        return answer(pending, name=name, waiting=result.text)
     if result is None:
-        return answer(f"{name} revoked", name=name, revoked=True)
-    notes = (f"it was not tried: {result.untried}",) if result.untried else ()
+        return answer(f"Revoked the certificates of {name}.", name=name, revoked=True)
+    untested = f"The new files could not be tested against the local etcd: {result.untried}"
+    notes = (untested,) if result.untried else ()
     text = "\n".join(_files(result.path).values())
     return answer(text, **_document(result), notes=notes)
+
+
+def _read_name(text: str | None) -> str:
+    if text is None:
+        raise UsageError("the NAME of the program is missing")
+    try:
+        return parse_name(text)
+    except ValueError as error:
+        raise UsageError(str(error)) from error
 
 
 def _list(host: Host, name: str | None) -> Report:
@@ -101,24 +135,33 @@ def _list(host: Host, name: str | None) -> Report:
         render.table(("MEMBER", "NAME", "USER", "ENDS"), rows),
         credentials=[_document(program) for program in matching],
         complete=not why_partial,
-        notes=(f"only this member's own: {why_partial}",) if why_partial else (),
+        notes=(f"Only this node's certificates are shown, because {why_partial}",)
+        if why_partial
+        else (),
     )
 
 
 def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, twice=False)
     leaf, root, time = offline.issue_offline(host, name, bundle, ask, to)
-    exported, ends = codec.time_text(time), codec.format_time(leaf.not_valid_after_utc)
-    paths, number, fingerprint = _files(to), certs.generation_of(root), certs.fingerprint(root)
+    exported = codec.time_text(time)
+    expiry = codec.format_time(leaf.not_valid_after_utc)
+    fingerprint = certs.fingerprint(root)
+    paths = _files(to)
+    notes = (
+        f"Created a certificate that is valid until {expiry}.",
+        f"Signed with root g{certs.generation_of(root)} from the export of {exported}.",
+        f"The root's fingerprint is {fingerprint}.",
+    )
     return report(
         "keel.credential/1",
         "\n".join(paths.values()),
         name=name,
-        not_after=ends,
+        not_after=expiry,
         root=fingerprint,
         exported=exported,
         **paths,
-        notes=(f"by root g{number}, {fingerprint}, as exported {exported}; valid until {ends}",),
+        notes=notes,
     )
 
 

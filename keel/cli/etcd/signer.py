@@ -1,4 +1,4 @@
-"""`keel mesh etcd signer`: show, export, move or replace the signer."""
+"""`keel mesh etcd signer` shows, exports, moves or replaces the signer."""
 
 import os
 from collections.abc import Callable
@@ -10,6 +10,8 @@ from keel.cli import prompt, values
 from keel.cli.command_types import Report, absolute, argument, changes, report
 from keel.errors import UsageError
 from keel.mesh.etcd.signer import export as signer_export, move as signer_move
+from keel.mesh.etcdstate.signer import signer_member
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members
 from keel.mesh.monitoring import signer_view
 from keel.mesh.node import store
@@ -21,10 +23,27 @@ ACTS = ("export", "move", "replace")
 
 @changes(
     "keel mesh etcd signer move b",
-    argument("act", "|".join(ACTS), "what to do", nargs="?", choices=ACTS),
-    argument("what", "NODE|FILE", "of move and of export", nargs="?"),
-    argument("--from", "PATH", "an export, or the old signer's /var/lib/keel/etcd", dest="source"),
-    argument("--passphrase-file", "FILE", "use its first line instead of asking; - for stdin"),
+    argument(
+        "act",
+        "|".join(ACTS),
+        "back up the keys, move them to another member, or replace a lost signer",
+        nargs="?",
+        choices=ACTS,
+    ),
+    argument("what", "NODE|FILE", "the member to move to, or the file to export to", nargs="?"),
+    argument(
+        "--from",
+        "PATH",
+        "with replace: read the keys from an export, or from a copy of the old signer's"
+        " /var/lib/keel/etcd",
+        dest="source",
+    ),
+    argument(
+        "--passphrase-file",
+        "FILE",
+        "with export or --from: read the passphrase from the first line of FILE"
+        " (- for standard input)",
+    ),
     read_only=lambda options: options["act"] is None,
 )
 def signer(
@@ -35,21 +54,35 @@ def signer(
     source: str | None,
     passphrase_file: str | None,
 ) -> Report:
-    """Alone it says who signs, whether it answers, and how long all works without it. `export FILE`
-    writes its keys, encrypted. `move NODE`, on the signer, has that member sign instead. `replace
-    --from PATH`, on another member, signs on with the same root when the signer is gone. Nothing
-    restarts. Without --from it makes a new root."""
+    """Show, back up, move or replace the signer, the member that signs etcd's certificates.
+
+    Without arguments, the command shows which member is the signer, whether it responds, and how
+    long etcd would work without it.
+
+    On the signer, `export FILE` writes the signer's keys to a new file that is encrypted with a
+    passphrase. `move NODE` makes that member the signer, and removes the keys from this node.
+
+    If the signer is lost, run `replace --from PATH` on another member that runs etcd. That member
+    becomes the signer. The root certificate stays the same, and nothing restarts.
+
+    Without --from, `replace` creates a new root certificate, and etcd restarts on one member at a
+    time. The old signer must be removed first, and the other members must trust this node. The
+    command prints the commands for that.
+    """
     if act == "replace" and what:
-        raise UsageError(f"`replace` takes the signer's keys as `--from {what}`")
+        raise UsageError(f"`replace` takes no argument. To read the keys from {what}, use --from")
     if source and act != "replace":
-        raise UsageError("--from goes with `replace`")
+        raise UsageError("--from can only be used with `replace`")
     if passphrase_file and act != "export" and not source:
-        raise UsageError("--passphrase-file goes with `export` and with `replace --from`")
+        raise UsageError("--passphrase-file can only be used with `export` or `replace --from`")
     if "-" in (what, source):
-        raise UsageError("a file's name is needed here, not - for a standard stream")
+        raise UsageError(
+            "the signer's keys need a file name, and cannot use - for a standard stream"
+        )
     if act in ("export", "move"):
         if not what:
-            raise UsageError(f"`{act}` needs {'a member' if act == 'move' else 'a new file'}")
+            missing = "a member" if act == "move" else "a new file"
+            raise UsageError(f"`{act}` needs the name of {missing}")
         if act == "move":
             return _move(host, _read(values.read_name, what))
         return _export(host, absolute(_read(values.read_path, what)), passphrase_file)
@@ -57,7 +90,9 @@ def signer(
         return _replace(host, absolute(source), passphrase_file)
     if act == "replace":
         signer_export.begin_new_root(host, store.require(host))
-        return _report_signer("this node", "`keel mesh etcd rotate-ca --follow` shows the progress")
+        text = "Made this node the signer, and started to distribute a new root certificate."
+        hint = "run `keel mesh etcd rotate-ca --follow` to watch the progress"
+        return _report_signer("this node", text, hint)
     return _show(host)
 
 
@@ -70,23 +105,35 @@ def _read(reader: Callable[[str], str], text: str) -> str:
 
 def _show(host: Host) -> Report:
     view = signer_view.describe_signer(host, store.require(host))
-    state = "answers" if view.answers else "does not answer" if view.member else "was removed"
-    lines = [f"{view.signer} signs with root g{view.generation}, and {state}"]
-    if view.since:
-        lines.append(f"since {codec.time_text(view.since)}")
-    if view.ends:
-        ends = f"then {view.ends_of}'s certificate ends"
-        lines.append(f"if it is lost, etcd serves until {codec.format_time(view.ends)}: {ends}")
+    lines = [f"The signer is {view.signer}, with root g{view.generation}."]
     if view.here:
-        exported = codec.time_text(view.exported) if view.exported else "never"
-        lines.append(f"its keys were exported: {exported}")
+        lines.append("This node is the signer.")
+    elif view.answers:
+        lines.append("The signer responds.")
+    elif view.member:
+        lines.append("The signer does not respond.")
+    else:
+        lines.append("The signer was removed from the mesh.")
+    if view.since:
+        lines.append(f"The signer or the roots last changed at {codec.time_text(view.since)}.")
+    if view.ends:
+        expiry = codec.format_time(view.ends)
+        lines.append(
+            f"Without a signer, the certificate of {view.ends_of} expires first: {expiry}."
+        )
+    if view.here and view.exported:
+        lines.append(f"The keys were last exported at {codec.time_text(view.exported)}.")
+    elif view.here:
+        lines.append("This node has not exported the current root's key.")
     return report("keel.signer/1", "\n".join(lines), **fields_of(view))
 
 
 def _export(host: Host, file: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, twice=True)
     signer_export.export(host, store.require(host), file, ask)
-    note = "keep it anywhere but on the members, and the passphrase elsewhere"
+    note = (
+        "hint: move the export to a machine outside the mesh, and store the passphrase separately"
+    )
     return report("keel.signer-export/1", str(file), path=str(file), notes=(note,))
 
 
@@ -95,19 +142,26 @@ def _move(host: Host, name: str) -> Report:
     to = members.find(node.view, name)
     waiting = signer_move.move(host, node, to)
     if waiting is not None:
-        text, hint = waiting.text, f"hint: {waiting.remedy}"
-        return report("keel.signer-moved/1", text, signer=to.display, waiting=text, notes=(hint,))
-    return _report_signer(to.display)
+        return report(
+            "keel.signer-moved/1",
+            f"Not finished yet: {waiting.text}.",
+            signer=to.display,
+            waiting=waiting.text,
+            notes=(f"hint: {waiting.remedy}",),
+        )
+    return _report_signer(to.display, f"The signer is now {to.display}.")
 
 
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, twice=False)
-    gone = signer_export.replace(
-        host, store.require(host), source, None if os.path.isdir(source) else ask
-    )
-    return _report_signer("this node", f"if {gone} is gone for good, `keel mesh remove {gone}`")
+    node = store.require(host)
+    still_member = signer_member(State(host, node)) is not None
+    previous = signer_export.replace(host, node, source, None if os.path.isdir(source) else ask)
+    hint = f"if {previous} is permanently lost, run `keel mesh remove {previous}`"
+    text = f"Made this node the signer instead of {previous}."
+    return _report_signer("this node", text, hint if still_member else "")
 
 
-def _report_signer(name: str, hint: str = "") -> Report:
+def _report_signer(name: str, text: str, hint: str = "") -> Report:
     notes = (f"hint: {hint}",) if hint else ()
-    return report("keel.signer-moved/1", f"{name} signs now", signer=name, notes=notes)
+    return report("keel.signer-moved/1", text, signer=name, notes=notes)

@@ -1,4 +1,14 @@
-"""etcd's X.509 certificates and CRL, without disk or network. Other programs import these names."""
+"""Issues and checks etcd's X.509 certificates. Other programs may import the names below.
+
+No function here uses the disk, the network or the clock. The caller passes the keys, the serial
+numbers and the current time. A key is a `Secret` that holds unencrypted PKCS #8 PEM.
+
+A root signs one intermediate certificate per member, and each member signs its own leaves:
+
+    new_root -> sign_intermediate -> member_leaf, client_leaf
+
+Input that breaks a rule raises `PkiRejected`.
+"""
 
 from keel.errors import PkiRejected as PkiRejected
 from keel.mesh.etcdpki.certs import (

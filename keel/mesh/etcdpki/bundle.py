@@ -1,7 +1,12 @@
-"""The trust file: one root, or two during a rotation, newest first.
+"""Encodes and parses the trust file, which lists the roots that etcd trusts.
 
-It never holds an intermediate: etcd would then accept chains that omit it, which defeats its
-revocation. etcd silently skips a damaged block, so any other encoding is an error here.
+Invariants:
+(B1) The file contains only roots. With an intermediate in the file, etcd would accept chains that
+     omit the intermediate, and revoking that intermediate would have no effect.
+(B2) The file has one root, or two during a rotation. Two roots are of the same mesh and of
+     different generations.
+(B3) Each set of roots has one encoding, with the newest root first. etcd silently skips a damaged
+     block, so any other encoding is an error here.
 """
 
 import functools
@@ -25,7 +30,9 @@ def encode_bundle(roots: Iterable[x509.Certificate]) -> bytes:
 def parse_bundle(raw: bytes) -> tuple[x509.Certificate, ...]:
     roots = certs.parse_pem_certificates(raw, most=MAX_ROOTS)
     if roots != _check_and_sort(roots):
-        raise PkiRejected("bundle-order", got="older first", expected="the newest generation first")
+        raise PkiRejected(
+            "bundle-order", got="the older root first", expected="the newer root first"
+        )
     return roots
 
 
@@ -44,7 +51,7 @@ def _check_and_sort(roots: Iterable[x509.Certificate]) -> tuple[x509.Certificate
     for root in ordered:
         profile_check(CertificateKind.ROOT, root, root, address=None)
     if len({certs.generation_of(root) for root in ordered}) != len(ordered):
-        raise PkiRejected("bundle-generation", got="one twice", expected="each generation once")
+        raise PkiRejected("bundle-generation", got="a generation twice", expected="each one once")
     if len({certs.mesh_of(root) for root in ordered}) != 1:
-        raise PkiRejected("bundle-mesh", got="roots of two meshes", expected="one mesh's")
+        raise PkiRejected("bundle-mesh", got="roots of two meshes", expected="roots of one mesh")
     return tuple(ordered)

@@ -1,6 +1,10 @@
-"""Certificates and keys: parsing, names, fingerprints, and signatures by a root.
+"""Parses certificates and keys, builds their names, and signs records with a root's key.
 
-Parsers raise PkiRejected. They accept PEM only as keel writes it: anything else is damage.
+Invariants:
+(F1) Input is checked for its size first, and is then parsed completely. So a bad field raises
+     PkiRejected here, and not where the field is first used.
+(F2) PEM is accepted only in the form that keel writes. Any other form counts as damage.
+(F3) Only a root signs records, and only with the key of its own certificate.
 """
 
 import functools
@@ -32,11 +36,11 @@ Serial = NewType("Serial", str)  # 40 hex digits
 PublicKeyHash = NewType("PublicKeyHash", str)  # SHA-256 of a SubjectPublicKeyInfo, in hex
 T = TypeVar("T", bound=x509.ExtensionType)
 
-MAX_CERTIFICATE_BYTES = 4096  # keel's own are below 800 bytes, with RSA below 2 KiB
+MAX_CERTIFICATE_BYTES = 4096  # keel's certificates are below 800 bytes, or 2 KiB with RSA
 MAX_KEY_BYTES = 4096
 MAX_GENERATION = 999_999  # the name of a root has room for six digits
 RSA_BITS = 4096
-KEY_ENTROPY_BYTES = 40  # FIPS 186-5 A.2.1: 64 bits more than the order, so that no key is likelier
+KEY_ENTROPY_BYTES = 40  # FIPS 186-5 A.2.1: 64 bits more than the order, to avoid a bias
 P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 PARSE_ERRORS = (
@@ -56,7 +60,7 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
 
 class Algorithm(StrEnum):
-    """The key type of a root and of all certificates below it."""
+    """The key type of a root and of all certificates below that root."""
 
     P256 = "p256"
     RSA4096 = "rsa4096"
@@ -70,9 +74,9 @@ SIGNATURES = {
 
 @public_record
 class Generation:
-    """Identifies a root. The number is part of the root's name and is never reused.
+    """Identifies a root. `number` is part of the root's name, and grows with each new root.
 
-    `algorithm` describes the root's key. `new_root` uses the type of the key that it is given.
+    `algorithm` only describes the root's key. `new_root` uses the type of the key that it is given.
     """
 
     number: int
@@ -81,14 +85,14 @@ class Generation:
 
 @public_record
 class Authority:
-    """A CA certificate and its key."""
+    """A CA certificate (a root or an intermediate) with its private key."""
 
     certificate: x509.Certificate
     key: Secret
 
 
 def new_key(entropy: Secret) -> Secret:
-    """Derive a P-256 key, as PKCS #8 PEM."""
+    """Derive a P-256 key from random bytes, and return the key as PKCS #8 PEM."""
     raw = entropy.reveal()
     if len(raw) != KEY_ENTROPY_BYTES or len(set(raw)) == 1:
         raise Internal(f"a key needs {KEY_ENTROPY_BYTES} random bytes")
@@ -98,22 +102,22 @@ def new_key(entropy: Secret) -> Secret:
 
 def load_key(secret: Secret) -> PrivateKey:
     raw = secret.reveal()
-    expected = "a key of keel's as PKCS #8 PEM"
+    expected = "a P-256 or RSA 4096 key as unencrypted PKCS #8 PEM"
     check_size("key", raw, MAX_KEY_BYTES)
     try:
-        # Validating an RSA key takes 0.7 s, and keel made this one itself.
+        # Validating an RSA key takes 0.7 s, and keel generated this key.
         key = serialization.load_pem_private_key(raw, None, unsafe_skip_rsa_key_validation=True)
     except PARSE_ERRORS:  # not chained: the library's message may quote the key
-        raise PkiRejected("key", got="no readable key", expected=expected) from None
+        raise PkiRejected("key", got="data that is not a key", expected=expected) from None
     if not isinstance(key, PrivateKey) or key_algorithm(key.public_key()) is None:
-        raise PkiRejected("key", got="another kind of key", expected=expected)
+        raise PkiRejected("key", got="another key type", expected=expected)
     if key_pem(key) != secret:
-        raise PkiRejected("key", got="another spelling of the key", expected=expected)
+        raise PkiRejected("key", got="another encoding of the key", expected=expected)
     return key
 
 
 def key_algorithm(key: object) -> Algorithm | None:
-    """None for a public key of a type that keel does not use."""
+    """Return the type of a public key, or None for a type that keel does not use."""
     if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
         return Algorithm.P256
     if isinstance(key, rsa.RSAPublicKey) and key.key_size == RSA_BITS:
@@ -124,7 +128,7 @@ def key_algorithm(key: object) -> Algorithm | None:
 def algorithm_of(certificate: x509.Certificate) -> Algorithm:
     algorithm = key_algorithm(certificate.public_key())
     if algorithm is None:
-        raise Internal("a certificate with another kind of key")
+        raise Internal("a certificate has an unsupported key type")
     return algorithm
 
 
@@ -147,7 +151,7 @@ def parse_certificate(raw: bytes) -> x509.Certificate:
     check_size("certificate", raw, MAX_CERTIFICATE_BYTES)
     with parsing("certificate", "one DER certificate"):
         certificate = x509.load_der_x509_certificate(raw)
-        # The library parses lazily: make a bad field fail here, not where it is first used.
+        # The library parses lazily, so read every field once (F1).
         _ = certificate.version, certificate.serial_number, certificate.subject, certificate.issuer
         _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         _ = certificate.signature_algorithm_oid, certificate.extensions, certificate.public_key()
@@ -163,13 +167,13 @@ def pem(certificate: x509.Certificate) -> bytes:
 
 
 def parse_pem_certificates(raw: bytes, *, most: int) -> tuple[x509.Certificate, ...]:
-    expected = f"1 to {most} whole certificates, in 64 columns with LF, and nothing else"
+    expected = f"only 1 to {most} complete certificates, in lines of 64 characters that end in LF"
     check_size("pem", raw, most * 2 * MAX_CERTIFICATE_BYTES)
     with parsing("pem", expected):
         ders = [der(certificate) for certificate in x509.load_pem_x509_certificates(raw)]
     certificates = tuple(map(parse_certificate, ders))
     if len(certificates) > most or b"".join(map(pem, certificates)) != raw:
-        raise PkiRejected("pem", got="another spelling, or more than that", expected=expected)
+        raise PkiRejected("pem", got="another encoding or extra data", expected=expected)
     return certificates
 
 
@@ -215,7 +219,7 @@ def common_name(text: str) -> x509.Name:
 
 
 def client_uri(mesh: MeshId, address: IPv6Address) -> str:
-    """Identifies a member in a client certificate. The host name does not resolve."""
+    """Return the URI that names a member in a client certificate. Its host does not resolve."""
     return f"https://{mesh}.keel.internal/member/{address.packed.hex()}"
 
 
@@ -232,7 +236,7 @@ def generation_of(root: x509.Certificate) -> int:
 
 
 def parse_root_name(name: x509.Name) -> tuple[MeshId, int]:
-    """The mesh and the generation in a root's name."""
+    """Return the mesh and the generation that a root's name contains."""
     text = name.rfc4514_string()
     match = _ROOT_NAME.fullmatch(text)
     if not match:
@@ -243,7 +247,7 @@ def parse_root_name(name: x509.Name) -> tuple[MeshId, int]:
 def sign_with_root(root: Authority, message: bytes) -> bytes:
     is_root = root.certificate.subject == root.certificate.issuer
     if not is_root or not key_matches(root.key, root.certificate):
-        raise Internal("only a root signs records, and only with its own key")
+        raise Internal("a record must be signed by a root, with that root's key")
     key = load_key(root.key)
     if isinstance(key, rsa.RSAPrivateKey):
         return key.sign(message, padding.PKCS1v15(), hashes.SHA256())
@@ -251,7 +255,10 @@ def sign_with_root(root: Authority, message: bytes) -> bytes:
 
 
 def verify_root_signature(root: x509.Certificate, message: bytes, signature: bytes) -> bool:
-    """The caller has checked the root against the profile, and decides whether to trust it."""
+    """Return whether the root signed the message.
+
+    The caller must check the root against the profile, and decide whether to trust that root.
+    """
     key = cast(PublicKey, root.public_key())
     try:
         if isinstance(key, rsa.RSAPublicKey):
@@ -269,11 +276,11 @@ def key_pem(key: PrivateKey) -> Secret:
 
 @contextmanager
 def parsing(check: str, expected: str) -> Iterator[None]:
-    """Turn the library's errors into PkiRejected."""
+    """Turn the library's parse errors into PkiRejected."""
     try:
         yield
     except (*PARSE_ERRORS, x509.ExtensionNotFound) as error:
-        raise PkiRejected(check, got="bytes that do not parse", expected=expected) from error
+        raise PkiRejected(check, got="data that cannot be parsed", expected=expected) from error
 
 
 def check_size(check: str, raw: bytes, limit: int) -> None:

@@ -1,6 +1,7 @@
-"""Verifies certificate chains before they are stored or used. Raises PkiRejected.
+"""Verifies a certificate chain before the chain is stored or used.
 
-Each kind of certificate has exactly one chain shape, so there is no path building.
+Each kind of certificate has exactly one form of chain, so no path has to be built. Every check
+raises PkiRejected.
 """
 
 from collections.abc import Sequence
@@ -24,7 +25,7 @@ def check_grant(
     key: certs.PublicKeyHash,
     now: datetime,
 ) -> None:
-    """Check a member's intermediate. The caller decides whether to trust the root."""
+    """Check a member's intermediate certificate. The caller decides whether to trust the root."""
     profile_check(CertificateKind.ROOT, root, root, address=None)
     if certs.mesh_of(root) != mesh:
         raise PkiRejected("grant-mesh", got=certs.mesh_of(root), expected=mesh)
@@ -43,12 +44,17 @@ def check_credential(
     address: IPv6Address,
     program: str | None = None,
 ) -> None:
-    """`program` is the name that a certificate of kind PROGRAM must carry."""
-    leaf, chain = credential.leaf, credential.chain
+    """Check that the credential is of this kind, is valid now, and chains to one of the roots.
+
+    `program` is the name that a certificate of kind PROGRAM must contain.
+    """
+    leaf = credential.leaf
+    chain = credential.chain
     certs.check_key(credential.key, leaf)
     length = 1 if kind in (CertificateKind.MEMBER, CertificateKind.CLIENT) else 0
     if len(chain) != length:
-        raise PkiRejected("chain-length", got=f"{len(chain)}", expected=f"{length} above the leaf")
+        got = f"{len(chain)} certificates above the leaf"
+        raise PkiRejected("chain-length", got=got, expected=f"{length}")
     root = issuer_of((leaf, *chain)[-1], roots)
     for intermediate in chain:
         profile_check(CertificateKind.INTERMEDIATE, intermediate, root, address=address)
@@ -61,15 +67,16 @@ def check_credential(
 def check_program_name(
     leaf: x509.Certificate, root: x509.Certificate, *, address: IPv6Address, name: str
 ) -> None:
-    """Check that the root signed the leaf for this program. It may have expired."""
+    """Check that the root signed the leaf for this program. An expired leaf is accepted."""
     profile_check(CertificateKind.PROGRAM, leaf, root, address=address)
     names = certs.find_extension(leaf, x509.SubjectAlternativeName)
     uri = x509.UniformResourceIdentifier(certs.program_uri(certs.mesh_of(root), address, name))
     if uri not in (names or ()):
-        raise PkiRejected("chain-address", got="another program's", expected=name)
+        raise PkiRejected("chain-address", got="the name of another program", expected=name)
 
 
 def issuer_of(certificate: x509.Certificate, roots: Sequence[x509.Certificate]) -> x509.Certificate:
+    """Return the root that signed the certificate."""
     for root in roots:
         if certs.is_issued_by(certificate, root):
             return root
@@ -79,7 +86,9 @@ def issuer_of(certificate: x509.Certificate, roots: Sequence[x509.Certificate]) 
 
 def _check_dates(certificates: Sequence[x509.Certificate], now: datetime) -> None:
     for certificate in certificates:
-        start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+        start = certificate.not_valid_before_utc
+        end = certificate.not_valid_after_utc
         if not start <= now <= end:
-            dates = f"{certificate.subject.rfc4514_string()} from {start:%FT%TZ} to {end:%FT%TZ}"
-            raise PkiRejected("chain-dates", got=f"{now:%FT%TZ}", expected=dates)
+            subject = certificate.subject.rfc4514_string()
+            dates = f"a time from {start:%FT%TZ} to {end:%FT%TZ}, when {subject} is valid"
+            raise PkiRejected("chain-dates", got=f"the time {now:%FT%TZ}", expected=dates)

@@ -1,7 +1,10 @@
-"""Builds and verifies the CRL.
+"""Builds and verifies the certificate revocation list (CRL).
 
-There is one CRL for all generations, signed by the current root: etcd reads a single file and
-compares only serials. A CRL past its nextUpdate stays in force and only causes a warning.
+Invariants:
+(C1) One CRL lists the serials of all roots. etcd reads a single file and compares only serials.
+(C2) A CRL is accepted only if one of the given roots signed it.
+(C3) A CRL never lists a root. etcd would reject only those chains that happen to include the root.
+(C4) A CRL stays in force after its nextUpdate. Its age only causes a warning.
 """
 
 import functools
@@ -21,7 +24,7 @@ from keel.mesh.etcdpki.profile import BACKDATED, MAX_SERIAL_BITS
 from keel.types import Fingerprint
 
 CRL_LIFE = timedelta(days=30)
-MAX_CRL_BYTES = 1 << 20  # 20 000 entries
+MAX_CRL_BYTES = 1 << 20  # about 20,000 entries; a roster record has a lower limit
 
 
 class Reason(StrEnum):
@@ -39,7 +42,7 @@ class Revoked(Struct, frozen=True, kw_only=True):
 
 
 class Crl(Struct, frozen=True, kw_only=True):
-    """A verified CRL. `signer` is the root that signed it."""
+    """A verified CRL. `signer` is the fingerprint of the root that signed the CRL."""
 
     der: bytes
     number: int
@@ -54,20 +57,22 @@ class Crl(Struct, frozen=True, kw_only=True):
 
 
 def unite(*sets: Iterable[Revoked]) -> tuple[Revoked, ...]:
-    """The earliest entry of each serial, sorted by serial."""
+    """Return the earliest entry for each serial, sorted by serial."""
     entries = sorted(chain(*sets), key=lambda entry: (entry.at, entry.reason), reverse=True)
     earliest = {entry.serial: entry for entry in entries}
     return tuple(earliest[serial] for serial in sorted(earliest))
 
 
 def new_crl(root: Authority, revoked: Iterable[Revoked], *, number: int, now: datetime) -> bytes:
+    """Sign a CRL with these entries, and return the CRL as DER."""
     if number < 1 or not certs.key_matches(root.key, root.certificate):
-        raise Internal("a CRL has a number from 1 and is signed with its root's own key")
+        raise Internal("a CRL needs a positive number, and the key of its root")
     now = now.astimezone(UTC).replace(microsecond=0)
     entries = unite(revoked)
     if certs.serial_of(root.certificate) in {entry.serial for entry in entries}:
-        # etcd would refuse only those chains that happen to include the root.
-        raise PkiRejected("crl-root", got="the root's serial", expected="what it signed only")
+        raise PkiRejected(
+            "crl-root", got="the root's serial", expected="only issued serials"
+        )  # (C3)
     key = certs.load_key(root.key)
     start = max(now - BACKDATED, root.certificate.not_valid_before_utc)  # the clock may be behind
     return (
@@ -84,12 +89,12 @@ def new_crl(root: Authority, revoked: Iterable[Revoked], *, number: int, now: da
 
 
 def read_crl(raw: bytes, roots: Sequence[x509.Certificate]) -> Crl:
-    """Parse DER and verify that one of the roots signed it. Raises PkiRejected."""
+    """Parse a DER CRL, and verify that one of the roots signed it. Raises PkiRejected."""
     certs.check_size("crl-size", raw, MAX_CRL_BYTES)
     return _read(raw, tuple(roots))
 
 
-@functools.lru_cache(maxsize=4)  # a pass compares its copies of the CRL nine times
+@functools.lru_cache(maxsize=4)  # a pass reads the same CRL many times
 def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
     with certs.parsing("crl-form", "one DER CRL"):
         crl = x509.load_der_x509_crl(raw)
@@ -99,7 +104,7 @@ def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
         signer = _find_signer(crl, roots)
         for check, holds, expected in _rules(crl, signer, roots):
             if not holds:
-                raise PkiRejected(check, got="a CRL that keel does not make", expected=expected)
+                raise PkiRejected(check, got="a CRL of another form", expected=expected)
         return Crl(
             der=raw,
             number=crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number,
@@ -113,28 +118,34 @@ def _read(raw: bytes, roots: tuple[x509.Certificate, ...]) -> Crl:
 def _rules(
     crl: x509.CertificateRevocationList, signer: x509.Certificate, roots: Sequence[x509.Certificate]
 ) -> Iterator[tuple[str, bool, str]]:
-    """Yield each rule's name, whether it holds, and what it expects. etcd gets these very bytes."""
+    """Yield the name of each rule, whether the rule holds, and what the rule expects.
+
+    The rules are strict because etcd receives the same bytes.
+    """
     algorithm = certs.SIGNATURES[certs.algorithm_of(signer)]
-    yield "crl-algorithm", crl.signature_algorithm_oid == algorithm, "its root's algorithm"
-    ends = crl.next_update_utc
-    yield "crl-dates", ends is not None and ends > crl.last_update_utc, "a later nextUpdate"
+    yield "crl-algorithm", crl.signature_algorithm_oid == algorithm, "the algorithm of the root"
+    next_update = crl.next_update_utc
+    in_order = next_update is not None and next_update > crl.last_update_utc
+    yield "crl-dates", in_order, "a nextUpdate after thisUpdate"
     present = {type(entry.value): entry.critical for entry in crl.extensions}
     wanted = {x509.CRLNumber: False, x509.AuthorityKeyIdentifier: False}
     yield "crl-extensions", present == wanted, "CRL number and key identifier, neither critical"
     key_id = crl.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
     own = certs.find_extension(signer, x509.AuthorityKeyIdentifier)  # a root is its own issuer
-    yield "crl-key-identifier", key_id == own, "the signer's key identifier"
+    yield "crl-key-identifier", key_id == own, "the key identifier of the root"
     number = crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
-    yield "crl-number", 0 < number < 1 << MAX_SERIAL_BITS, "a number from 1, in 20 octets"
+    yield "crl-number", 0 < number < 1 << MAX_SERIAL_BITS, "a positive number of at most 20 octets"
     serials = {entry.serial_number for entry in crl}
-    sound = len(serials) == len(crl) and all(0 < one < 1 << MAX_SERIAL_BITS for one in serials)
+    unique = len(serials) == len(crl)
+    in_range = all(0 < serial < 1 << MAX_SERIAL_BITS for serial in serials)
     critical = any(extension.critical for entry in crl for extension in entry.extensions)
-    yield "crl-entry", sound and not critical, "each serial once, and no critical extension"
+    well_formed = unique and in_range and not critical
+    yield "crl-entry", well_formed, "unique positive serials without critical extensions"
     yield "crl-root", serials.isdisjoint(root.serial_number for root in roots), "no root's serial"
 
 
 def is_crl(raw: bytes) -> bool:
-    """Whether the bytes parse. The signature is not checked."""
+    """Return whether the bytes parse as a CRL. The signature is not checked."""
     try:
         x509.load_der_x509_crl(raw)
     except certs.PARSE_ERRORS:
@@ -154,7 +165,8 @@ def _find_signer(
     crl: x509.CertificateRevocationList, roots: Sequence[x509.Certificate]
 ) -> x509.Certificate:
     for root in roots:
-        public, named = root.public_key(), root.subject.public_bytes() == crl.issuer.public_bytes()
+        public = root.public_key()
+        named = root.subject.public_bytes() == crl.issuer.public_bytes()
         if named and isinstance(public, certs.PublicKey) and crl.is_signature_valid(public):
             return root
     raise PkiRejected(

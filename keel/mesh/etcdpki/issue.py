@@ -1,4 +1,11 @@
-"""Issues roots, intermediates and leaves. Each is checked against the profile before it is used."""
+"""Issues roots, intermediate certificates and leaves.
+
+Invariants:
+(I1) Only the key of a request goes into a certificate, and only if that key signed the request.
+(I2) A certificate is valid only while its issuer is valid.
+(I3) An authority signs only while it is valid, and only with the key of its own certificate.
+(I4) Every certificate is checked against the profile before it is returned.
+"""
 
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
@@ -21,14 +28,21 @@ from keel.record_types import public_record
 from keel.types import MeshId, Secret
 
 SERIAL_BYTES = 20
-MAX_REQUEST_BYTES = 2048  # keel's own are below 300 bytes, with RSA below 1200
-MAX_CHAIN = 3  # a credential of keel's has one certificate above its leaf, or none
-SERVER_BACKDATED = timedelta(days=1)  # nobody checks the clocks of etcd's clients
+"""The number of random bytes that the `serial` argument of each function must have."""
+MAX_REQUEST_BYTES = 2048
+"""The size limit of a certificate request. keel's requests are below 1200 bytes, even with RSA."""
+MAX_CHAIN = 3
+"""The most certificates that a credential may have above its leaf. keel uses at most one."""
+SERVER_BACKDATED = timedelta(days=1)  # keel cannot check the clocks of etcd's clients
 
 
 @public_record
 class Request:
-    """A verified certificate request. Only its key goes into the certificate."""
+    """A certificate request that `check_request` has verified.
+
+    `der` is the request, `public` is its public key, and `key` is the SHA-256 hash of that key in
+    hex.
+    """
 
     der: bytes
     key: PublicKeyHash
@@ -37,7 +51,10 @@ class Request:
 
 @public_record
 class Credential:
-    """One end of a TLS connection. `chain` lacks the root."""
+    """The certificates and the private key for one end of a TLS connection.
+
+    `chain` has the certificates above the leaf, without the root.
+    """
 
     leaf: x509.Certificate
     chain: tuple[x509.Certificate, ...]
@@ -47,17 +64,22 @@ class Credential:
 def new_root(
     mesh: MeshId, generation: Generation, *, key: Secret, serial: bytes, now: datetime
 ) -> x509.Certificate:
+    """Create the self-signed root certificate of a mesh, valid for ROOT_LIFE.
+
+    `key` is the root's private key, and decides the key type. `serial` is SERIAL_BYTES random
+    bytes.
+    """
     template = template_for(CertificateKind.ROOT, mesh, generation.number)
-    public, now = certs.load_key(key).public_key(), now.astimezone(UTC)
-    root = _sign(
-        template, public, key, template.subject, (now - BACKDATED, now + template.life), serial
-    )
+    public = certs.load_key(key).public_key()
+    now = now.astimezone(UTC)
+    validity = now - BACKDATED, now + template.life
+    root = _sign(template, public, key, template.subject, validity, serial)
     profile_check(CertificateKind.ROOT, root, root, address=None)
     return root
 
 
 def new_request(key: Secret, address: IPv6Address) -> bytes:
-    """A certificate request as DER."""
+    """Create a certificate request for the member at `address`, and return the request as DER."""
     request = (
         x509.CertificateSigningRequestBuilder()
         .subject_name(certs.common_name(member_name(address)))
@@ -67,6 +89,10 @@ def new_request(key: Secret, address: IPv6Address) -> bytes:
 
 
 def check_request(raw: bytes) -> Request:
+    """Parse a DER certificate request, and verify its signature.
+
+    Raises PkiRejected unless the request is signed by its own P-256 or RSA 4096 key, with SHA-256.
+    """
     certs.check_size("request-size", raw, MAX_REQUEST_BYTES)
     with certs.parsing("request-form", "a DER certificate request"):
         request = x509.load_der_x509_csr(raw)
@@ -74,10 +100,12 @@ def check_request(raw: bytes) -> Request:
         algorithm = request.signature_algorithm_oid
     kind = certs.key_algorithm(public)
     if not isinstance(public, PublicKey) or kind is None:
-        raise PkiRejected("request-key", got="another kind of key", expected="P-256 or RSA 4096")
+        raise PkiRejected("request-key", got="another key type", expected="P-256 or RSA 4096")
     if algorithm != certs.SIGNATURES[kind] or not request.is_signature_valid:
         raise PkiRejected(
-            "request-signature", got="none by its own key", expected="by its key, with SHA-256"
+            "request-signature",
+            got="an invalid signature or another algorithm",
+            expected="a SHA-256 signature by the key in the request",
         )
     return Request(der=raw, key=certs.public_key_hash(request), public=public)
 
@@ -91,7 +119,13 @@ def sign_intermediate(
     serial: bytes,
     now: datetime,
 ) -> x509.Certificate:
-    """`number` counts the intermediates of this member."""
+    """Sign the intermediate certificate of the member at `address`, for the key in `request`.
+
+    The certificate is valid for INTERMEDIATE_LIFE, or until the root expires. Its name constraints
+    permit only `address` and ::1. `number` counts the intermediates of this member from 1, and
+    becomes part of the subject. Raises PkiRejected for a bad request, or if the root is not valid
+    at `now`.
+    """
     public = check_request(request).public
     return _issue(CertificateKind.INTERMEDIATE, public, root, address, serial, now, str(number))
 
@@ -107,13 +141,23 @@ def sign_leaf(
     now: datetime,
     life: timedelta | None = None,
 ) -> x509.Certificate:
-    """A certificate of kind PROGRAM or SERVER. For `name`, see profile.template_for."""
+    """Sign a leaf of kind PROGRAM or SERVER directly with the root, for the key in `request`.
+
+    `name` is the name of the program, or for SERVER the name of the member. `life` shortens the
+    default validity of one year.
+    """
     return _issue(kind, check_request(request).public, root, address, serial, now, name, life)
 
 
 def member_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
+    """Issue the certificate that a member's etcd presents as a server and as a client.
+
+    The certificate is for `key`, and names `address` and ::1. It is valid for LEAF_LIFE, or until
+    the intermediate expires. Raises PkiRejected if the intermediate is not valid at `now`, or is
+    for another address.
+    """
     public = certs.load_key(key).public_key()
     return _issue(CertificateKind.MEMBER, public, intermediate, address, serial, now)
 
@@ -121,17 +165,26 @@ def member_leaf(
 def client_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
+    """Issue the certificate with which a member sends requests to etcd.
+
+    The certificate is for `key`. It contains no IP address, so etcd's peer port rejects it. Its
+    validity and the errors are those of `member_leaf`.
+    """
     public = certs.load_key(key).public_key()
     return _issue(CertificateKind.CLIENT, public, intermediate, address, serial, now)
 
 
 def encode_credential(credential: Credential) -> Secret:
-    """Leaf, chain and key in one PEM file, so that one rename replaces them all."""
+    """Return the leaf, the chain and the key as one PEM file, which one rename can replace."""
     certificates = b"".join(map(certs.pem, (credential.leaf, *credential.chain)))
     return Secret(certificates + credential.key.reveal())
 
 
 def parse_credential(raw: Secret) -> Credential:
+    """Parse the output of `encode_credential`. The chain is not verified.
+
+    Raises PkiRejected for any other encoding, or if the key does not match the leaf.
+    """
     head, block, tail = raw.reveal().partition(b"-----BEGIN PRIVATE KEY-----\n")
     leaf, *chain = certs.parse_pem_certificates(head, most=1 + MAX_CHAIN)
     key = Secret(block + tail)
@@ -149,10 +202,13 @@ def _issue(
     name: str = "",
     life: timedelta | None = None,
 ) -> x509.Certificate:
-    parent, now = issuer.certificate, now.astimezone(UTC)
-    first, last = parent.not_valid_before_utc, parent.not_valid_after_utc
+    parent = issuer.certificate
+    now = now.astimezone(UTC)
+    first = parent.not_valid_before_utc
+    last = parent.not_valid_after_utc
     if not first <= now < last:
-        raise PkiRejected("issuer-dates", got=f"{now:%F}", expected=f"{first:%F} to {last:%F}")
+        expected = f"a date from {first:%F} to {last:%F}, when the issuer is valid"
+        raise PkiRejected("issuer-dates", got=f"the date {now:%F}", expected=expected)
     certs.check_key(issuer.key, parent)
     template = template_for(kind, *certs.parse_root_name(parent.issuer), address, name)
     start = now - (SERVER_BACKDATED if kind is CertificateKind.SERVER else BACKDATED)
@@ -171,7 +227,7 @@ def _sign(
     validity: tuple[datetime, datetime],
     serial: bytes,
 ) -> x509.Certificate:
-    number = int.from_bytes(serial, "big") >> 1  # the top bit would be DER's sign
+    number = int.from_bytes(serial, "big") >> 1  # DER would read the top bit as the sign
     if len(serial) != SERIAL_BYTES or number.bit_length() < profile.MIN_SERIAL_BITS:
         raise Internal(f"a serial needs {SERIAL_BYTES} random bytes")
     private = certs.load_key(key)

@@ -1,6 +1,11 @@
-"""grants.jsonl: the signer's log of every certificate that a root signed, and of revocations.
+"""The ledger, grants.jsonl, is the signer's log of signed certificates and of revocations.
 
-A line is on disk before its certificate is sent, and is never removed.
+Invariants:
+(L1) A line is on disk before its certificate is sent.
+(L2) A revocation is a new line. It changes and removes no earlier line.
+(L3) A key belongs permanently to the first address that the key was certified for.
+(L4) A revocation with a serial covers that certificate. A revocation without a serial covers all
+     earlier certificates of the member, under every root.
 """
 
 import contextlib
@@ -23,14 +28,13 @@ from keel.types import SigningKey
 
 
 class Event(StrEnum):
-    GRANTED = "granted"  # an intermediate
+    GRANTED = "granted"  # an intermediate certificate
     CREDENTIAL = "credential"  # a certificate for a program or for etcd's client port
     REVOKED = "revoked"
 
 
 class GrantLine(StateRecord, frozen=True, kw_only=True):
-    """`name` is a program's. A revocation without `serial` covers all earlier certificates of the
-    member."""
+    """One line of the ledger. `name` is the name of a program."""
 
     event: Event
     address: IPv6Address
@@ -50,7 +54,9 @@ class GrantLine(StateRecord, frozen=True, kw_only=True):
             return
         certificate = self.intermediate if self.event is Event.GRANTED else self.credential
         if None in (self.serial, self.csr_key, self.not_after, certificate):
-            raise ValueError(f"a line of {self.event} has serial, csr_key, not_after, certificate")
+            raise ValueError(
+                f"a {self.event} line needs serial, csr_key, not_after and a certificate"
+            )
 
 
 def line_of(
@@ -61,6 +67,7 @@ def line_of(
     time: datetime,
     name: str | None = None,
 ) -> GrantLine:
+    """Return the line that records a signed certificate."""
     raw = certs.der(certificate)
     return GrantLine(
         event=event,
@@ -82,7 +89,7 @@ class Ledger(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def revoked(self) -> Mapping[certs.Serial, Revoked]:
-        """The entries for the CRL. The first revocation of a serial wins."""
+        """The entries for the CRL. If a serial was revoked twice, the first revocation counts."""
         revoked: dict[certs.Serial, Revoked] = {}
         for index, line in enumerate(self.lines):
             if line.event is not Event.REVOKED:
@@ -95,13 +102,13 @@ class Ledger(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def withdrawn(self) -> frozenset[certs.Serial]:
-        """The serials that were revoked and not merely superseded."""
+        """The serials that were revoked for another reason than being superseded."""
         entries = self.revoked.values()
         return frozenset(entry.serial for entry in entries if entry.reason is not Reason.SUPERSEDED)
 
 
 def read_ledger(path: Path, raw: bytes | None) -> Ledger:
-    """A torn last line is ignored: its certificate was never sent."""
+    """Parse the ledger. An incomplete last line is ignored: its certificate was not sent (L1)."""
     lines = []
     for number, line in enumerate((raw or b"").split(b"\n")[:-1], 1):
         try:
@@ -112,6 +119,7 @@ def read_ledger(path: Path, raw: bytes | None) -> Ledger:
 
 
 def readable_lines(raw: bytes) -> bytes:
+    """Return the lines of a damaged ledger that can still be parsed."""
     readable = []
     for line in raw.split(b"\n"):
         with contextlib.suppress(BadValue):
@@ -121,27 +129,33 @@ def readable_lines(raw: bytes) -> bytes:
 
 
 def granted_to(ledger: Ledger, key: SigningKey) -> tuple[GrantLine, ...]:
-    """Every grant of the member, oldest first, revoked ones included."""
+    """Return every grant of the member, oldest first, including revoked grants."""
     return tuple(
         line for line in ledger.lines if line.event is Event.GRANTED and line.ed25519 == key
     )
 
 
 def live_grant(ledger: Ledger, key: SigningKey) -> GrantLine | None:
-    """The newest grant of the member, unless it was revoked."""
+    """Return the newest grant of the member, or None if that grant was revoked."""
     newest = granted_to(ledger, key)[-1:]
     return next((line for line in newest if line.serial not in ledger.revoked), None)
 
 
 def has_unrevoked(ledger: Ledger, key: SigningKey) -> bool:
-    """Whether any certificate of the member is not revoked. The newest grant does not tell: the
-    rollback of a rotation revokes the newest grant and leaves the older ones valid."""
+    """Return whether the member has any certificate that is not revoked.
+
+    The newest grant does not decide this. A rollback revokes the newest grant, and leaves the older
+    grants valid.
+    """
     serials = (line.serial for line in ledger.lines if line.ed25519 == key and line.serial)
     return any(serial not in ledger.revoked for serial in serials)
 
 
 def first_granted(ledger: Ledger, key: SigningKey) -> datetime | None:
-    """Since when the member has had a grant. This orders a bootstrap and the queue of learners."""
+    """Return the time of the member's first grant that was not withdrawn.
+
+    This time orders the members in a bootstrap and in the queue of learners.
+    """
     grants = granted_to(ledger, key)
     return next((line.time for line in grants if line.serial not in ledger.withdrawn), None)
 
@@ -149,7 +163,7 @@ def first_granted(ledger: Ledger, key: SigningKey) -> datetime | None:
 def unexpired_credentials(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
-    """Unexpired certificates of programs and client ports, revoked ones included."""
+    """Return the unexpired certificates of programs and client ports, including revoked ones."""
     issued = (line for line in ledger.lines if line.event is Event.CREDENTIAL)
     unexpired = (line for line in issued if line.not_after and line.not_after > now)
     return tuple(line for line in unexpired if address in (None, line.address))
@@ -158,13 +172,13 @@ def unexpired_credentials(
 def valid_credentials(
     ledger: Ledger, now: datetime, address: IPv6Address | None = None
 ) -> tuple[GrantLine, ...]:
-    """The certificates of programs that are neither expired nor revoked."""
+    """Return the certificates of programs that are neither expired nor revoked."""
     unexpired = unexpired_credentials(ledger, now, address)
     return tuple(line for line in unexpired if line.name and line.serial not in ledger.revoked)
 
 
 def owner_of(ledger: Ledger, csr_key: certs.PublicKeyHash) -> IPv6Address | None:
-    """A key belongs for good to the first address that it was certified for."""
+    """Return the address that the key belongs to, if the key was ever certified (L3)."""
     return next((line.address for line in ledger.lines if line.csr_key == csr_key), None)
 
 

@@ -1,4 +1,7 @@
-"""The certificate profile: one template per kind, used both to issue and to check."""
+"""The certificate profile has one template for each kind of certificate.
+
+The same template is used to issue a certificate and to check it.
+"""
 
 import functools
 import re
@@ -18,15 +21,21 @@ from keel.mesh.etcdpki import certs
 from keel.types import LOCALHOST, MeshId
 
 ROOT_LIFE = timedelta(days=3650)
+"""How long a root certificate is valid."""
 INTERMEDIATE_LIFE = timedelta(days=365)
+"""How long a member's intermediate certificate is valid."""
 LEAF_LIFE = timedelta(days=30)
+"""How long a certificate from `member_leaf` or `client_leaf` is valid."""
 LEAF_OF_ROOT_LIFE = timedelta(days=365)
-BACKDATED = timedelta(hours=1)  # members' clocks may differ by 300 s before keel itself waits
-MIN_SERIAL_BITS = 96  # a random serial of 159 bits is shorter once in 2^63
+"""How long the certificate of a program or of etcd's client port is valid."""
+BACKDATED = timedelta(hours=1)
+"""How long before its creation a certificate becomes valid, because members' clocks may differ."""
+MIN_SERIAL_BITS = 96  # a random serial of 159 bits is shorter than this with a chance of 2^-64
 MAX_SERIAL_BITS = 159  # 20 octets of DER, and still positive (RFC 5280 4.1.2.2)
 
 CRITICAL = (x509.BasicConstraints, x509.KeyUsage, x509.NameConstraints)
-SERVER_AUTH, CLIENT_AUTH = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
+SERVER_AUTH = ExtendedKeyUsageOID.SERVER_AUTH
+CLIENT_AUTH = ExtendedKeyUsageOID.CLIENT_AUTH
 EXTENSIONS: dict[type[x509.ExtensionType], str] = {
     x509.BasicConstraints: "basic-constraints",
     x509.KeyUsage: "key-usage",
@@ -44,11 +53,13 @@ KEY_USAGES = (
 
 class CertificateKind(StrEnum):
     ROOT = "root"
-    INTERMEDIATE = "intermediate"  # a member's own CA, which signs the next two
+    INTERMEDIATE = "intermediate"  # a member's own CA, which signs MEMBER and CLIENT
     MEMBER = "member"  # for etcd, as server and as client
     CLIENT = "client"  # for keel's requests to etcd
-    SERVER = "server"  # for etcd's client port; by the root, as gRPC core rejects name constraints
-    PROGRAM = "program"  # by the root, so that it outlives the member's intermediate
+    # For etcd's client port. The root signs it, because gRPC's core rejects name constraints.
+    SERVER = "server"
+    # For a program. The root signs it, so that it stays valid when the intermediate expires.
+    PROGRAM = "program"
 
 
 class Template(Struct, frozen=True):
@@ -59,9 +70,9 @@ class Template(Struct, frozen=True):
     def extensions_for(
         self, subject: CertificatePublicKeyTypes, issuer: CertificatePublicKeyTypes
     ) -> list[tuple[x509.ExtensionType, bool]]:
-        """All extensions for these keys, each with its critical flag."""
+        """Return all extensions for these keys, each with its critical flag."""
         subject_id, issuer_id = map(x509.SubjectKeyIdentifier.from_public_key, (subject, issuer))
-        # Without the issuer's name and serial, which would rule out cross-signing.
+        # The issuer's name and serial are left out, because they would prevent cross-signing.
         authority_id = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer_id)
         extensions = (*self.extensions, subject_id, authority_id)
         return [(extension, isinstance(extension, CRITICAL)) for extension in extensions]
@@ -74,8 +85,11 @@ def template_for(
     address: IPv6Address = LOCALHOST,
     name: str = "",
 ) -> Template:
-    """`name` is the number of an intermediate, the name of a program, or for SERVER the name of
-    the member (empty if it is not unique)."""
+    """Return the template for one kind of certificate.
+
+    `name` is the number of an intermediate, or the name of a program. For SERVER it is the member's
+    name, or empty if several members have that name.
+    """
     addresses = [x509.IPAddress(address), x509.IPAddress(LOCALHOST)]
     match kind:
         case CertificateKind.ROOT:
@@ -96,7 +110,7 @@ def template_for(
             hosts = ["localhost", name, f"{name}.{mesh}"] if name else ["localhost"]
             names = [*addresses, *map(x509.DNSName, hosts)]
             return _leaf("keel-server", LEAF_OF_ROOT_LIFE, names, SERVER_AUTH)
-        case CertificateKind.PROGRAM:  # without an address, so that etcd's peer port refuses it
+        case CertificateKind.PROGRAM:  # It has no address, so etcd's peer port rejects it.
             uri = x509.UniformResourceIdentifier(certs.program_uri(mesh, address, name))
             return _leaf("keel-program", LEAF_OF_ROOT_LIFE, [uri], CLIENT_AUTH)
 
@@ -119,7 +133,7 @@ def _key_usage(*wanted: str) -> x509.KeyUsage:
 
 def _constraints(address: IPv6Address) -> x509.NameConstraints:
     permitted = [x509.IPAddress(IPv6Network(allowed)) for allowed in (address, LOCALHOST)]
-    # The empty name excludes all of DNS. Otherwise a member could issue for any host name.
+    # The empty name excludes every DNS name. Otherwise a member could certify any host name.
     return x509.NameConstraints(permitted, excluded_subtrees=[x509.DNSName("")])
 
 
@@ -144,7 +158,8 @@ def _rules(
     address: IPv6Address | None,
 ) -> Iterator[tuple[str, object, object]]:
     """Yield the name, the actual value and the expected value of each rule."""
-    public, issuer_key = certificate.public_key(), issuer.public_key()
+    public = certificate.public_key()
+    issuer_key = issuer.public_key()
     algorithm = certs.key_algorithm(issuer_key)
     yield "version", certificate.version, x509.Version.v3
     yield "public-key", certs.key_algorithm(public) is not None, True
@@ -154,13 +169,14 @@ def _rules(
     yield "serial", bits, min(max(bits, MIN_SERIAL_BITS), MAX_SERIAL_BITS)
 
     template = _expected_template(kind, certificate, issuer, address)
-    # Compared as bytes: not every verifier knows that two encodings of a name are equal.
+    # Names are compared as bytes, because some verifiers treat two encodings as two names.
     yield "subject", certificate.subject.public_bytes(), template.subject.public_bytes()
     yield "issuer", certificate.issuer.public_bytes(), issuer.subject.public_bytes()
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    expires = certificate.not_valid_after_utc
     yield "not-before", begins, max(begins, issuer.not_valid_before_utc)
-    yield "not-after", ends, min(ends, issuer.not_valid_after_utc)
-    life = ends - begins
+    yield "not-after", expires, min(expires, issuer.not_valid_after_utc)
+    life = expires - begins
     yield "life", life, min(max(life, timedelta(seconds=1)), template.life + BACKDATED)
 
     present = {type(entry.value): (entry.value, entry.critical) for entry in certificate.extensions}
@@ -180,11 +196,11 @@ def _expected_template(
     issuer: x509.Certificate,
     address: IPv6Address | None,
 ) -> Template:
-    """The signer chooses the template's `name`, so it is read from the certificate."""
+    """Return the template to check against. Its `name` is read from the certificate."""
     if kind is CertificateKind.ROOT:
         return template_for(kind, *certs.parse_root_name(certificate.subject))
     if address is None:
-        raise Internal(f"a certificate of kind {kind} is checked for an address")
+        raise Internal(f"checking a certificate of kind {kind} needs an address")
     text_types = (x509.DNSName, x509.UniformResourceIdentifier)
     names = certs.find_extension(certificate, x509.SubjectAlternativeName) or ()
     texts = [str(entry.value) for entry in names if isinstance(entry, text_types)]

@@ -1,1 +1,1 @@
-"""The certificate authority at work: enrol, sign, renew, revoke."""
+"""The certificate authority: enrolls members, and signs, renews and revokes certificates."""

@@ -1,6 +1,14 @@
-"""Gets a member's intermediate from the signer: directly, or relayed by its inviter.
+"""Gets a member's intermediate certificate from the signer, directly or through the inviter.
 
-Both ways may run at once, because the signer answers the same key with the same grant.
+The request is called an enrolment, and the signer's answer is called a grant.
+
+Invariants:
+(Q1) An inviter queues a new node's enrolment before the invite is spent, unless the inviter is the
+     signer or the node has its grant. The entry stays until the node has a grant, is no longer a
+     member, or is refused permanently.
+(Q2) The member and its inviter may ask at the same time, because the signer answers the same key
+     with the same grant.
+(Q3) A grant that another member delivers never replaces an existing intermediate certificate.
 """
 
 from collections.abc import Callable
@@ -28,31 +36,33 @@ from keel.types import SigningKey
 
 ENROLL = "enroll"
 GRANT = "grant"
+OWN_CERTIFICATE = "this node's certificate"
 
-FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
+FAST_RETRY_FOR = timedelta(days=1)  # after that, retries come every five minutes, not seconds
 
 
 def get_certificate(state: State) -> StepResult:
-    """The tend's step that gets this member's first intermediate."""
-    host, node, what = state.host, state.node, "a certificate"
+    """Get this member's first intermediate certificate. This is a step of the tend."""
+    host, node = state.host, state.node
+    what = OWN_CERTIFICATE
     if state.intermediate is not None and state.roots:
         forget_request(state, Wanted.ENROL, node.key)
-        return nothing("this node has its intermediate")
+        return nothing("this node has its intermediate certificate")
     forming = State(host).authority is not None and reservationfile.load(host) is not None
     if forming and not is_published(host, node):
-        why = "`keel mesh etcd form` was cut off: type it again"
+        why = "`keel mesh etcd form` has not finished. If it was interrupted, run it again"
         return waits(Waiting(what=what, waiting_for="the operator", why=why))
     pending = enrol(host, node, what)
     if pending is None:
         forget_request(State(host), Wanted.ENROL, node.key)
-        return done("the signer granted this node's intermediate certificate")
+        return done("received this node's intermediate certificate")
     if candidates(State(host, node)):
         pending = _queue_retry(host, Wanted.ENROL, node.key, pending)
     return waits(pending, is_open=retries_fast(State(host, node)))
 
 
 def enrol(host: Host, node: Node, what: str) -> Waiting | None:
-    """Get and store an intermediate for this member's newest key."""
+    """Get and store an intermediate certificate for this member's newest key."""
     state = State(host, node)
     if state.authority is not None:
         grant_self(host, node)
@@ -80,10 +90,10 @@ def grant_self(host: Host, node: Node) -> None:
 
 
 def relay(state: State) -> StepResult:
-    """Fetch grants for the nodes that this member invited: the signer may not know them yet."""
+    """Fetch grants for the nodes that this member invited. The signer may not know them yet."""
     entries = [entry for entry in state.queue.entries if entry.what is Wanted.RELAY]
     if not entries:
-        return nothing("nobody's request is to be relayed")
+        return nothing("no certificate request needs to be forwarded")
     if not candidates(state):
         return nothing(why_no_signer(state))
     results = [_relay_one(state.host, state.node, entry) for entry in entries]
@@ -93,41 +103,41 @@ def relay(state: State) -> StepResult:
 
 
 def queue_relay(host: Host, claim: Claim) -> None:
-    """Queue a joiner's enrolment, if need be, before its invite is spent. Hold the lock."""
+    """Queue a new node's enrolment if it needs relaying (Q1). The caller holds the lock."""
     if claim.enrolment is None or claim.etcd.grant is not None or State(host).authority:
         return
     entry = Queued(
         what=Wanted.RELAY,
         subject=claim.ed25519,
         since=host.clock.now(),
-        why="it was not asked yet",
+        why="the request has not been sent yet",
         envelope=claim.enrolment,
     )
     files.save_queue(host, etcdstate.enqueue(files.load_queue(host), entry))
 
 
 def pending_requests(state: State) -> tuple[Waiting, ...]:
-    """The queued requests for grants. Empty while no signer is known."""
+    """Return the queued requests for grants, or nothing while no signer is known."""
     entries = [entry for entry in state.queue.entries if entry.what in (Wanted.ENROL, Wanted.RELAY)]
     signer = signer_member(state) if entries else None
     pending = []
     for entry in entries:
         if signer and (member := state.node.view.by_key(entry.subject)):
             own = entry.what is Wanted.ENROL
-            what = "a certificate" if own else f"the certificate of {member.display}"
+            what = OWN_CERTIFICATE if own else f"the certificate of {member.display}"
             item = Waiting(what=what, waiting_for=signer.display, why=entry.why, since=entry.since)
             pending.append(item)
     return tuple(pending)
 
 
 def retries_fast(state: State) -> bool:
-    """Whether a queued request is recent enough for fast retries."""
+    """Return whether a queued request is recent enough for fast retries."""
     now = state.host.clock.now()
     return any(item.since and now - item.since < FAST_RETRY_FOR for item in pending_requests(state))
 
 
 def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
-    """Store a grant that another member delivers, unless this node has one."""
+    """Store a grant that another member delivers, unless this node already has a grant (Q3)."""
     with store.locked(host):
         if existing := files.load_intermediate(host):
             return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))
@@ -135,8 +145,8 @@ def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> Ta
         if reserved is not None and reserved.by != sender and not files.load_roots(host):
             raise Refused(
                 "reserved-for-another",
-                "this member is reserved for another node that is forming the cluster",
-                "nothing: the timer tries again once that is through",
+                f"{node.name} is reserved by another member that is forming the cluster",
+                "wait until `keel mesh etcd form` has finished. keel retries automatically",
             )
         checked = savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))
     return TakeGrantAnswer(intermediate=certs.serial_of(checked.intermediate))
@@ -170,8 +180,9 @@ def forget_request(state: State, what: Wanted, subject: SigningKey) -> None:
 def _ask_candidates(
     state: State, subject: SigningKey, request: bytes, deliver: Callable[[Member, Grant], None]
 ) -> list[PeerError]:
-    """Try each possible signer until a grant is delivered. Returns the errors if none was."""
-    errors, signers = [], candidates(state)
+    """Try each possible signer until a grant is delivered. Return the errors if all fail."""
+    errors = []
+    signers = candidates(state)
     for signer in signers:
         try:
             deliver(signer, request_grant(state.host, state.node, signer, request, subject))
@@ -179,18 +190,18 @@ def _ask_candidates(
         except PeerError as error:
             errors.append(error)
         except Refused as error:
-            if len(signers) == 1:  # of several, an impostor must not block the real one
+            if len(signers) == 1:  # With several, an impostor must not block the real signer.
                 raise
             errors.append(PeerError(signer.display, error.rule, error.summary()))
     return errors
 
 
 def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
-    """Returns what the request still waits for, or a text on how it ended."""
+    """Relay one request. Return what the request is waiting for, or a text with its result."""
     joiner = node.view.by_key(entry.subject)
     if joiner is None:
         forget_request(State(host), Wanted.RELAY, entry.subject)
-        return "who asked is no member any more"
+        return f"dropped the request of {node.name_of(entry.subject)}, which is not a member"
 
     def forward(_signer: Member, grant: Grant) -> None:
         rpc.call(host, node, joiner, GRANT, TakeGrant(grant=grant), TakeGrantAnswer)
@@ -198,11 +209,12 @@ def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
     errors = _ask_candidates(State(host, node), joiner.key, entry.envelope or b"", forward)
     for error in errors:
         refused = error.reason.startswith(("enrolment-", "grant-"))
-        if not refused or error.reason == "enrolment-not-admitted":  # the admission may yet arrive
+        may_succeed_later = error.reason == "enrolment-not-admitted"  # the admission may yet arrive
+        if not refused or may_succeed_later:
             what = f"the certificate of {joiner.display}"
             pending = Waiting(what=what, waiting_for=error.member, why=error.text)
             return _queue_retry(host, Wanted.RELAY, joiner.key, pending)
     forget_request(State(host), Wanted.RELAY, joiner.key)
     if errors:
         return f"{errors[-1].member} refused the request of {joiner.display}: {errors[-1].text}"
-    return f"relayed the request of {joiner.display}"
+    return f"forwarded the intermediate certificate to {joiner.display}"

@@ -1,4 +1,4 @@
-"""Asks members, in parallel, for the state of their etcd."""
+"""Asks several members in parallel for the state of their etcd."""
 
 from collections.abc import Collection, Iterable, Mapping
 
@@ -24,7 +24,10 @@ def probe_capable(state: State) -> Answers:
 
 
 def probe(state: State, members: Collection[Member]) -> Answers:
-    """The answers that arrive. The signer also checks them for signs that its disk is stale."""
+    """Return the answers of the members that respond.
+
+    On the signer, the answers are also checked for signs that the signer's disk is out of date.
+    """
     answers = rpc.bodies(ask(state.host, state.node, members))
     stale_signer.detect(state, answers)
     return answers

@@ -1,8 +1,16 @@
-"""Renews this member's certificates, and checks that etcd serves the new ones.
+"""Renews this member's certificates, and checks that etcd serves the new certificates.
 
-keel.mesh.etcd.local.service installs them, and etcd reads them at its next handshake. A replaced
-intermediate is not revoked: whoever stole its key has the member's other keys too, and removing the
-member revokes them all.
+keel.mesh.etcd.local.service installs the files, and etcd reads them at its next handshake. A
+replaced intermediate is not revoked. A thief who has its key also has the member's other keys, and
+removing the member revokes all its certificates.
+
+Invariants:
+(N1) A new key is on disk before its certificate is requested. So an interrupted renewal continues
+     with the same key.
+(N2) Nothing is requested or issued while this node's clock is wrong, or unconfirmed since the boot.
+(N3) The leaves are renewed when they are due, even while the signer is offline.
+(N4) Old keys are removed only after etcd has presented the newest member certificate in a TLS
+     handshake.
 """
 
 from datetime import datetime
@@ -11,7 +19,7 @@ from functools import partial
 from keel import codec
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.ca import enrol
-from keel.mesh.etcd.local import service as local_etcd
+from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
 from keel.mesh.etcdstate import Stage, files, numbered
@@ -19,48 +27,51 @@ from keel.mesh.etcdstate.signer import algorithm, lost, signing_root
 from keel.mesh.etcdstate.state import State
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 
-WHAT = "the renewal of this member's certificates"
+WHAT = "the renewal of this node's certificates"
 KEPT = 2  # the previous certificate stays, because another process may be about to read it
 HANDSHAKE_SECONDS = 8.0
 
 
 def renew(state: State) -> StepResult:
-    """Renew the intermediate and the leaves when they are due."""
+    """Renew the intermediate certificate and the leaves when they are due."""
     host, node = state.host, state.node
     view = _view_chain(state)
     if view is None:
-        return nothing("there is nothing to renew yet")
+        return nothing("this node has no certificates to renew yet")
     now = host.clock.now()
     intermediate = view.needs_intermediate(now)
     if not intermediate and not view.needs_leaves(now):
         due = min((term.due for term in view.terms if term.due), default=None)
-        when = "never before its issuer ends" if due is None else codec.time_text(due)
-        return nothing(f"the next certificate is due {when}")
+        if due is None:
+            return nothing("no certificate can be extended, because all expire with the root")
+        return nothing(f"the next renewal is due at {codec.time_text(due)}")
     if waiting := local_etcd.until_clock_trusted(host, node, WHAT):
         return _wait_or_fail(view, waiting, now)
     if intermediate:
         with state.locked() as current:
             files.next_key(host, "intermediate", algorithm(current))
         waiting = enrol.enrol(host, node, WHAT)
-    # Leaves follow a new intermediate, and are renewed when due even if the signer is away.
+    # A new intermediate needs new leaves. Leaves that are due do not wait for the signer (N3).
     if waiting is None or view.needs_leaves(now):
         with state.locked():
             local_etcd.issue_leaves(host, node)
     if waiting is None:
-        what = "the signer renewed its intermediate, and then " if intermediate else ""
-        return done(f"{what}this node renewed its own certificates")
+        detail = ", including the intermediate certificate" if intermediate else ""
+        return done(f"renewed this node's certificates{detail}")
     if lost(State(host, node)) is not None:
         return waits(waiting)  # status has its own warning for a lost signer
     return _wait_or_fail(_view_chain(State(host, node)) or view, waiting, now)
 
 
 def _view_chain(state: State) -> ChainView | None:
-    """None before the first grant."""
+    """Return the state of this member's certificates, or None before its first grant."""
     if state.intermediate is None:
         return None
-    number, own = state.intermediate[0], state.intermediate[1].certificate
-    leaves, signs = state.leaves, signing_root(state)
-    # A node that joined without knowing the root's key type may have another.
+    number, authority = state.intermediate
+    own = authority.certificate
+    leaves = state.leaves
+    signs = signing_root(state)
+    # A node that joined without knowing the root's key type may have a key of another type.
     wanted = None if signs is None else (signs.subject, algorithm(state))
     interrupted = numbered.newest(state.host, "intermediate") > number
     term = partial(Term, address=state.node.address)
@@ -76,40 +87,47 @@ def _view_chain(state: State) -> ChainView | None:
 
 
 def _wait_or_fail(view: ChainView, waiting: Waiting, now: datetime) -> StepResult:
+    """Report a delayed renewal as waiting, or as a failure once it is a day late."""
     late = [term.certificate.not_valid_after_utc for term in view.terms if term.is_late(now)]
     if not late:
         return waits(waiting)
-    ends = codec.format_time(min(late))
+    expiry = min(late)
+    expires = "expires" if expiry > now else "expired"
+    if waiting.waiting_for == local_plan.CLOCK:
+        first = "check the clock with `keel mesh doctor`"
+    else:
+        first = "make sure that the signer is online"
     raise Refused(
         "renewal-late",
-        f"a certificate that ends {ends} could not be renewed: {waiting.waiting_for}:"
-        f" {waiting.why}",
-        "bring the signer back, or set the clock right; `keel mesh etcd tend` tries again at once",
+        f"cannot renew a certificate that {expires} at {codec.format_time(expiry)}. The renewal is"
+        f" waiting for {waiting.waiting_for}: {waiting.why}",
+        f"{first}, then run `keel mesh etcd tend`",
     )
 
 
 def check_served(state: State) -> StepResult:
-    """Check both of etcd's ports by a handshake. Only then are old keys removed."""
+    """Check both of etcd's ports with a TLS handshake, and then remove old keys (N4)."""
     host, leaves = state.host, state.leaves
     if leaves is None or state.cluster.stage is Stage.IDLE:
-        return nothing("no etcd of keel's runs here")
+        return nothing("keel runs no etcd on this node")
     try:
         served = host.etcd_at(state.node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
     except EtcdError:
-        return nothing("etcd answers no handshake now")
-    member, server = certs.der(leaves.member.leaf), state.server
-    # An etcd that an older keel started serves the member's leaf on both ports until it restarts.
+        return nothing("skipped, because etcd does not complete a TLS handshake")
+    member = certs.der(leaves.member.leaf)
+    server = state.server
+    # An etcd that version 0.1 started serves the member's leaf on both ports until it restarts.
     of_client_port = {member} if server is None else {member, certs.der(server[1].leaf)}
     if served[0] not in of_client_port or served[1] != member:
         raise Refused(
             "renewal-not-served",
-            "etcd still shows another certificate than the newest one on disk",
-            "run `keel spec apply`; if it stays, `keel mesh etcd restart`",
+            "etcd does not serve this node's newest certificate",
+            "run `keel spec apply`. If the problem remains, run `keel mesh etcd restart`",
         )
     old = numbered.outdated(host, KEPT)
     if not old:
-        return nothing("etcd shows the newest certificate")
+        return nothing("etcd serves the newest certificate")
     with state.locked():
         for path in old:
             host.files.remove(path)
-    return done("etcd shows the newest certificate; older keys are gone")
+    return done("removed old keys, because etcd serves the newest certificate")

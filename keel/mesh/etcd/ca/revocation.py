@@ -1,8 +1,18 @@
-"""Revokes certificates, and distributes the CRL through the roster.
+"""Revokes certificates, and distributes the revocation list (CRL) through the roster.
 
-A revocation goes into the ledger first, so an interrupted one is finished by the next pass. A new
-CRL unites the ledger with every CRL known here, and so keeps what another signer revoked. Members
-use the CRL with the highest number that a trusted root signed.
+Invariants:
+(V1) A revocation is in the ledger before the CRL that lists it is signed. So the next pass finishes
+     an interrupted revocation.
+(V2) A new CRL lists what the ledger revokes and what any valid CRL on this node lists. So it keeps
+     the revocations of earlier signers. Its number is above the number of all those CRLs.
+(V3) An entry leaves the CRL only 30 days after its certificate expired, and only by a time that
+     other members' clocks confirmed.
+(V4) Revoking a member covers all its certificates under every root, including those of its
+     programs.
+(V5) Another member can have a member revoked only by a removal that counts for all members. The
+     signer's own pass revokes every removed member, whether or not a request arrives.
+(V6) A member uses the CRL with the highest number that a trusted root signed. A damaged or missing
+     copy is replaced from the roster, or from the copy that is installed for etcd.
 """
 
 from contextlib import suppress
@@ -36,12 +46,15 @@ from keel.ports import Host
 from keel.types import SigningKey
 
 REVOKE = "revoke"
-KEEP_EXPIRED = timedelta(days=30)  # in the CRL, because members' clocks may be wrong
+KEEP_EXPIRED = timedelta(days=30)  # how long an expired certificate stays in the CRL (V3)
 REFRESH = CRL_LIFE / 3
 
 
 def revoke(host: Host, node: Node, key: SigningKey, reason: Reason) -> int:
-    """Revoke all certificates of a member, and return the CRL's number. Hold the lock."""
+    """Revoke all certificates of a member, and return the CRL's number.
+
+    The caller holds the lock.
+    """
     signing.require_signer(host)
     if has_unrevoked(files.load_ledger(host), key):
         append_revocation(host, node.roster.founding.address_of(key), key, reason)
@@ -49,7 +62,7 @@ def revoke(host: Host, node: Node, key: SigningKey, reason: Reason) -> int:
 
 
 def revoke_generation(host: Host, node: Node, generation: int) -> None:
-    """Revoke all that one root signed. Hold the lock."""
+    """Revoke every certificate that one root signed. The caller holds the lock."""
     signing.require_signer(host)
     ledger = files.load_ledger(host)
     for line in ledger.lines:
@@ -59,7 +72,10 @@ def revoke_generation(host: Host, node: Node, generation: int) -> None:
 
 
 def recover_revocations(host: Host, node: Node) -> None:
-    """Copy revocations of credentials from the CRL into a ledger that is older. Hold the lock."""
+    """Copy revocations of credentials from the CRL into an older ledger.
+
+    The caller holds the lock.
+    """
     ledger = files.load_ledger(host)
     known = _known_crls(State(host, node))
     revoked = {entry.serial: entry.reason for crl in known for entry in crl.revoked}
@@ -72,7 +88,7 @@ def recover_revocations(host: Host, node: Node) -> None:
 def append_revocation(
     host: Host, address: IPv6Address, key: SigningKey, reason: Reason, serial: Serial | None = None
 ) -> None:
-    """Append a revocation to the ledger. Without `serial` it covers the whole member."""
+    """Append a revocation to the ledger. Without `serial` it covers the whole member (V4)."""
     now = host.clock.now()
     line = GrantLine(
         event=Event.REVOKED, address=address, ed25519=key, time=now, serial=serial, reason=reason
@@ -81,7 +97,10 @@ def append_revocation(
 
 
 def publish(host: Host, node: Node) -> int:
-    """Issue a CRL unless the newest is complete, and return the number. Hold the lock."""
+    """Issue a CRL unless the newest CRL is complete, and return the CRL's number.
+
+    The caller holds the lock.
+    """
     crl = _complete_crl(State(host, node))
     if crl is None:
         return issue(host, node)
@@ -92,8 +111,11 @@ def publish(host: Host, node: Node) -> int:
 def issue(
     host: Host, node: Node, *, above: int = 0, restored: bool = False, root: Authority | None = None
 ) -> int:
-    """Sign and distribute a CRL, numbered above all known ones and `above`. `root` signs in place
-    of the current root. For `restored`, see signing.require_signer. Hold the lock."""
+    """Sign and distribute a CRL (V2), and return its number. The caller holds the lock.
+
+    The number is also higher than `above`. If `root` is given, it signs in place of the current
+    root. For `restored`, see signing.require_signer.
+    """
     authority = root or signing.require_signer(host, restored=restored)
     state = State(host, node)
     crl = newest_known(state)
@@ -102,8 +124,10 @@ def issue(
     if len(der) > MAX_CRL_BYTES:
         raise Refused(
             "crl-too-large",
-            f"the CRL would have {len(der)} bytes, and a record carries {MAX_CRL_BYTES}",
-            "remove fewer members at a time; `keel mesh etcd status` shows the CRL's number",
+            f"cannot publish the revocation list: its size would be {len(der)} bytes, and the limit"
+            f" is {MAX_CRL_BYTES}",
+            "check in `keel mesh status` that you know every member. keel retries automatically,"
+            " and drops each entry 30 days after its certificate expires",
         )
     generation = certs.generation_of(authority.certificate)
     record = CrlRecord(
@@ -116,15 +140,16 @@ def issue(
 
 
 def _entries(state: State) -> list[Revoked]:
-    """What the CRL must list. Expiry goes by a time that other clocks confirmed, not by ours."""
-    ledger, confirmed = state.ledger, state.highest_time
+    """Return the entries that the CRL must list (V2, V3)."""
+    ledger = state.ledger
+    confirmed = state.highest_time
     expired = expired_serials(ledger, confirmed.time - KEEP_EXPIRED) if confirmed else frozenset()
     entries = unite(ledger.revoked.values(), *(crl.revoked for crl in _known_crls(state)))
     return [entry for entry in entries if entry.serial not in expired]
 
 
 def _complete_crl(state: State) -> Crl | None:
-    """The newest CRL, unless it lacks an entry."""
+    """Return the newest CRL, or None if that CRL lacks an entry."""
     crl = newest_known(state)
     listed = {entry.serial for entry in crl.revoked} if crl else set()
     return crl if all(entry.serial in listed for entry in _entries(state)) else None
@@ -135,9 +160,9 @@ def newest_known(state: State) -> Crl | None:
 
 
 def _known_crls(state: State) -> list[Crl]:
-    """Every valid copy on this node: in keel's state, installed for etcd, or in the roster."""
+    """Return every valid CRL in keel's state, in etcd's configuration and in the roster."""
     roots = state.roots
-    if not roots and state.authority:  # a new signer, before its own grant
+    if not roots and state.authority:  # The first signer has no trust file before its own grant.
         roots = (state.authority.certificate,)
     copies = [state.raw_crl]
     with suppress(DiskTrouble):  # the channel has no access to etcd's files
@@ -152,36 +177,44 @@ def _known_crls(state: State) -> list[Crl]:
 
 
 def handle_revoke(request: Request) -> RevokeAnswer:
-    """Handle `revoke`. The authority is the removal in the roster, whoever signed the request."""
+    """Handle the message `revoke`. The removal authorizes it, not its sender (V5)."""
     host, body = request.host, request.body
     asked = open_request(Revocation, KIND_REVOCATION, body.revocation, request.node.mesh)
     with store.locked(host):
         signing.require_signer(host)
         node, merged = store.merge_locked(host, store.require(host), body.records)
+        name = node.name_of(asked.ed25519)
         if asked.ed25519 not in node.view.removed:
             raise Refused(
                 "revocation-not-yours",
-                "the signer knows of no removal of that node which counts for all",
-                "`keel mesh sync` here: the signer revokes it once it has heard",
+                f"the signer does not know that {name} was removed for all members",
+                "run `keel mesh sync`. The signer revokes the certificates when it receives the"
+                " removal",
             )
         grants = granted_to(files.load_ledger(host), asked.ed25519)
         stale = bool(grants) and grants[-1].time - asked.time > clock_skew.LIMIT
         number = 0 if stale or not grants else revoke(host, node, asked.ed25519, Reason.CESSATION)
     if merged.added:
         units.kick_sync(host)
-    units.kick_tend(host)  # before a refusal too: it revokes whoever was removed
+    units.kick_tend(host)  # also before a refusal, because the pass revokes removed members (V5)
     if not grants:
-        raise Refused("revocation-unknown", "nothing was ever granted to that node", SEE_STATUS)
+        raise Refused("revocation-unknown", f"no certificate was issued to {name}", SEE_STATUS)
     if stale:
-        text = "the node was granted anew after this was signed"
-        raise Refused("revocation-old", text, "nothing: the signer's next pass revokes it")
+        text = f"{name} received a new certificate after the revocation was requested"
+        raise Refused(
+            "revocation-old",
+            text,
+            "wait for the signer, which revokes the certificates automatically",
+        )
     return RevokeAnswer(crl_number=number)
 
 
 def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
-    """Have the signer revoke a removed member before its next tend. Returns the CRL's number;
-    raises PeerError for a refusal that no waiting ends."""
-    what = "the revocation of a removed member's certificates"
+    """Ask the signer to revoke a removed member at once, and return the CRL's number.
+
+    Raises PeerError for a refusal that a retry would not change.
+    """
+    what = f"the revocation of the certificates of {node.name_of(key)}"
     state = State(host, node)
     signer = signer_member(state)
     if signer is None:
@@ -208,17 +241,17 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
 
 
 def revoke_removed(state: State) -> StepResult:
-    """On the signer: revoke removed members, and publish what the CRL lacks of the ledger."""
+    """On the signer, revoke removed members and finish interrupted revocations (V1, V5)."""
     if state.clock_is_off:
-        return waits(local_plan.until_clock("the revocation of who was removed"))
+        return waits(local_plan.until_clock("the revocation of certificates"))
     crl = _complete_crl(state)
     if crl is not None and not _removed_with_grant(state):
-        return nothing(f"CRL {crl.number} has all that was revoked")
+        return nothing(f"revocation list {crl.number} is complete")
     with state.locked() as current:
         for key in _removed_with_grant(current):
             revoke(state.host, current.node, key, Reason.CESSATION)
         number = publish(state.host, current.node)
-    return done(f"CRL {number} revokes who was removed", is_open=True)
+    return done(f"published all pending revocations in revocation list {number}", is_open=True)
 
 
 def _removed_with_grant(state: State) -> list[SigningKey]:
@@ -226,25 +259,26 @@ def _removed_with_grant(state: State) -> list[SigningKey]:
 
 
 def revoke_unconfirmed(state: State) -> StepResult:
-    """On the signer: revoke the grants of joins that were not confirmed in time."""
+    """On the signer, revoke the grants of joins that were not confirmed in time."""
     host = state.host
     if not _unconfirmed_with_grant(state):
-        return nothing("no join that was granted to has lapsed")
+        return nothing("no unconfirmed join has left a certificate to revoke")
     if host.files.exists(host.paths.catching_up) or state.clock_is_off:
-        return waits(local_plan.until_clock("the end of a claim"))
+        return waits(local_plan.until_clock("the revocation of an unconfirmed join"))
     with state.locked() as current:
         for key in _unconfirmed_with_grant(current):
-            # The reservation goes first: after a crash, only the grant leads back here.
+            # Cancel the reservation first. After a crash, only a valid grant repeats this step.
             host.save(
                 host.paths.bootstrap_log, bootstraps.cancel(files.load_bootstrap_log(host), key)
             )
             revoke(host, current.node, key, Reason.CESSATION)
-    return done("revoked what was granted to joins that were not confirmed")
+    return done("revoked the certificates of nodes that did not confirm their join")
 
 
 def _unconfirmed_with_grant(state: State) -> list[SigningKey]:
-    """Found through their invites, which are kept for a day after they close."""
-    invites, now, ledger = load_invites(state.host), state.host.clock.now(), state.ledger
+    """Find such nodes through their invites, which are kept for a day after they close."""
+    invites = load_invites(state.host)
+    now = state.host.clock.now()
     active = {claim.ed25519 for claim in claimed_members(invites, now).values()}
     active |= {member.key for member in state.node.view.members}
     expired = [
@@ -252,29 +286,29 @@ def _unconfirmed_with_grant(state: State) -> list[SigningKey]:
         for invite in invites
         if invite.claim and invite.phase is not InvitePhase.SPENT and not open_at(invite, now)
     ]
-    return [key for key in expired if key not in active and has_unrevoked(ledger, key)]
+    return [key for key in expired if key not in active and has_unrevoked(state.ledger, key)]
 
 
 def refresh_crl(state: State) -> StepResult:
-    """Store the newest known CRL. On the signer, also issue the next one when it is due."""
+    """Store the newest known CRL (V6). On the signer, also issue the next CRL when it is due."""
     host = state.host
     if not state.roots:
-        return nothing("this node trusts no root yet")
+        return nothing("this node has no root certificate yet")
     crl = _require_newest(state)
-    result = nothing(f"CRL {crl.number} is the newest known here")
+    result = nothing(f"revocation list {crl.number} is the newest that this node knows")
     if state.raw_crl != crl.der:
         with state.locked() as current:
             crl = _require_newest(current)
             host.files.write(host.paths.etcd_crl, crl.der)
-        result = done(f"took CRL {crl.number}")
+        result = done(f"stored revocation list {crl.number}")
     root = state.authority
     if root is None or not _is_due(state, crl, root.certificate):
         return result
-    if waiting := local_etcd.until_clock_trusted(host, state.node, "the next CRL"):
+    if waiting := local_etcd.until_clock_trusted(host, state.node, "the next revocation list"):
         return waits(waiting)
     with state.locked() as current:
         number = issue(host, current.node)
-    return done(f"CRL {number} goes to every member", is_open=True)
+    return done(f"published revocation list {number}", is_open=True)
 
 
 def _require_newest(state: State) -> Crl:
@@ -282,16 +316,19 @@ def _require_newest(state: State) -> Crl:
     if newest is None:
         raise Refused(
             "crl-missing",
-            "no CRL that a trusted root signed is on this node",
-            "run `keel mesh sync`, then `keel mesh etcd tend`; the signer has the newest",
+            "this node has no revocation list from a trusted root",
+            "run `keel mesh sync` to fetch the list, then run `keel mesh etcd tend`",
         )
     return newest
 
 
 def _is_due(state: State, crl: Crl, root: x509.Certificate) -> bool:
-    if crl.number > max((body.number for body in state.node.roster.bodies(CrlRecord)), default=1):
-        return True  # it is only on this disk, as the last release leaves it until its next pass
+    published = max((body.number for body in state.node.roster.bodies(CrlRecord)), default=1)
+    if crl.number > published:
+        return True  # Version 0.1 stores a new CRL first, and publishes it in a later pass.
     now = state.host.clock.now()
-    # A fast clock dated it, unless the root is not valid yet either: then ours is slow.
+    # A clock that was ahead dated the CRL. If the root is not valid yet either, this node's clock
+    # is behind, and a new CRL would not help.
     postdated = crl.this_update > max(now, root.not_valid_before_utc)
-    return postdated or crl.next_update - now <= REFRESH or crl.signer != certs.fingerprint(root)
+    expires_soon = crl.next_update - now <= REFRESH
+    return postdated or expires_soon or crl.signer != certs.fingerprint(root)

@@ -1,4 +1,19 @@
-"""The signer's work: makes roots, grants intermediates, signs its statement."""
+"""The signer creates roots, grants intermediate certificates, and signs its statement.
+
+Invariants:
+(S1) Once a signing record exists, only the node that the record names signs, whatever keys other
+     nodes have. Before that, the signer is the node that has the first root's key.
+(S2) The signer grants nothing while its clock differs from most members' clocks, or while it has to
+     catch up with what was signed before (keel.mesh.etcd.signer.catch_up).
+(S3) A grant is in the ledger before the grant is sent. So every grant can be revoked, and the same
+     key gets the same grant again after a lost answer.
+(S4) Only a member, or a node with an open claim on one of the signer's invites, gets a grant. The
+     grant is for that node's own address. A removed key gets no grant.
+(S5) The number of unexpired grants is limited for each member and for each branch of admissions,
+     so that the ledger and the CRL stay small.
+(S6) A signer that has lost the first root's key does not create that root again, because no member
+     would trust the new key.
+"""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping
@@ -30,16 +45,18 @@ from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.types import MeshId, SigningKey
 
-MAX_UNEXPIRED = 16  # intermediates per member, so that none can flood the ledger and the CRL
-MAX_OF_BRANCH = 160  # the same for a member together with all nodes that joined through it
+MAX_UNEXPIRED = 16  # intermediate certificates per member (S5)
+MAX_OF_BRANCH = 160  # the limit for a member together with all nodes that joined through it
 
 
 def publish_first_root(host: Host) -> Node:
-    """Make the first root, an empty CRL and the signer's statement, where they are missing. Hold
-    the lock, so that nobody sees the root without its roster record."""
+    """Create the first root, an empty CRL and the signer's statement, where they are missing.
+
+    The caller holds the lock, so that no other process sees the root without its roster record.
+    """
     node = store.require(host)
     files.prepare(host)
-    check_first_key(State(host, node))  # a lost root is not made again: nobody would trust it
+    check_first_key(State(host, node))  # (S6)
     make_generation(host, node, 1)
     authority = require_authority(host)
     if files.load_crl(host) is None:
@@ -53,68 +70,87 @@ def publish_first_root(host: Host) -> Node:
 
 
 def check_first_key(state: State) -> None:
-    """Refuse if this node is the signer and has lost the first root's key."""
+    """Refuse if this node is the signer and has lost the first root's key (S6)."""
     if signer.verified_signer(state) == state.node.key and state.authority is None:
-        raise key_missing(1)
+        raise key_missing(state.node, 1)
 
 
-def key_missing(number: int) -> Refused:
+def key_missing(node: Node, number: int) -> Refused:
     return Refused(
         "signer-key-missing",
-        f"this node is to sign with root g{number}, and its key is not here",
-        "`keel mesh etcd signer move` again where the last signer was, if this one was moved; else"
-        " put /var/lib/keel/etcd/roots back from a backup",
+        f"{node.name} is the signer, but does not have the key of root g{number}",
+        f"if the signer was just moved, run `keel mesh etcd signer move {node.name}` again on the"
+        f" previous signer. Otherwise restore /var/lib/keel/etcd/roots on {node.name} from a"
+        " backup",
     )
 
 
 def make_generation(
     host: Host, node: Node, number: int, algorithm: Algorithm = Algorithm.P256
 ) -> Authority:
-    """Make the root of that number, unless it exists."""
+    """Create the root with this number, unless that root already exists."""
     directory = host.paths.generation(number)
     key = files.make_key(host, directory / "root.key", algorithm)
     if existing := files.load_generation(host, number):
         return existing
     clock_check.refuse_wrong_clock(host)
-    serial, now = host.random.bytes(etcdpki.SERIAL_BYTES), host.clock.now()
+    serial = host.random.bytes(etcdpki.SERIAL_BYTES)
+    now = host.clock.now()
     root = etcdpki.new_root(node.mesh, Generation(number=number), key=key, serial=serial, now=now)
     host.files.write(directory / "root.pem", certs.pem(root))
     return Authority(certificate=root, key=key)
 
 
 def require_authority(host: Host) -> Authority:
-    """The signing root. Refused on any node but the signer."""
+    """Return the root that signs. Raises Refused on any node but the signer (S1)."""
     state = State(host)
     if state.authority is None:
-        remedy = "`keel mesh etcd signer` says who does"
-        if member := signer.signer_member(state):
-            remedy = f"type the same on {member.display}, the signer"
-        raise Refused("not-the-holder", "this node does not hold the etcd root", remedy)
+        raise not_signing(state)
     return state.authority
 
 
+def not_signing(state: State) -> Refused:
+    """Return the refusal of a node that cannot sign. Another member may receive this text."""
+    name = state.node.name
+    member = signer.signer_member(state)
+    if member is None:
+        remedy = "run `keel mesh etcd status` to check whether the mesh has a signer"
+        return Refused("not-the-holder", f"{name} is not the signer", remedy)
+    if member.key == state.node.key:
+        text = f"{name} is the signer, but the root's key is not installed there"
+        return Refused("not-the-holder", text, f"run `keel mesh etcd tend` on {name}")
+    text = f"{member.display} is the signer, not {name}"
+    return Refused("not-the-holder", text, f"run this command on {member.display}")
+
+
 def require_signer(host: Host, *, restored: bool = False) -> Authority:
-    """The signing root, if this node may sign now. With `restored`, the caller has already asked
-    the members what a stale disk missed."""
+    """Return the root that signs, if this node may sign now (S1, S2).
+
+    `restored` means that the caller has already caught up with the members.
+    """
     authority = require_authority(host)
     refuse_unready(host, restored=restored)
     return authority
 
 
 def refuse_unready(host: Host, *, restored: bool = False) -> None:
+    """Refuse while the clock is wrong, or while the signer has to catch up (S2)."""
     clock_check.refuse_wrong_clock(host)
     if files.load_restored(host) is not None and not restored:
         raise Refused(
             "holder-restored",
-            "this signer is new, or its disk was put back: it asks members first what was signed",
-            "see that more than half of the other capable members answer; `keel mesh etcd tend`",
+            "the signer is new or was restored from a backup, and is still checking with the other"
+            " members what was signed",
+            "make sure that more than half of the other members that can run etcd are online, then"
+            " run `keel mesh etcd tend` on the signer",
         )
 
 
 def grant(host: Host, node: Node, raw: bytes) -> Grant:
-    """Answer an enrolment. The same key gets the same intermediate again. Hold the lock."""
+    """Answer an enrolment with a grant (S3). The caller holds the lock."""
     authority = require_signer(host)
-    ledger, now = files.load_ledger(host), host.clock.now()
+    ledger = files.load_ledger(host)
+    now = host.clock.now()
     claims = claimed_members(load_invites(host), now)
     admitted = {member.key: member.address for member in node.view.members}
     admitted |= {claim.ed25519: address for address, claim in claims.items()}
@@ -122,10 +158,12 @@ def grant(host: Host, node: Node, raw: bytes) -> Grant:
         raw, mesh=node.mesh, admitted=admitted, removed=node.view.removed, ledger=ledger, now=now
     )
     address, key = enrolment.address, enrolment.ed25519
-    line, generation = live_grant(ledger, key), certs.generation_of(authority.certificate)
+    line = live_grant(ledger, key)
+    generation = certs.generation_of(authority.certificate)
     if line is None or (line.csr_key, line.generation) != (request.key, generation):
         _refuse_full_branch(node, key, ledger, now)
-        number, serial = 1 + len(granted_to(ledger, key)), host.random.bytes(etcdpki.SERIAL_BYTES)
+        number = 1 + len(granted_to(ledger, key))
+        serial = host.random.bytes(etcdpki.SERIAL_BYTES)
         certificate = etcdpki.sign_intermediate(
             authority, request.der, address=address, number=number, serial=serial, now=now
         )
@@ -152,40 +190,47 @@ def check_enrolment(
     ledger: Ledger,
     now: datetime,
 ) -> tuple[Enrolment, Request]:
-    """`admitted` holds the members, and the joiners with an open claim."""
+    """Verify an enrolment (S4, S5), and return it with its certificate request.
+
+    `admitted` has the members, and the nodes with an open claim on an invite.
+    """
     enrolment = open_request(Enrolment, KIND_ENROLMENT, raw, mesh)
     key = enrolment.ed25519
     if key in removed:
         raise Refused(
             "enrolment-removed",
-            "the enrolment is a removed member's",
-            "invite the node again with `keel mesh invite`; it joins with new keys",
+            "the certificate request is from a member that was removed",
+            "run `keel mesh invite`, and join the node again with that token",
         )
     if key not in admitted:
         raise Refused(
             "enrolment-not-admitted",
-            "no chain of admissions leads to the enrolment's signer",
-            "run `keel mesh sync` here and on the node that admitted it",
+            "the certificate request is from a node that the signer does not know as a member",
+            "run `keel mesh sync` on the signer and on the member that invited the node",
         )
     if admitted[key] != enrolment.address:
         raise Refused(
-            "enrolment-address", "the enrolment is for an address that is not its own", ASK_AGAIN
+            "enrolment-address",
+            "the certificate request is for the address of another node",
+            ASK_AGAIN,
         )
     with rejected_as("enrolment-request", ASK_AGAIN):
         request = check_request(enrolment.csr)
     if owner_of(ledger, request.key) not in (None, enrolment.address):
         raise Refused(
             "enrolment-key-reused",
-            "the request's key was granted to another address before",
-            "the node was copied from another: `keel mesh leave` there, then join it again",
+            "the key in the certificate request was already certified for another node",
+            "check whether the requesting node was copied from another node. If so, run"
+            " `keel mesh leave` on the copy, and join it again",
         )
     grants = granted_to(ledger, key)
     unexpired = [line.csr_key for line in grants if line.not_after and line.not_after > now]
     if request.key not in unexpired and len(unexpired) >= MAX_UNEXPIRED:
         raise Refused(
             "enrolment-too-many",
-            f"{len(unexpired)} intermediates that were granted to this node have not ended yet",
-            "`keel mesh leave` there, then join it again with a new invite: it gets new keys",
+            f"the requesting node has {len(unexpired)} unexpired intermediate certificates, and the"
+            f" limit is {MAX_UNEXPIRED}",
+            "run `keel mesh leave` on that node, and join it again with a new invite",
         )
     return enrolment, request
 
@@ -232,6 +277,6 @@ def trusted_ders(host: Host, authority: Authority) -> tuple[bytes, ...]:
 def sign_statement(
     node: Node, root: Authority, epoch: int, named: tuple[records.Generation, ...]
 ) -> bytes:
-    """The statement that this node is the signer."""
+    """Sign the statement that this node is the signer."""
     body = records.SignerRecord(mesh=node.mesh, ed25519=node.key, epoch=epoch, generations=named)
     return seal_by_root(records.HOLDER, body, root, member=node.identity.signing)

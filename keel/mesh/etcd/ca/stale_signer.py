@@ -1,7 +1,12 @@
-"""Detects a signer that was restored from a backup: its members hold more than it has on disk.
+"""Detects that the signer's disk is out of date, for example after a restore from a backup.
 
-It then signs nothing until keel.mesh.etcd.signer.catch_up has recovered the difference. A
-member that cannot prove its claim is ignored for an hour, so a liar costs one pass an hour.
+Invariants:
+(M1) The signer stores what it signs before sending it. So a member that has a higher epoch, a
+     higher CRL number or an unknown intermediate certificate shows that the signer's disk is old.
+(M2) Such a report suspends signing until keel.mesh.etcd.signer.catch_up has finished. The
+     suspension is stored on disk, so it survives a reboot.
+(M3) A member that could not prove its report is ignored for an hour, or until the next boot. So a
+     member that lies suspends signing for one pass per hour.
 """
 
 import math
@@ -24,28 +29,29 @@ IGNORED_SECONDS = 3600.0
 
 
 class UnprovenClaims(Struct, frozen=True, kw_only=True):
-    """/run/keel/doubted.json. The times are monotonic."""
+    """The content of /run/keel/doubted.json. The times are from the monotonic clock."""
 
     since: Mapping[SigningKey, float]
 
 
 def detect(state: State, answers: Mapping[Member, ProbeAnswer]) -> None:
-    """Stop signing if a member claims to hold more than this signer. Takes the lock."""
+    """Suspend signing if a member reports something that the signer lacks. Takes the lock."""
     if not claimants(state, answers):
         return
-    with state.locked() as current:  # it may have signed that since `state` was read
-        doubted = load_claims(state.host)
-        if any(member.key not in doubted for member in claimants(current, answers)):
+    with state.locked() as current:  # The signer may have signed since `state` was read.
+        ignored = load_claims(state.host)
+        if any(member.key not in ignored for member in claimants(current, answers)):
             suspend_signing(state.host)
 
 
 def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Member]:
-    """The members that report something this signer does not remember signing."""
+    """Return the members that report something that is not on this signer's disk (M1)."""
     authority = state.authority
     if authority is None:
         return []
     roots = bundle.fingerprints(state.roots or (authority.certificate,))
-    epoch, crl = state.bootstrap_log.epoch, state.crl
+    epoch = state.bootstrap_log.epoch
+    crl = state.crl
     number = math.inf if crl is None else crl.number  # a missing CRL proves nothing
     serials = {None, *(line.serial for line in state.ledger.lines)}
     return [
@@ -57,15 +63,19 @@ def claimants(state: State, answers: Mapping[Member, ProbeAnswer]) -> list[Membe
 
 
 def suspend_signing(host: Host, *, giver: SigningKey | None = None) -> None:
-    """Stop signing until the members were asked. Hold the lock."""
+    """Suspend signing until the signer has caught up (M2). The caller holds the lock.
+
+    `giver` is the previous signer, if that member handed over its files.
+    """
     if files.load_restored(host) is None:
         host.save(host.paths.signer_restored, Restored(since=host.clock.now(), giver=giver))
 
 
 def load_claims(host: Host) -> dict[SigningKey, float]:
-    """The members whose claims are ignored now, and since when."""
+    """Return the members whose reports are ignored, each with the start of that period (M3)."""
     hint = store.load_hint(host, UnprovenClaims, host.paths.unproven_claims)
-    since, now = hint.since if hint else {}, host.clock.monotonic()
+    since = hint.since if hint else {}
+    now = host.clock.monotonic()
     return {key: then for key, then in since.items() if 0 <= now - then < IGNORED_SECONDS}
 
 

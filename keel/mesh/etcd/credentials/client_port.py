@@ -1,4 +1,4 @@
-"""Renews the certificate of etcd's client port. The signer signs it like a program's."""
+"""Renews the certificate of etcd's client port, which the signer signs directly with the root."""
 
 from keel import codec
 from keel.errors import Refused
@@ -14,20 +14,23 @@ from keel.outcome import StepResult, Waiting, done, nothing, waits
 
 
 def renew(state: State) -> StepResult:
-    """A failure here only waits: without this certificate, etcd serves the member's leaf."""
+    """Request the certificate when it is missing or due.
+
+    A refusal is reported as waiting, because etcd can serve the member's leaf on the client port.
+    """
     host = state.host
     signer = signer_member(state)
     if state.cluster.stage is not Stage.FORMED or signer is None:
-        return nothing("no etcd of keel's serves here, or there is no signer")
+        return nothing("not needed until this node runs etcd and the mesh has a signer")
     if not signer.speaks(CREDENTIALS):
-        return nothing(f"{signer.display} runs a keel that does not sign it yet")
+        return nothing(f"keel on the signer {signer.display} is too old to sign this certificate")
     if state.server is not None:
         leaf = state.server[1].leaf
         root = signing_issuer(state, leaf)
         term = Term(certificate=leaf, issuer=root, address=state.node.address)
         if root is not None and not term.is_due(host.clock.now()):
-            ends = codec.format_time(leaf.not_valid_after_utc)
-            return nothing(f"the newest certificate ends {ends}")
+            expiry = codec.format_time(leaf.not_valid_after_utc)
+            return nothing(f"the certificate of etcd's client port is valid until {expiry}")
     with state.locked() as current:
         number, key = files.next_key(host, "server", algorithm(current))
     try:
@@ -38,4 +41,4 @@ def renew(state: State) -> StepResult:
         return waits(result)
     with state.locked():
         host.files.write(host.paths.server(number) / "cert.pem", certs.pem(result))
-    return done(f"{signer.display} signed the certificate of etcd's client port")
+    return done("received a new certificate for etcd's client port")

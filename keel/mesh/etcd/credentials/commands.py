@@ -1,4 +1,4 @@
-"""`keel mesh etcd credentials`: lists, provides, exports and revokes programs' certificates."""
+"""`keel mesh etcd credentials` lists, installs, exports and revokes programs' certificates."""
 
 import os
 from collections.abc import Mapping
@@ -23,11 +23,14 @@ from keel.ports import Host
 from keel.record_types import replace
 from keel.types import LOCALHOST
 
-NEW_DIRECTORY = "name a new directory; if a command that was cut off wrote this one, it is whole"
+NEW_DIRECTORY = (
+    "name a directory that does not exist yet. If an interrupted run of this command created the"
+    " directory, its files are complete and can be used"
+)
 
 
 class ListedProgram(Struct, frozen=True, kw_only=True):
-    """A program's newest certificate. `path` and `run` are known only on its own member."""
+    """A program's newest certificate. `path` and `run` are known only on the program's member."""
 
     member: str
     name: str
@@ -36,11 +39,15 @@ class ListedProgram(Struct, frozen=True, kw_only=True):
     owner: str | None = None
     path: Path | None = None
     run: str = ""
-    untried: str = ""  # why exported files could not be tried with etcd
+    untried: str = ""  # why exported files could not be tested against etcd
 
 
 def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
-    """The programs of all members. Without the signer only this member's, and the reason."""
+    """Return the programs of all members.
+
+    If the signer cannot be asked, return only this member's programs. The second value is then the
+    reason, and is otherwise empty.
+    """
     notes = files.load_credentials(host)
     own = [name for name, note in notes.items() if not note.revoked]
     rows = [_local_row(host, node, name) for name in own]
@@ -64,26 +71,31 @@ def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
 def provide(
     host: Host, node: Node, name: str, owner: str, run: str | None
 ) -> ListedProgram | Waiting:
-    """Install and keep renewing a certificate for a local user. `run` is the command to run after
-    each renewal; None keeps the current one."""
+    """Install a certificate for a local user, and have the tend renew it.
+
+    `run` is the command to run after each renewal. None keeps the current command.
+    """
     with store.between_passes(host):
         note = _load_note(host, name)
         credentials.require_user(host, name, owner)
         if note.certificate is not None and note.owner is None:
             raise Refused(
                 "credential-elsewhere",
-                f"{name} is used elsewhere, by `--out`",
-                "choose another name, or `--revoke` it first",
+                f"the name {name} belongs to a certificate that was created with --out",
+                f"choose another name, or first run `keel mesh etcd credentials {name} --revoke`",
             )
         directory = host.paths.installed_credential(name)
         old_run = credentials.load_command(host, name)
         run = old_run if run is None else run
-        is_new, changes = note.certificate is None, (note.owner, old_run) != (owner, run)
+        is_new = note.certificate is None
+        changes = (note.owner, old_run) != (owner, run)
         what = credentials.describe(name)
         waiting = local_etcd.until_clock_trusted(host, node, what) if is_new else None
+        sign = f"get a certificate for {name} that is valid for a year and renewed every month"
+        write = f"install the certificate, its key and the roots in {directory} for user {owner}"
         host.begin(
-            (is_new, "sign", name, "a certificate for a year, renewed every month"),
-            (changes, "write", str(directory), f"certificate, key and roots, for {owner} alone"),
+            (is_new, "sign", name, sign),
+            (changes, "write", str(directory), write),
             Plan(waiting=(waiting,) if waiting else ()),
         )
         if run != old_run:
@@ -97,20 +109,23 @@ def provide(
 
 
 def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
-    """Write a certificate for use elsewhere to a new directory. keel keeps no copy of its key."""
+    """Write a certificate for use elsewhere to a new directory. keel keeps no copy of the key."""
     with store.between_passes(host):
         note = _load_note(host, name)
         if note.owner is not None:
             raise Refused(
                 "credential-here",
-                f"{name} is a program's on this member, which has its own key",
-                "choose another name for what is used elsewhere",
+                f"the name {name} belongs to a program on this node, whose key is not exported",
+                "choose another name",
             )
         store.refuse_existing(host, to, NEW_DIRECTORY)
         if waiting := local_etcd.until_clock_trusted(host, node, credentials.describe(name)):
             raise _not_now(waiting)
-        what = "a new directory with certificate, key and roots, root's alone"
-        host.begin((True, "sign", name, "a certificate for a year"), (True, "write", str(to), what))
+        write = f"write the certificate, its key and the roots to {to}, readable only by root"
+        host.begin(
+            (True, "sign", name, f"get a certificate for {name} that is valid for a year"),
+            (True, "write", str(to), write),
+        )
         key = files.new_key(host, signer.algorithm(State(host), programs=True))
         leaf = credentials.request_certificate(host, node, name, key)
         if isinstance(leaf, Waiting):
@@ -126,12 +141,15 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
 
 
 def _not_now(waiting: Waiting) -> Refused:
-    remedy = "nothing was written; type the same again once that is over"
+    remedy = "run the same command again when that is resolved. No files were written"
     return Refused("credential-not-now", waiting.text, remedy)
 
 
 def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str:
-    """Refuse new files that the local etcd rejects. If it is down, return the reason instead."""
+    """Test the new files against the local etcd, and refuse them if the request fails.
+
+    If etcd does not respond at all, return the reason why the files were not tested.
+    """
     etcd = host.etcd_at(LOCALHOST)
     try:
         etcd.status(timeout_seconds=renew.HANDSHAKE_SECONDS)
@@ -144,15 +162,15 @@ def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str
         host.files.remove(file.parent)
         raise Refused(
             "credential-not-now",
-            f"etcd on this member does not take the new certificate: {error.summary()}",
-            "nothing was written; type the same again, and look at `keel mesh etcd status`",
+            f"a test request to the local etcd with the new certificate failed: {error.summary()}",
+            "check `keel mesh etcd status`, then run the same command again. No files were written",
         ) from error
     host.files.remove(file)
     return ""
 
 
 def stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path:
-    """Write the files beside `to`, so that one rename makes them all appear."""
+    """Write the files to a directory beside `to`, so that one rename makes them all appear."""
     staged = to.with_name(f".{to.name}.keel")
     host.files.remove(staged)
     host.files.make_dir(staged, owner="root" if host.machine.is_root() else None)
@@ -162,18 +180,18 @@ def stage_directory(host: Host, to: Path, contents: Mapping[str, bytes]) -> Path
 
 
 def revoke(host: Host, node: Node, name: str) -> Waiting | None:
-    """Remove the program's files now, and have the signer revoke all its certificates."""
+    """Remove the program's files at once, and ask the signer to revoke all its certificates."""
     with store.between_passes(host):
         note = files.load_credential(host, name)
-        if note is None:  # the signer may know a certificate that this disk lost
+        if note is None:  # The signer may know a certificate that this disk has lost.
             issued, why = _ask_list(host, node)
             if not any((entry.member, entry.name) == (node.key, name) for entry in issued):
-                raise credential_gate.unknown_program(name, why and f", as far as it knows: {why}")
+                raise credential_gate.unknown_program(name, why)
             note = files.CredentialNote(since=host.clock.now())
         directory = host.paths.installed_credential(name)
         host.begin(
-            (True, "revoke", name, "etcd takes none of its certificates any more"),
-            (host.files.exists(directory), "remove", str(directory), "certificate, key and roots"),
+            (True, "revoke", name, f"revoke all certificates of {name}"),
+            (host.files.exists(directory), "remove", str(directory), f"remove {directory}"),
         )
         files.save_credential(host, name, replace(note, revoked=True))
         return credentials.reconcile(host, node, name)
@@ -183,22 +201,22 @@ def _load_note(host: Host, name: str) -> files.CredentialNote:
     if files.load_intermediate(host) is None:
         raise Refused(
             "no-certificate",
-            "this node is no member of the etcd cluster, and knows no root",
-            "run it on a member: `keel mesh etcd status` names them",
+            "this node cannot get certificates for programs, because it has no etcd certificate",
+            "run this command on a member that runs etcd",
         )
     note = files.load_credential(host, name) or files.CredentialNote(since=host.clock.now())
     if note.revoked:
         raise Refused(
             "credential-not-now",
-            f"the signer has not revoked the last certificate of {name} yet",
-            "nothing was changed; `keel mesh etcd tend` asks again, or says what it waits for",
+            f"the signer has not revoked the previous certificate of {name} yet",
+            "run `keel mesh etcd tend` to retry the revocation, then run this command again",
         )
     return note
 
 
 def _ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
-    """The signer's list of certificates, or why there is none."""
-    answer = credentials.ask_signer(host, node, "the list", LIST, Ask(), CredentialsAnswer)
+    """Return the signer's list of certificates, and the reason if the list is not available."""
+    answer = credentials.ask_signer(host, node, "the full list", LIST, Ask(), CredentialsAnswer)
     return ((), answer.text) if isinstance(answer, Waiting) else (answer.credentials, "")
 
 

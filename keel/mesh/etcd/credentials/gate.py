@@ -1,7 +1,12 @@
-"""Makes a root rotation wait until every program uses a certificate of the remaining root.
+"""Makes a rotation wait until every program uses a certificate of the root that remains.
 
-Installed files count as in use once the program's command has succeeded; exported files, once the
-operator acknowledges them. The member stores both facts, so they survive a lost signer.
+Invariants:
+(G1) A program is awaited while it has a valid certificate of the root that is being retired, until
+     its member reports that a certificate of the remaining root is in use.
+(G2) Installed files count as in use once the program's command has succeeded. Exported files count
+     once the operator has acknowledged them with the fingerprint of the remaining root.
+(G3) An acknowledgment is reset when the program gets a certificate of another root.
+(G4) The program's member stores these facts, so they survive the loss of the signer.
 """
 
 from cryptography import x509
@@ -64,32 +69,37 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
 
 
 def acknowledge(host: Host, name: str, fingerprint: str) -> None:
-    """Record that exported files are in use. `fingerprint` is of the first root in their ca.pem."""
+    """Record that exported files are in use.
+
+    `fingerprint` identifies the first root in ca.pem (G2).
+    """
     with store.between_passes(host):
         note = _check_acknowledgement(host, name, fingerprint)
-        why = "its new files are in place"
+        why = f"record that {name} uses its new files"
         host.begin((not note.acknowledged, "acknowledge", name, why))
         files.save_credential(host, name, replace(note, acknowledged=True))
 
 
 def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.CredentialNote:
-    note, record = files.load_credential(host, name), files.load_signing_record(host)
+    note = files.load_credential(host, name)
+    record = files.load_signing_record(host)
     if note is None or note.revoked:
         raise unknown_program(name)
     if note.owner is not None:
         raise Refused(
             "credential-here",
-            f"keel keeps the files of {name} on this member, and knows when they are in use",
-            "`keel mesh etcd rotate-ca` on the signer shows what it waits for",
+            f"{name} needs no acknowledgment, because keel installs its files on this node",
+            "run `keel mesh etcd rotate-ca` on the signer to see what the rotation is waiting for",
         )
     root = None if record is None or len(record.roots) == 1 else _remaining_root(record)
     if root is None or signer.signing_root(State(host), programs=True) != root:
         raise Refused(
             "rotation-none",
-            "no rotation waits for programs' certificates now, as far as this member knows",
-            "`keel mesh etcd rotate-ca` on the signer shows where it stands",
+            "this node knows of no rotation that is waiting for new credentials",
+            "run `keel mesh etcd rotate-ca` on the signer to see the state of the rotation",
         )
-    certificate, number = note.leaf, certs.generation_of(root)
+    certificate = note.leaf
+    number = certs.generation_of(root)
     if certificate is None or not certs.is_issued_by(certificate, root):
         raise Refused(
             "credential-old",
@@ -99,9 +109,9 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.Cre
     if fingerprint.rpartition("=")[2].replace(":", "").lower() != certs.fingerprint(root):
         raise Refused(
             "credential-root",
-            f"that is not the fingerprint of root g{number}",
-            "put the new files in place; `openssl x509 -noout -fingerprint -sha256 -in ca.pem`"
-            " there prints the right one then",
+            f"the given fingerprint is not that of root g{number}",
+            "install the new files where the program runs. Get the fingerprint there with"
+            " `openssl x509 -noout -fingerprint -sha256 -in ca.pem`",
         )
     return note
 
@@ -110,9 +120,12 @@ def _remaining_root(record: SigningRecord) -> x509.Certificate:
     return signer.roots(record)[-1 if record.direction is Direction.BACK else 0]
 
 
-def unknown_program(name: str, detail: str = "") -> Refused:
+def unknown_program(name: str, why_unsure: str = "") -> Refused:
+    """Return the refusal for an unknown name. `why_unsure` says why the signer was not asked."""
+    detail = f", and {why_unsure}" if why_unsure else ""
     return Refused(
         "credential-unknown",
-        f"this member got no certificate for {name}{detail}",
-        "`keel mesh etcd credentials` lists them, each with the member to type this on",
+        f"this node knows no certificate for {name}{detail}",
+        "run `keel mesh etcd credentials` to list the certificates. Then run this command on the"
+        " member that the list names",
     )

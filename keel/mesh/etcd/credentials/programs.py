@@ -1,8 +1,15 @@
-"""Keeps the certificates of this member's programs: requests, installs and renews them.
+"""Requests, installs and renews the certificates of this member's programs.
 
-Every step follows from the program's note, so the tend finishes an interrupted command. Changes
-need the tend's lock. A renewal keeps the key, so the files can be replaced one by one. A program's
-command runs as root, so it is stored in /etc/keel, where the channel cannot write.
+keel keeps one note for each program. A function that changes a note needs the tend's lock.
+
+Invariants:
+(A1) The note says what is wanted, and every pass compares the files with the note. So the next pass
+     finishes an interrupted command.
+(A2) A renewal keeps the key, unless the key is lost or the root's key type changes. So the files
+     can be replaced one by one.
+(A3) A certificate is verified before it is stored or installed.
+(A4) A program's command runs as root. So it is stored in /etc/keel, where the channel cannot write.
+(A5) A revocation removes the files at once. The note stays until the signer has confirmed.
 """
 
 import hashlib
@@ -35,19 +42,25 @@ from keel.record_types import replace
 from keel.types import NodeName, Secret, SigningKey
 
 T = TypeVar("T")
-CERTIFICATE, KEY, TRUST, COMMAND = "cert.pem", "key.pem", "ca.pem", "command"
+CERTIFICATE = "cert.pem"
+KEY = "key.pem"
+TRUST = "ca.pem"
+COMMAND = "command"
 MODE = 0o400
 COMMAND_SECONDS = 30.0
 MAX_COMMANDS = 3  # per pass, so that hanging commands leave time for the other steps
-RENEW_AFTER = timedelta(days=30)  # of a year, so the signer may be away for eleven months
+RENEW_AFTER = timedelta(days=30)  # The signer may then be offline for eleven months.
 
 
 def maintain(state: State) -> StepResult:
-    """Reconcile every program, then run the pending commands. One failure stops no other."""
+    """Update every program's files, then run the pending commands.
+
+    One failure stops no other work.
+    """
     host = state.host
     names = host.files.names(host.paths.credentials)
     if not names:
-        return nothing("no program has a certificate from this member")
+        return nothing("this node keeps no certificates for programs")
     errors: list[KeelError] = []
     waiting = []
     for name in names:
@@ -68,24 +81,27 @@ def maintain(state: State) -> StepResult:
         return waits(*waiting)
     if pending:
         more = len(pending) > MAX_COMMANDS
-        return done(f"new files for {', '.join(pending)}", is_open=more)
-    return nothing(f"{', '.join(names)}: each has its files")
+        updated = ", ".join(list(pending)[:MAX_COMMANDS])
+        return done(f"updated the files of {updated}", is_open=more)
+    return nothing(f"no files need to be updated for {', '.join(names)}")
 
 
 def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
-    """Bring one program's certificate and files in line with its note."""
+    """Make one program's certificate and files match its note (A1)."""
     note = files.load_credential(host, name)
     if note is not None and note.revoked:
         return _revoke(host, node, name, note)
     if note is None and host.files.exists(host.paths.installed_credential(name) / CERTIFICATE):
         raise Refused(
             "credential-forgotten",
-            f"keel's note of {name} is lost, so its certificate is not renewed",
-            f"`keel mesh etcd credentials {name} --owner USER` again",
+            f"keel has lost its record of {name}, and cannot renew that program's certificate",
+            f"run `keel mesh etcd credentials {name} --owner USER` again",
         )
     if note is None or note.owner is None:
         return None
-    state, owner, waiting = State(host), note.owner, None
+    state = State(host)
+    owner = note.owner
+    waiting = None
     if note.leaf is None or _is_due(state, name, note.leaf):
         key = _key(host, name, algorithm(state, programs=True))
         result = request_certificate(host, node, name, key)
@@ -96,7 +112,7 @@ def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
             files.save_credential(host, name, note)
     if note.leaf is not None:
         _install(host, name, note.leaf, owner)
-        if not note.told:  # the program has read no files before these, so no command runs
+        if not note.told:  # These are the program's first files, so no command has to run.
             _mark_in_use(host, name, note)
     return waiting
 
@@ -117,7 +133,7 @@ def _key(host: Host, name: str, kind: certs.Algorithm) -> Secret:
 def request_certificate(
     host: Host, node: Node, name: str | None, key: Secret
 ) -> x509.Certificate | Waiting:
-    """Get and verify a certificate for a program, or without a name for etcd's client port."""
+    """Get and verify a certificate for a program, or without `name` for etcd's client port (A3)."""
     what = describe(name)
     if waiting := local_etcd.until_clock_trusted(host, node, what):
         return waiting
@@ -126,7 +142,8 @@ def request_certificate(
     answer = ask_signer(host, node, what, messages.SIGN, body, SignCredentialAnswer)
     if isinstance(answer, Waiting):
         return answer
-    now, roots = host.clock.now(), files.load_roots(host)
+    now = host.clock.now()
+    roots = files.load_roots(host)
     kind = CertificateKind.PROGRAM if name else CertificateKind.SERVER
     try:
         new = Credential(leaf=certs.parse_certificate(answer.certificate), chain=(), key=key)
@@ -143,13 +160,13 @@ def describe(name: str | None) -> str:
 def ask_signer(
     host: Host, node: Node, what: str, kind: str, body: object, answer: type[T]
 ) -> T | Waiting:
-    """Send a request to the signer, which may be this node. Only a final refusal is raised."""
+    """Send a request to the signer, which may be this node. A temporary failure returns Waiting."""
     state = State(host, node)
     signer = signer_member(state)
     if signer is None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
     if not signer.speaks(CREDENTIALS):
-        why = "its keel is older and signs none: upgrade it there"
+        why = f"keel on {signer.display} is too old to sign this certificate, and must be upgraded"
         return Waiting(what=what, waiting_for=signer.display, why=why)
     if signer.key == node.key:
         return cast("T", credential_signing.answer(host, signer, body))
@@ -162,11 +179,11 @@ def ask_signer(
 
 
 def _revoke(host: Host, node: Node, name: str, note: files.CredentialNote) -> Waiting | None:
-    """Remove the files and keys at once, and the note when the signer has revoked them."""
+    """Remove the files and keys at once, and the note once the signer has confirmed (A5)."""
     host.files.remove(host.paths.installed_credential(name))
     for kind in certs.Algorithm:
         host.files.remove(host.paths.credential_key(name, kind))
-    what = f"the revocation of {name}'s certificate"
+    what = f"the revocation of the certificates of {name}"
     body = messages.RevokeCredential(name=NodeName(name), certificate=note.certificate)
     answer = ask_signer(host, node, what, messages.REVOKE, body, RevokeAnswer)
     if isinstance(answer, Waiting):
@@ -178,12 +195,12 @@ def _revoke(host: Host, node: Node, name: str, note: files.CredentialNote) -> Wa
 def render_files(
     roots: Iterable[x509.Certificate], leaf: x509.Certificate, key: Secret
 ) -> dict[str, bytes]:
-    """A program's files, in the order in which they are written."""
+    """Return a program's files, in the order in which they are written."""
     return {TRUST: _trust_pem(roots, leaf), KEY: key.reveal(), CERTIFICATE: certs.pem(leaf)}
 
 
 def _trust_pem(roots: Iterable[x509.Certificate], leaf: x509.Certificate) -> bytes:
-    """The leaf's root comes first: the operator tells new files from old by its fingerprint."""
+    """Put the leaf's root first. The operator recognizes new files by that root's fingerprint."""
     return b"".join(map(certs.pem, sorted(roots, key=lambda root: root.subject != leaf.issuer)))
 
 
@@ -200,7 +217,7 @@ def _install(host: Host, name: str, leaf: x509.Certificate, owner: str) -> None:
     key = _key(host, name, certs.algorithm_of(leaf))
     contents = render_files(files.load_roots(host), leaf, key)
     if not certs.key_matches(key, leaf):
-        del contents[KEY]  # keel's copy was lost: the installed key serves until the renewal
+        del contents[KEY]  # keel's copy is lost. Keep the installed key until the renewal.
     for file, raw in contents.items():
         path = directory / file
         intact = set_aside.readable(host, path) == raw
@@ -214,15 +231,16 @@ def require_user(host: Host, name: str, owner: str) -> None:
     if is_number or host.proc.run(["id", "-u", "--", owner], check=False).returncode:
         raise Refused(
             "no-such-user",
-            f"this machine has no user called {owner}",
-            f"`keel mesh etcd credentials {name} --owner USER` with one that `getent passwd` lists",
+            f"this machine has no user named {owner}",
+            f"run `keel mesh etcd credentials {name} --owner USER` with a user name that"
+            " `getent passwd` lists",
         )
 
 
 def fetch_programs(
     host: Host, node: Node, members: Container[SigningKey]
 ) -> Mapping[SigningKey, Mapping[str, Program]]:
-    """Ask members for their programs, by name. Members that do not answer are left out."""
+    """Return the members' programs by name. Members that do not respond are left out."""
     others = [m for m in node.view.members if m.key in members and m.key != node.key]
     able = [member for member in others if member.speaks(CREDENTIALS)]
     answers = rpc.poll(
@@ -235,6 +253,7 @@ def fetch_programs(
 
 
 def report_programs(host: Host) -> ProgramsAnswer:
+    """Return this member's programs, and whether each program uses its newest certificate."""
     programs = []
     for name, note in files.load_credentials(host).items():
         if note.revoked or note.certificate is None:
@@ -246,7 +265,7 @@ def report_programs(host: Host) -> ProgramsAnswer:
 
 
 def pending_commands(host: Host) -> dict[str, files.CredentialNote]:
-    """The programs whose command has yet to succeed with new files, least recently tried first."""
+    """Return the programs whose command must still run, the least recently tried first."""
     pending = [
         (name, note)
         for name, note in files.load_credentials(host).items()
@@ -261,10 +280,11 @@ def load_command(host: Host, name: str) -> str:
 
 def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
     """Run the command in a transient unit, outside the tend's sandbox."""
-    command, unit = load_command(host, name), f"keel-credential-{name}"
+    command = load_command(host, name)
+    unit = f"keel-credential-{name}"
     argv = launcher.command_line(
         ("/bin/sh", "-c", command),
-        description=f"new certificate of {name}",
+        description=f"Command after new etcd credentials for {name}",
         seconds=COMMAND_SECONDS,
         options=(f"--unit={unit}",),
     )
@@ -272,15 +292,15 @@ def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
     try:
         if command:
             result = host.proc.run(argv, timeout_seconds=COMMAND_SECONDS, check=False)
-            failure = f"ended with status {result.returncode}" if result.returncode else ""
+            failure = f"exited with status {result.returncode}" if result.returncode else ""
     except DeadlinePassed:
-        failure = f"was not done in {COMMAND_SECONDS:.0f} s"
+        failure = f"timed out after {COMMAND_SECONDS:.0f} s"
     if failure:
         files.save_credential(host, name, replace(note, tried=host.clock.now()))
         raise Refused(
             "credential-command",
-            f"{name} has a new certificate, and the command that tells it {failure}",
-            f"`journalctl -u {unit}` has its output; the timer tries again",
+            f"{name} has new certificate files, but its --run command {failure}",
+            f"read the command's output with `journalctl -u {unit}`. keel retries automatically",
         )
     _mark_in_use(host, name, note)
 

@@ -1,4 +1,14 @@
-"""The signer's side of certificates for programs and client ports: sign, revoke, list."""
+"""The signer signs, revokes and lists the certificates of programs and of etcd's client ports.
+
+Invariants:
+(D1) A certificate is in the ledger before it is sent, so it can be revoked.
+(D2) A member gets, and revokes, only certificates for its own address. It gets them only while its
+     newest intermediate certificate is not revoked.
+(D3) A key belongs to one program of one member. A revoked key is not certified again, unless its
+     certificate was only superseded, as in a rollback.
+(D4) The number of certificates is limited for each member and for each branch of admissions, so
+     that the certificates of one branch fit in the CRL.
+"""
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
@@ -38,20 +48,27 @@ RESEND_FOR = timedelta(days=25)  # less than the month between renewals
 
 
 def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
-    """Sign for a program, or without a name for the member's client port. Hold the lock."""
-    authority, record = signing.require_signer(host), files.load_signing_record(host)
-    if name and record and record.programs:  # a rotation moves programs to the new root first
+    """Sign a certificate for a program, or without `name` for the member's client port.
+
+    The caller holds the lock.
+    """
+    authority = signing.require_signer(host)
+    record = files.load_signing_record(host)
+    if name and record and record.programs:  # A rotation moves programs to the new root first.
         authority = files.load_generation(host, record.programs) or authority
     generation = certs.generation_of(authority.certificate)
-    ledger, now = files.load_ledger(host), host.clock.now()
+    ledger = files.load_ledger(host)
+    now = host.clock.now()
     with verifygrants.rejected_as("credential-request", verifygrants.ASK_AGAIN):
         key = etcdpki.check_request(request).key
     if live_grant(ledger, member.key) is None:
-        why = f"{member.display} has no intermediate that counts"
-        raise Refused("credential-not-granted", why, "run `keel mesh etcd tend` there")
+        why = f"{member.display} has no valid intermediate certificate"
+        remedy = f"run `keel mesh etcd tend` on {member.display}"
+        raise Refused("credential-not-granted", why, remedy)
     unexpired = unexpired_credentials(ledger, now, member.address)
     valid = [line for line in unexpired if line.serial not in ledger.revoked]
-    # A lost answer costs no certificate. Only the newest is resent: a rotation goes by that one.
+    # After a lost answer, send the same certificate again. Only the newest certificate qualifies,
+    # because a rotation judges a program by that certificate.
     for line in [line for line in valid if line.name == name][-1:]:
         same = (line.csr_key, line.generation) == (key, generation)
         if same and line.credential and now - line.time < RESEND_FOR:
@@ -64,19 +81,28 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     ):
         raise Refused(
             "credential-key",
-            "the key of this request was revoked, or is another program's",
-            f"`keel mesh etcd credentials {name} --revoke` there, then make it again with a new key"
+            "the key in the request was revoked, or belongs to another certificate",
+            f"run `keel mesh etcd credentials {name} --revoke` on {member.display}, then create the"
+            " credentials again"
             if name
-            else "nothing: etcd serves with the certificate that it has",
+            else "no action is needed, because etcd continues with its current certificate",
         )
     names = {line.name for line in valid if line.name}
-    if (name and len(names | {name}) > MAX_NAMES) or len(unexpired) >= MAX_UNEXPIRED:
+    if name and len(names | {name}) > MAX_NAMES:
         raise Refused(
             "credential-too-many",
-            f"{member.display} has certificates for {len(names)} programs, and {len(unexpired)}"
-            " have not ended yet, with those that were replaced or revoked",
-            "let programs of one user share one; `keel mesh etcd credentials` lists them, and"
-            " `--revoke` ends one",
+            f"{member.display} has certificates for {len(names)} programs, and the limit is"
+            f" {MAX_NAMES}",
+            "let programs of the same user share a certificate, or free a name with"
+            f" `keel mesh etcd credentials NAME --revoke` on {member.display}",
+        )
+    if len(unexpired) >= MAX_UNEXPIRED:
+        raise Refused(
+            "credential-too-many",
+            f"{member.display} has {len(unexpired)} unexpired certificates, including replaced and"
+            f" revoked ones, and the limit is {MAX_UNEXPIRED}",
+            "try again when older certificates have expired. For a certificate that is used"
+            " elsewhere, run the command on another member",
         )
     node = store.require(host)
     _refuse_full_branch(node, member, ledger, now)
@@ -109,8 +135,10 @@ def _refuse_full_branch(node: Node, member: Member, ledger: Ledger, now: datetim
 
 
 def revoke(host: Host, node: Node, member: Member, name: str, newest: bytes | None = None) -> int:
-    """Revoke a program's certificates, and `newest` even if the ledger lost it. Returns the CRL's
-    number. Hold the lock."""
+    """Revoke a program's certificates, and return the CRL's number. The caller holds the lock.
+
+    The certificate `newest` is revoked even if the ledger has lost it.
+    """
     signing.require_signer(host)
     _recover_line(host, member, name, newest or b"")
     for line in valid_credentials(files.load_ledger(host), host.clock.now(), member.address):
@@ -136,7 +164,7 @@ def _list_newest(host: Host) -> tuple[IssuedCredential, ...]:
 def recover_ledger(
     host: Host, node: Node, reports: Mapping[SigningKey, Mapping[str, Program]]
 ) -> None:
-    """Add the certificates that members report to a ledger that lost them. Takes the lock."""
+    """Add the certificates that members report and that the ledger lacks. Takes the lock."""
     with store.locked(host):
         for member in node.view.members:
             for program in reports.get(member.key, {}).values():
@@ -149,7 +177,7 @@ def _recover_line(host: Host, member: Member, name: str, raw: bytes) -> None:
         root = chain.issuer_of(certificate, files.load_roots(host))
         chain.check_program_name(certificate, root, address=member.address, name=name)
     except PkiRejected:
-        return  # not signed by a trusted root for this program
+        return  # No trusted root signed the certificate for this program.
     signed_at = certificate.not_valid_before_utc
     line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, signed_at, name)
     if line.serial not in {known.serial for known in files.load_ledger(host).lines}:

@@ -1,6 +1,14 @@
-"""A member's part in a rotation: brings its etcd in line with the signing record.
+"""A member's part in a rotation is to make its etcd match the signing record.
 
-Progress is judged by TLS handshakes with the running etcd, never by files.
+Invariants:
+(E1) A member reports that it is done only if a TLS handshake shows that its running etcd trusts the
+     required roots, and serves a certificate of the signing root. Files alone are no proof.
+(E2) A member restarts etcd, or closes its connections, only when the other voters agree
+     (keel.mesh.etcd.cluster.restart). The exception is `replace-ca-now`, where a member restarts
+     etcd as soon as it has certificates of the new root.
+(E3) A rollback needs no restart, because every etcd still trusts the old root. The abandoned root
+     stays loaded until the next restart. Its certificates are revoked and its key is removed.
+(E4) A member is not done while the command of one of its programs has yet to succeed.
 """
 
 import itertools
@@ -30,32 +38,40 @@ from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host
 
 WHAT = "the rotation of etcd's root"
-OTHER_ROOTS = "its running etcd has loaded other roots"
+OTHER_ROOTS = "the running etcd has not loaded the current roots"
 
 
 def follow(state: State) -> StepResult:
-    host, node, record = state.host, state.node, state.signing_record
+    """Make this member's etcd match the signing record, and report progress.
+
+    This is a step of the tend.
+    """
+    host, node = state.host, state.node
+    record = state.signing_record
     if record is None or state.cluster.stage is not Stage.FORMED:
-        return nothing("etcd has one root, or does not run here")
-    # etcd may have restarted with older files since. If it is down, another step sees to that.
+        return nothing("the roots have never changed, or etcd does not run on this node")
+    # etcd may have restarted with older files since the last pass. If etcd is stopped, another
+    # step of the tend starts it.
     finished = progress(host) == RotationAnswer(epoch=record.epoch)
     if finished and _root_mismatch(host, node.address, record) != OTHER_ROOTS:
-        return nothing(f"etcd runs by record {record.epoch}")
+        return nothing(f"etcd uses root g{record.signs}")
     record = files.load_signing_record(host) or record
     waiting = _step(host, node, record)
-    why = f"it waits for {waiting.waiting_for}: {waiting.why}" if waiting else None
+    why = f"{node.name} is waiting for {waiting.waiting_for} ({waiting.why})" if waiting else None
     report = RotationAnswer(epoch=record.epoch, why=why)
     store.save_hint(host, host.paths.rotation, report)
     if waiting:
         return waits(waiting, is_open=True)
     signer = signer_member(State(host, node))
     if signer is not None and signer.key != node.key:
-        rpc.poll(host, node, [signer], Ask(), ROTATION, RotationAnswer)  # wakes its tend
-    return done(f"etcd runs by record {record.epoch}")
+        rpc.poll(
+            host, node, [signer], Ask(), ROTATION, RotationAnswer
+        )  # starts a pass on the signer
+    return done(f"verified that etcd trusts the current roots and uses root g{record.signs}")
 
 
 def _root_mismatch(host: Host, address: IPv6Address, record: SigningRecord) -> str | None:
-    """Why the etcd at that address does not match the record, or None."""
+    """Return why the etcd at this address does not match the record, or None if it matches."""
     try:
         accepted = host.etcd_at(address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
     except EtcdError as error:
@@ -64,9 +80,11 @@ def _root_mismatch(host: Host, address: IPv6Address, record: SigningRecord) -> s
 
 
 def progress(host: Host) -> RotationAnswer:
-    """This member's progress as of its last pass in this boot."""
+    """Return this member's progress as of its last pass in this boot."""
     report = store.load_hint(host, RotationAnswer, host.paths.rotation)
-    return report or RotationAnswer(epoch=0, why="it has not looked yet")
+    return report or RotationAnswer(
+        epoch=0, why="the roots have not been checked since the last boot"
+    )
 
 
 def load_summary(host: Host) -> RotationSummary | None:
@@ -74,27 +92,29 @@ def load_summary(host: Host) -> RotationSummary | None:
 
 
 def answer(request: Request) -> RotationAnswer:
-    """Handle `rotation`."""
+    """Handle the message `rotation`."""
     if load_summary(request.host) is not None:  # on the signer, during a rotation
         units.kick_tend(request.host)
     return verify_progress(request.host, request.node)
 
 
 def verify_progress(host: Host, node: Node) -> RotationAnswer:
-    """`progress`, confirmed by a handshake with etcd."""
-    report, record = progress(host), files.load_signing_record(host)
+    """Return `progress`, confirmed by a new handshake with etcd (E1)."""
+    report = progress(host)
+    record = files.load_signing_record(host)
     if record is None or report != RotationAnswer(epoch=record.epoch):
         return report
     return RotationAnswer(epoch=report.epoch, why=_root_mismatch(host, node.address, record))
 
 
 def _roots_match(record: SigningRecord, accepted: frozenset[bytes]) -> bool:
-    if record.direction is Direction.BACK:  # no restart: a loaded root without a key is harmless
+    if record.direction is Direction.BACK:  # The abandoned root may stay loaded (E3).
         return numbered_root(record, record.signs).subject.public_bytes() in accepted
     return accepted == {root.subject.public_bytes() for root in roots(record)}
 
 
 def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
+    """Do what this member still has to do for the record. Return None when it is done."""
     etcd = host.etcd_at(node.address)
     root = numbered_root(record, record.signs)
     old = _stale_on_disk(State(host), root)
@@ -103,7 +123,7 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
             waiting = None
             if record.direction is not Direction.NOW:
                 waiting = _await_turn(host, node, record) or restart.restart(host, node)
-            elif old is None:  # replace-ca-now: restart as soon as the certificates are here
+            elif old is None:  # replace-ca-now, and the new certificates have arrived (E2)
                 waiting = restart.restart_now(host)
             if waiting is not None:
                 return waiting
@@ -112,9 +132,14 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
         return Waiting(what=WHAT, waiting_for="etcd", why=error.summary())
     old = old or _stale_in_use(host, root, served)
     if old is not None:
-        return Waiting(what=WHAT, waiting_for="the signer", why=f"{old} is of another root")
+        return Waiting(
+            what=WHAT, waiting_for="the signer", why=f"{old} is not from root g{record.signs} yet"
+        )
     if programs := list(credentials.pending_commands(host)):
-        why = f"its command has yet to succeed: `journalctl -u keel-credential-{programs[0]}` there"
+        why = (
+            f"the --run command of {programs[0]} has not succeeded yet. See"
+            f" `journalctl -u keel-credential-{programs[0]}` on {node.name}"
+        )
         return Waiting(what=WHAT, waiting_for=programs[0], why=why)
     switched = root == roots(record)[0]
     if len(record.roots) == 1 or not (switched or record.direction is Direction.BACK):
@@ -143,7 +168,7 @@ def _reopen_connections(host: Host, node: Node) -> Waiting | None:
 
 
 def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
-    """Members restart in the order of their IDs, the leader last. Wait a while for those ahead."""
+    """Wait briefly for the members that restart first: by their IDs, with the leader last."""
     own = local_status.ask_local(host, listing=True).status
     if own is None:
         return None
@@ -152,20 +177,22 @@ def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None
     ordered = sorted(own.members or (), key=lambda peer: (peer.id == own.leader, peer.id))
     for peer in itertools.takewhile(lambda peer: peer.id != own.member_id, ordered):
         while peer.address is not None and _root_mismatch(host, peer.address, record) is not None:
-            whom = names.get(peer.address, peer.name)
-            waiting = Waiting(what=WHAT, waiting_for=whom, why="its etcd restarts first")
+            name = names.get(peer.address, peer.name)
             if turn.passed(host.clock):
-                return waiting
-            host.console.waiting(waiting.text)
+                why = f"etcd on {name} must restart first"
+                return Waiting(what=WHAT, waiting_for=name, why=why)
+            host.console.waiting(f"Loading the roots: waiting for etcd on {name} to restart first")
             host.clock.sleep(restart.POLL_SECONDS)
     return None
 
 
 def _stale_on_disk(state: State, root: x509.Certificate) -> str | None:
-    """Name a stored certificate that is not under this root."""
-    granted, leaves, server = state.intermediate, state.leaves, state.server
+    """Return the description of a stored certificate that does not chain to this root."""
+    granted = state.intermediate
+    leaves = state.leaves
+    server = state.server
     if granted is None or not certs.is_issued_by(granted[1].certificate, root):
-        return "this member's certificate"
+        return "the intermediate certificate"
     if server is not None and not certs.is_issued_by(server[1].leaf, root):
         return "the certificate of etcd's client port"
     if leaves is None or leaves.member.chain[0] != granted[1].certificate:
@@ -174,13 +201,13 @@ def _stale_on_disk(state: State, root: x509.Certificate) -> str | None:
 
 
 def _stale_in_use(host: Host, root: x509.Certificate, served: tuple[bytes, bytes]) -> str | None:
-    """Name what else is outdated: etcd's handshake, the CRL or the cluster record."""
+    """Return what else is outdated: the served certificate, the CRL or the cluster record."""
     leaves = files.load_leaves(host)
     if leaves is None or served[1] != certs.der(leaves.member.leaf):
-        return "what etcd shows"
+        return "the certificate that etcd serves"
     try:
         crls.read_crl(files.load_crl(host) or b"", (root,))
         verifygrants.read_record(files.load_record(host) or b"", (root,))
     except (PkiRejected, Refused):
-        return "the CRL or the cluster record"
+        return "the revocation list or the cluster record"
     return None

@@ -1,6 +1,15 @@
 """Derives a rotation's phase and next step from the signing record and the members' answers.
 
-Each step waits for all of etcd's members. Only the operator drops the old root or rolls back.
+`replace-ca-now` and `signer replace` can write a record by which a new root signs at once. W1 and
+W2 do not apply to such a record.
+
+Invariants:
+(W1) The new root signs only after every member of etcd trusts it.
+(W2) The new root signs members' certificates only after every program uses a certificate of the new
+     root.
+(W3) No automatic step drops the old root. That is the operator's decision.
+(W4) A rollback stops trusting the new root only when no member and no program needs that root.
+(W5) A root's key is removed only after the signing record has stopped naming that root.
 """
 
 from datetime import datetime
@@ -50,8 +59,10 @@ class RotationStatus(Struct, frozen=True, kw_only=True):
 
 
 class RotationSummary(Struct, frozen=True, kw_only=True):
-    """/run/keel/rotation-seen.json: an open rotation as of the signer's last pass. The file also
-    keeps it open until its last step, even if no old key is left."""
+    """The content of /run/keel/rotation-seen.json: an open rotation as of the signer's last pass.
+
+    The file also keeps the rotation open until its last step, even if the signer has no old key.
+    """
 
     phase: RotationPhase
     since: datetime  # the time of the signing record

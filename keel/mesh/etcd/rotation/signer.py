@@ -1,7 +1,19 @@
 """The signer's part in a rotation: `keel mesh etcd rotate-ca` and `replace-ca-now`.
 
-A silent member is waited for until it is removed. Members are asked without the lock, so a step is
-taken only if the signing record has not changed meanwhile.
+keel.mesh.etcd.rotation.phases decides when each automatic step is due.
+
+Invariants:
+(O1) Each step that changes trust is one new signing record. The phase is derived from that record,
+     so any later pass continues an interrupted rotation.
+(O2) The signer asks the members without holding the lock. So it takes a step only if the signing
+     record has not changed since.
+(O3) The members to wait for come from a member list that etcd's quorum confirms. A member that is
+     offline is awaited until it is removed.
+(O4) The old root is dropped only when no member and no program needs it.
+(O5) A signer never uses the number of one of its roots again, not even after a rollback.
+(O6) A rollback revokes all certificates of the new root before the record stops naming that root.
+(O7) `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can
+     only be verified until then, and its entries must not be lost.
 """
 
 from collections.abc import Iterator
@@ -24,7 +36,7 @@ from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.certs import Algorithm, Authority, generation_of
 from keel.mesh.etcdstate import Stage, files
-from keel.mesh.etcdstate.signer import roots, signer_member
+from keel.mesh.etcdstate.signer import roots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
@@ -35,15 +47,17 @@ from keel.outcome import Plan, Planned, StepResult, Waiting, done, nothing, wait
 from keel.ports import Host
 from keel.record_types import replace
 
-FAST_RETRY_FOR = timedelta(days=1)  # then every five minutes instead of every few seconds
+FAST_RETRY_FOR = timedelta(days=1)  # after that, retries come every five minutes, not seconds
 ROLLBACK = Plan.of(
-    (True, "renew", "every member", "the old root signs again, without restarts"),
-    (True, "destroy", "the new root's key", "once nobody needs it"),
+    (True, "renew", "every member", "sign all certificates with the old root, without restarts"),
+    (True, "destroy", "the new root's key", "remove the new root's key when nothing needs it"),
 )
+SEE_STATE = "run `keel mesh etcd rotate-ca` to see the state of the rotation and the next step"
+NO_ROTATION = "no rotation is in progress"
 
 
 def fetch_status(host: Host, node: Node) -> RotationStatus:
-    """The rotation's status. While one is open, this asks every member."""
+    """Return the rotation's status. While a rotation is open, this asks every member of etcd."""
     signing.require_authority(host)
     record = files.load_signing_record(host)
     if record is None or not _is_open(host, record):
@@ -62,27 +76,27 @@ def _is_open(host: Host, record: SigningRecord) -> bool:
 
 
 def advance(state: State) -> StepResult:
-    """The tend's step: take the next automatic step, if it is due."""
+    """Take the next automatic step, if that step is due. This is a step of the tend."""
     host = state.host
     if state.authority is None:
         host.files.remove(host.paths.rotation_seen)  # this node may have been the signer before
         return nothing("this node is not the signer")
     if state.signing_record is None or not _is_open(host, state.signing_record):
-        return nothing(RotationPhase.IDLE.value)
+        return nothing(NO_ROTATION)
     status = fetch_status(host, state.node)
     record = status.record
     if record is None or status.phase is RotationPhase.IDLE:
-        return nothing(status.phase.value)
+        return nothing(NO_ROTATION)
     names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
     summary = phases.RotationSummary(phase=status.phase, since=record.time, waits_for=names)
     store.save_hint(host, host.paths.rotation_seen, summary)
     if status.phase is RotationPhase.SWITCHED:
-        return nothing(status.phase.value)
+        return nothing("the new root signs, and the old root is still trusted")
     if status.action is None:
         return waits(*status.waiting, is_open=host.clock.now() - record.time < FAST_RETRY_FOR)
     with state.locked() as current:
         if current.signing_record != record:
-            return done("something else was decided meanwhile", is_open=True)
+            return done("skipped a step, because the signing record has just changed", is_open=True)
         text = _act(host, current.node, record, status.action)
     signer_record.follow(host)
     return done(text, is_open=status.action is not Action.DESTROY)
@@ -91,14 +105,14 @@ def advance(state: State) -> StepResult:
 def start(
     host: Host, node: Node, *, algorithm: Algorithm | None = None, two_voters: bool = False
 ) -> None:
-    """Make a new root, and have every member trust it beside the old one."""
+    """Create a new root, and have every member trust it beside the old root."""
     record = files.load_signing_record(host)
     plan = preview(host, node, algorithm)
     if len(_etcd_members(host, node)) == 2 and not two_voters:
         raise Refused(
             "rotation-two-voters",
-            "etcd has two members, and each restart stops writing for seconds",
-            "`keel mesh etcd rotate-ca start --two-voters` when that is fine now",
+            "etcd has only two members, so each restart blocks writes for some seconds",
+            "to accept that, run `keel mesh etcd rotate-ca start --two-voters`",
         )
     host.begin(plan)
     daily.before_change(host)
@@ -109,57 +123,61 @@ def start(
 
 
 def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
-    """The plan of a rotation. Refuses whatever would stop it halfway."""
+    """Return the plan of a rotation. Refuse if something would stop the rotation halfway."""
     require_ready(State(host, node))
     phase = fetch_status(host, node).phase
     if phase is not RotationPhase.IDLE:
         raise Refused(
             "rotation-open",
-            f"a rotation is open: {phase.value}",
-            "`keel mesh etcd rotate-ca` shows where it stands, and the next command",
+            f"a rotation is already in progress, in phase {phase.value}",
+            SEE_STATE,
         )
     if files.load_cluster(host).stage is not Stage.FORMED:
         raise Refused(
             "rotation-no-cluster",
-            "etcd runs nowhere in this mesh yet",
-            "nothing: the root is as old as the mesh, and lasts ten years",
+            "cannot start a rotation: this node is not a member of an etcd cluster yet",
+            "try again when `keel mesh etcd status` shows this node in the cluster",
         )
     commit_confirm.refuse_pending(host, "rotation-window")
     listed = _etcd_members(host, node)
-    # An older keel, even without etcd, takes a record with an RSA signature for a damaged one.
+    # Version 0.1 treats a record with an RSA signature as damaged, even on a node without etcd.
     affected = node.view.members if algorithm is Algorithm.RSA4096 else listed
     others = [peer for peer in affected if peer.key != node.key]
     if older := [peer for peer in others if not peer.speaks(ROTATION)]:
         raise Refused(
             "rotation-older-keel",
-            f"{list_names(older)} runs a keel that knows no second root",
-            "upgrade keel there first",
+            f"cannot start a rotation: the version of keel on {list_names(older)} is too old",
+            f"upgrade keel on {list_names(older)}",
         )
     _refuse_unhealthy(host, node, listed)
-    names, number = list_names(listed), _next_generation(host, node)
+    names = list_names(listed)
+    root = f"g{_next_generation(host, node)}"
+    restart = f"restart etcd on {names}, one member at a time"
     return Plan.of(
-        (True, "make-root", f"g{number}", "it is trusted beside the old one"),
-        (True, "restart", names, "each etcd loads both roots; one at a time, the leader last"),
-        (True, "renew", names, "the new root signs every certificate, without restarts"),
-        (True, "wait", "the operator", "`keel mesh etcd rotate-ca drop-old` ends the old root"),
-        (True, "restart", names, "each etcd loads the new root alone, one at a time"),
+        (True, "make-root", root, f"create root {root}"),
+        (True, "restart", names, f"{restart}, to trust both roots"),
+        (True, "renew", names, f"sign all certificates with root {root}, without restarts"),
+        (True, "wait", "the operator", "wait for you to run `keel mesh etcd rotate-ca drop-old`"),
+        (True, "restart", names, f"{restart}, to trust only root {root}"),
     )
 
 
 def drop_old(host: Host, node: Node) -> None:
+    """Stop trusting the old root (O4)."""
     status = _require_open(host, node)
     record = status.record
     if record is None or status.phase is not RotationPhase.SWITCHED or status.waiting:
-        reasons = "; ".join(waiting.text for waiting in status.waiting)
+        awaited = ", ".join(sorted({waiting.waiting_for for waiting in status.waiting}))
+        detail = f", and is waiting for {awaited}" if awaited else ""
         raise Refused(
             "rotation-not-switched",
-            f"the old root is still needed: {status.phase.value}{reasons and ': '}{reasons}",
-            "`keel mesh etcd rotate-ca` shows when it is time; a member that is gone for good goes"
-            " by `keel mesh remove`",
+            f"cannot drop the old root: the rotation is in phase {status.phase.value}{detail}",
+            f"{SEE_STATE}. If a member is permanently lost, remove it with `keel mesh remove`",
         )
+    restart = "restart etcd on one member at a time, to trust only the new root"
     host.begin(
-        (True, "restart", "every member", "each etcd loads the new root alone, one at a time"),
-        (True, "destroy", "the old root's key", "there is no way back from then on"),
+        (True, "restart", "every member", restart),
+        (True, "destroy", "the old root's key", "remove the old root's key permanently"),
     )
     with _deciding(host, record) as node:
         new = roots(record)[0]
@@ -167,23 +185,24 @@ def drop_old(host: Host, node: Node) -> None:
 
 
 def roll_back(host: Host, node: Node) -> None:
-    """Return to the old root. This needs neither the new root's key nor any member's answer."""
+    """Return to the old root. This needs neither the new root's key nor an answer from a member."""
     record = files.load_signing_record(host)
     if record is None or record.ed25519 != node.key or len(record.roots) == 1:
         if _require_open(host, node).phase is RotationPhase.DROPPING:
             raise Refused(
                 "rotation-dropping",
-                "the old root is gone already, and there is no way back to it",
-                "let it end; then `keel mesh etcd rotate-ca start` makes another root",
+                "cannot roll back: the old root has already been dropped",
+                "let the rotation finish. To get another root, then run"
+                " `keel mesh etcd rotate-ca start`",
             )
-        host.begin(ROLLBACK)  # it is under way, and the tend ends it
+        host.begin(ROLLBACK)  # A rollback is in its last step, which the tend takes.
         return
     old = roots(record)[-1]
     if files.load_generation(host, generation_of(old)) is None:
         raise Refused(
             "rotation-key-lost",
-            "the old root's key is lost, and there is no way back to it",
-            "`keel mesh etcd rotate-ca drop-old` once all your programs work",
+            "cannot roll back: the old root's key is lost",
+            "finish the rotation instead. Run `keel mesh etcd rotate-ca` to see the next step",
         )
     signing.refuse_unready(host)
     signer_record.next_epoch(host, node)  # refuses if no epoch is left
@@ -205,31 +224,36 @@ def can_roll_back(host: Host, node: Node) -> bool:
 
 
 def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
-    """Replace the root at once, after a theft or when all certificates have expired. This needs no
-    leader and waits for nobody. Repeated before all members followed, it makes no further root."""
+    """Replace the root at once, after a theft or when all certificates have expired.
+
+    This needs no leader, and waits for no member. If the command is repeated before all members
+    have followed, it creates no further root. `typed` is the name that the operator gave as
+    confirmation.
+    """
     require_ready(State(host, node))
     record = files.load_signing_record(host)
     resumes = record and record.direction is Direction.NOW and _retired_keys(host, record)
     names = list_names(peer for peer in node.view.members if peer.capable)
-    number = _next_generation(host, node)
+    name = f"g{_next_generation(host, node)}"
+    restart = f"restart etcd on {names} at the same time, which blocks writes for some seconds"
     host.begin(
-        (not resumes, "make-root", f"g{number}", "nobody trusts another one any more"),
-        (True, "renew", names, "the new root signs every certificate"),
-        (True, "restart", names, "all at once: nobody can write for some seconds"),
+        (not resumes, "make-root", name, f"create root {name}, and stop trusting every other root"),
+        (True, "renew", names, "sign all certificates with the new root"),
+        (True, "restart", names, restart),
     )
     if typed != node.name:
         raise Refused(
             "name-not-typed",
-            "etcd stops writing for some seconds, and what programs elsewhere hold ends for good",
-            f"`keel mesh etcd replace-ca-now --confirm {node.name}` when that is fine now",
+            "this command needs confirmation. Writes to etcd will fail for some seconds, and all"
+            " certificates that were created with --out will stop working",
+            f"to confirm, run `keel mesh etcd replace-ca-now --confirm {node.name}`",
         )
     if resumes:
         units.kick_tend(host)
     else:
         with _deciding(host, record) as node:
             root = _make_root(host, node, None)
-            # First, while the old CRL still verifies: the new one must keep its entries.
-            revocation.issue(host, node, root=root)
+            revocation.issue(host, node, root=root)  # (O7)
             new = root.certificate
             decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
 
@@ -240,33 +264,30 @@ def _require_open(host: Host, node: Node) -> RotationStatus:
     if status.phase is RotationPhase.IDLE:
         raise Refused(
             "rotation-none",
-            "no rotation is open",
-            "`keel mesh etcd rotate-ca` shows what one would do",
+            NO_ROTATION,
+            "run `keel mesh etcd rotate-ca` to see what a rotation would do",
         )
     return status
 
 
 def require_ready(state: State) -> None:
+    """Refuse unless this node is the signer, and can sign a new record now."""
     if state.authority is None:
-        signer = signer_member(state)
-        raise Refused(
-            "rotation-elsewhere",
-            f"{signer.display} is the signer" if signer else "this node is not the signer",
-            "type the same command there; `keel mesh etcd status` names it",
-        )
+        refusal = signing.not_signing(state)
+        raise Refused("rotation-elsewhere", refusal.summary(), refusal.remedy())
     signing.refuse_unready(state.host)
     signer_record.next_epoch(state.host, state.node)  # refuses if no epoch is left
 
 
 @contextmanager
 def _deciding(host: Host, record: SigningRecord | None) -> Iterator[Node]:
-    """Hold the lock while the caller replaces `record`, then publish the new one."""
+    """Hold the lock while the caller replaces `record` (O2), then publish the new record."""
     with store.locked(host):
         if files.load_signing_record(host) != record:
             raise Refused(
                 "rotation-changed",
-                "another command was faster, or another member signs now",
-                "`keel mesh etcd rotate-ca` shows where it stands, and the next command",
+                "the state of the rotation or the signer changed while this command was running",
+                SEE_STATE,
             )
         yield store.require(host)
     signer_record.follow(host)
@@ -279,30 +300,30 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
     match action:
         case Action.OPEN:
             decide(host, node, signs=old, roots=both, programs=new)
-            return "the new root signs programs' certificates from now on"
+            return f"started to sign the certificates of programs with root g{new}"
         case Action.SWITCH:
             decide(host, node, signs=new, roots=both)
-            return "the new root signs from now on"
+            return f"started to sign all certificates with root g{new}"
         case Action.FORGET:
             revocation.revoke_generation(host, node, new)
             decide(host, node, signs=old, roots=both[-1:], direction=Direction.BACK)
-            return "the old root signs alone again"
+            return f"revoked the certificates of root g{new}, and stopped trusting that root"
         case Action.DESTROY:
             for key in _retired_keys(host, record):
                 host.files.remove(key)
             host.files.remove(host.paths.rotation_seen)
-            return "the root that went has no key here any more"
+            return "finished, and kept no key of a retired root"
 
 
 def _etcd_members(host: Host, node: Node) -> list[Member]:
-    """The list must come from a leader: a stale one could lack a member to wait for."""
+    """Return etcd's members. An outdated list could lack a member to wait for (O3)."""
     capable = [peer.address for peer in health_probe.capable_others(node)]
     result = member_list.read_list(host, capable)
     if isinstance(result, member_list.NoQuorum):
         raise Refused(
             "rotation-unhealthy",
-            "etcd does not say now who its members are",
-            "look at `keel mesh etcd status`: it needs a leader",
+            "cannot read the member list of etcd",
+            "check in `keel mesh etcd status` that etcd has a leader, then try again",
         )
     listed = result.members
     known = {peer.address: peer for peer in node.view.members}
@@ -310,8 +331,9 @@ def _etcd_members(host: Host, node: Node) -> list[Member]:
     if strangers:
         raise Refused(
             "rotation-stranger",
-            f"etcd lists {', '.join(strangers)}, and the mesh does not",
-            "`keel mesh etcd tend` takes out who was removed; then the same command again",
+            f"etcd has a member that is not in the mesh: {', '.join(strangers)}",
+            "run `keel mesh etcd tend`, which removes former members of the mesh from etcd. Then"
+            " try again",
         )
     return [known[peer.address] for peer in listed if peer.address is not None]
 
@@ -328,8 +350,10 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
     if unhealthy := [peer for peer in listed if peer.key not in healthy]:
         raise Refused(
             "rotation-unhealthy",
-            f"not every member of etcd serves without an alarm: {list_names(unhealthy)}",
-            "look at `keel mesh etcd status`; `keel mesh remove` a member that is gone for good",
+            f"cannot start a rotation because of {list_names(unhealthy)}. Every member of etcd must"
+            " be online, see a leader, and have no alarm and no pending network change",
+            "check `keel mesh etcd status`. If a member is permanently lost, remove it with"
+            " `keel mesh remove`",
         )
 
 
@@ -371,21 +395,21 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
 
 
 def _next_generation(host: Host, node: Node) -> int:
-    """Above every root on this disk or in this node's records: a number is never reused."""
+    """Return a number above that of every root on this disk or in this node's records (O5)."""
     own = [record for record in node.roster.bodies(SigningRecord) if record.ed25519 == node.key]
     published = [generation_of(root) for record in own for root in roots(record)]
     return 1 + max(1, *published, *_generations_on_disk(host))
 
 
 def _make_root(host: Host, node: Node, algorithm: Algorithm | None) -> Authority:
-    """Make the next root, by default with the current key type. Hold the lock."""
+    """Create the next root, by default with the current key type. The caller holds the lock."""
     current = signing.require_signer(host).certificate
     kind = algorithm or certs.algorithm_of(current)
     return signing.make_generation(host, node, _next_generation(host, node), kind)
 
 
 def _retired_keys(host: Host, record: SigningRecord) -> list[Path]:
-    """The key files of roots that the record does not name."""
+    """Return the key files of the roots that the record does not name."""
     retired = _generations_on_disk(host) - set(map(certs.generation_of, roots(record)))
     paths = [host.paths.generation(number) / "root.key" for number in sorted(retired)]
     return [path for path in paths if host.files.exists(path)]

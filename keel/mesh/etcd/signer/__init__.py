@@ -1,1 +1,1 @@
-"""Which member signs: its record, and how it is exported, moved and replaced."""
+"""Decides which member is the signer, and exports, moves and replaces the signer's keys."""

@@ -1,8 +1,15 @@
 """A signer that is new, or whose disk was restored, learns from the members what was signed.
 
-keel.mesh.etcd.ca.stale_signer notices that it is behind; it signs nothing until it has caught up.
-That takes answers from more than half of the other capable members, in any number of passes, or
-from the signer that handed over. Only what a trusted root signed is believed.
+keel.mesh.etcd.ca.stale_signer detects a restored disk, and suspends signing with a note on disk.
+
+Invariants:
+(U1) Signing resumes only after more than half of the other members that can run etcd have answered,
+     or after the signer that handed over has answered. Answers from earlier passes count. A
+     replaced signer counts as if it had answered.
+(U2) Only what a trusted root signed is accepted as evidence.
+(U3) Signing resumes only when every etcd that responds has loaded the signing root.
+(U4) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
+     removed last, so the next pass repeats an interrupted catch-up.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,14 +32,15 @@ from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.record_types import replace
 
-WHAT = "every signature of the signer"
+WHAT = "the signing of certificates"
 NEEDS_MAJORITY = (
-    "it is new, or its disk was put back: more than half of the others first say what was signed"
+    "the signer is new or was restored from a backup, and must learn from more than half of the"
+    " other members what was signed"
 )
 
 
 def own_evidence(host: Host) -> TellAnswer:
-    """What this member has that the signer signed."""
+    """Return what this member has received from the signer."""
     granted = files.load_intermediate(host)
     return TellAnswer(
         crl=files.load_crl(host),
@@ -43,24 +51,27 @@ def own_evidence(host: Host) -> TellAnswer:
 
 
 def catch_up(state: State) -> StepResult:
-    """The tend's step. The signer compares itself with the members once after each boot."""
+    """Catch up if the signer is behind.
+
+    The signer compares itself with the members after each boot.
+    """
     host, node = state.host, state.node
     if not _is_behind(state):
         _report_unproven(host, node)
-        return nothing("nobody knows more than this signer")
+        return nothing("the signer's records are up to date")
     others = capable_others(node)
     evidence = rpc.poll(host, node, others, Tell(), stale_signer.TELL, TellAnswer)
-    # a signer with an imported copy of the CA has itself received things that the copy lacks
+    # A new signer has received certificates and CRLs that its imported files may lack.
     evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
-    kept = credentials.fetch_programs(host, node, {m.key for m in evidence})
-    credential_signing.recover_ledger(host, node, kept)
+    programs = credentials.fetch_programs(host, node, {m.key for m in evidence})
+    credential_signing.recover_ledger(host, node, programs)
     unready = _until_root_loaded(host, evidence)
     with store.locked(host):
         note = _merge_evidence(host, store.require(host), evidence)
-        knows_all = note.giver in {m.key for m in evidence}
-        silent = [] if knows_all else [m for m in others if m.key not in note.heard]
-        if silent and len(silent) * 2 >= len(others):
-            names = list_names(silent)
+        giver_answered = note.giver in {m.key for m in evidence}
+        missing = [] if giver_answered else [m for m in others if m.key not in note.heard]
+        if missing and len(missing) * 2 >= len(others):
+            names = list_names(missing)
             waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
             return waits(waiting, is_open=True)
         if unready is not None:
@@ -68,19 +79,19 @@ def catch_up(state: State) -> StepResult:
         number = _resume_signing(host, node, note)
     answers = rpc.bodies(ask(host, node, others))
     stale_signer.ignore_claims(host, stale_signer.claimants(State(host), answers))
-    return done(f"this disk was put back; what was signed since is known again: CRL {number}")
+    return done(f"learned from the members what was signed, and published revocation list {number}")
 
 
 def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
-    """A running etcd that has not loaded the signing root would refuse its certificates."""
+    """Wait for a running etcd that has not loaded the signing root (U3)."""
     name = signing.require_authority(host).certificate.subject.public_bytes()
     for member in members:
         try:
             accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
-        except EtcdError:  # it loads the root when it starts
+        except EtcdError:  # A stopped etcd loads the root when it starts.
             continue
         if name not in accepted:
-            why = "its etcd has not loaded the new root yet"
+            why = f"etcd on {member.display} has not loaded the signing root yet"
             return Waiting(what=WHAT, waiting_for=member.display, why=why)
     return None
 
@@ -89,18 +100,19 @@ def _is_behind(state: State) -> bool:
     host = state.host
     if files.load_restored(host) is not None:
         return True
-    # the signer's first grant is its own, so a ledger without that was emptied or is old
-    own, granted = state.intermediate, {line.serial for line in state.ledger.lines}
+    # The signer grants to itself first. A ledger without that grant is old, or was emptied.
+    own = state.intermediate
+    granted = {line.serial for line in state.ledger.lines}
     if own is not None and certs.serial_of(own[1].certificate) not in granted:
         with store.locked(host):
             stale_signer.suspend_signing(host)
         return True
     if host.files.exists(host.paths.signer_compared):
         return False
-    answers = probe_capable(State(host, state.node))  # which notes if this signer is behind
+    answers = probe_capable(State(host, state.node))  # suspends signing if this signer is behind
     if files.load_restored(host) is not None:
         return True
-    if state.cluster.stage is Stage.FORMED:  # a probe says nothing of programs' certificates
+    if state.cluster.stage is Stage.FORMED:  # A probe does not cover programs' certificates.
         keys = {state.node.key, *(member.key for member in answers)}
         programs = credentials.fetch_programs(host, state.node, keys)
         credential_signing.recover_ledger(host, state.node, programs)
@@ -110,20 +122,23 @@ def _is_behind(state: State) -> bool:
 
 
 def _report_unproven(host: Host, node: Node) -> None:
-    """Unproven claims stop no signing, but the operator has to know of them."""
+    """Report unproven claims as a failure, although they do not suspend signing."""
     names = [m.display for m in map(node.view.by_key, stale_signer.load_claims(host)) if m]
     if names:
         raise Refused(
             "memory-unproven",
-            f"{', '.join(names)} claims to hold more than this signer ever signed, without proof",
-            "look at that node; only if it is in a stranger's hands, `keel mesh remove`",
+            f"{', '.join(names)} reported a certificate or record that the signer does not know,"
+            " and could not prove it",
+            f"inspect {', '.join(names)}. Run `keel mesh remove` only for a member that was stolen",
         )
 
 
 def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer]) -> Restored:
-    """Merge the members' evidence into ledger, CRL and bootstrap log, and note who has answered."""
+    """Add the evidence to the ledger, the CRL and the bootstrap log, and note which members
+    answered.
+    """
     note = files.load_restored(host)
-    assert note is not None  # noqa: S101  # the caller saw it
+    assert note is not None  # noqa: S101  # The caller has checked this.
     for member, answer in evidence.items():
         _merge_grant(host, node, member, answer.intermediate)
         number = _merge_crl(host, answer.crl)
@@ -144,7 +159,10 @@ def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer
 
 
 def _merge_grant(host: Host, node: Node, member: Member, raw: bytes | None) -> None:
-    """Add a grant that the ledger lost. Checked as of its issue, so a wrong clock hides none."""
+    """Add a grant that the ledger lacks.
+
+    The grant is verified as of its start date, so that a wrong clock cannot hide a grant.
+    """
     try:
         certificate = certs.parse_certificate(raw or b"")
         chain.check_grant(
@@ -164,7 +182,7 @@ def _merge_grant(host: Host, node: Node, member: Member, raw: bytes | None) -> N
 
 
 def _merge_crl(host: Host, raw: bytes | None) -> int:
-    """Keep the newer CRL, so that no revocation is lost. Returns the received one's number."""
+    """Keep the newer CRL, so that no revocation is lost. Return the received CRL's number."""
     roots = files.load_roots(host)
     try:
         received = crls.read_crl(raw or b"", roots)
@@ -177,7 +195,7 @@ def _merge_crl(host: Host, raw: bytes | None) -> int:
 
 
 def _resume_signing(host: Host, node: Node, note: Restored) -> int:
-    """Raise epoch and CRL number above all evidence. The note goes last, in case of a kill."""
+    """Raise the epoch and the CRL's number above all evidence, then remove the note (U4)."""
     log = files.load_bootstrap_log(host)
     host.save(host.paths.bootstrap_log, replace(log, epoch=max(log.epoch, note.epoch) + 1))
     revocation.recover_revocations(host, node)

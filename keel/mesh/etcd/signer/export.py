@@ -1,7 +1,15 @@
-"""`keel mesh etcd signer export` and `replace`: backs up the signer, and replaces a lost one.
+"""`keel mesh etcd signer export` backs up the signer's keys, and `replace` replaces a lost signer.
 
-With an export or the old disk, the same root goes on signing. Without either, a new root replaces
-it as in a rotation (keel.mesh.etcd.rotation), but with no rollback.
+With an export or the old signer's disk, the same root continues to sign. Without either, a new root
+replaces the old root as in a rotation (keel.mesh.etcd.rotation), but with no rollback.
+
+Invariants:
+(X1) An export is always encrypted, and never overwrites a file.
+(X2) A signer that responds is not replaced. The check is repeated after the passphrase was entered.
+(X3) Signing is suspended before the new signing record is written. So the new signer grants nothing
+     before it has caught up (keel.mesh.etcd.signer.catch_up).
+(X4) A new root is created only if every other member that can run etcd would accept that root: the
+     old signer is removed, and each of those members responds and has this node as a trust root.
 """
 
 import errno
@@ -34,14 +42,14 @@ EXPORTED_WITHIN = timedelta(days=7)
 
 
 class Exported(Struct, frozen=True, kw_only=True):
-    """exported.json."""
+    """The content of exported.json: when the keys were last exported, and for which root."""
 
     time: datetime
     root: Fingerprint
 
 
 class Encrypted(Struct, frozen=True, kw_only=True):
-    """An export that was read, and is not decrypted yet."""
+    """An export that was read, but not decrypted yet."""
 
     file: Path
     mesh: MeshId
@@ -53,14 +61,15 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     authority = signing.require_authority(host)
     store.refuse_existing(host, file)
     if not os.path.isdir(file.parent):
-        problem = f"there is no directory {file.parent}"
+        problem = f"the directory {file.parent} does not exist"
         raise Refused("directory-missing", problem, "create the directory, or name another file")
-    host.begin((True, "write", str(file), "the root's key and the ledger, encrypted"))
-    words = passphrase.for_new_export(ask())
+    write = f"write the root's key and the list of signed certificates to {file}, encrypted"
+    host.begin((True, "write", str(file), write))
+    secret = passphrase.for_new_export(ask())
     with store.locked(host):
         state = signer_state.collect(host, node)
-    sealed = seal(_derive_key(node.mesh, words).public, codec.dumps(state))
-    # again, after the prompt; `files.create` needs hard links, which FAT lacks
+    sealed = seal(_derive_key(node.mesh, secret).public, codec.dumps(state))
+    # Check again after the prompt (X1). `files.create` would need hard links, which FAT lacks.
     store.refuse_existing(host, file)
     host.files.write(file, MAGIC + node.mesh.encode() + b"\n" + sealed)
     exported = Exported(time=host.clock.now(), root=certs.fingerprint(authority.certificate))
@@ -68,14 +77,14 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
 
 
 def last_export(host: Host) -> Exported | None:
-    """The last export, if it is of the root that signs now."""
+    """Return the last export, if that export has the root that signs now."""
     last = store.load_hint(host, Exported, host.paths.signer_exported)
     root = State(host).authority if last else None
     return last if last and root and last.root == certs.fingerprint(root.certificate) else None
 
 
 def is_overdue(state: State) -> bool:
-    """Whether this node is the signer and an export is overdue."""
+    """Return whether this node is the signer, and has not exported a root that is a week old."""
     root = state.authority
     if root is None or last_export(state.host) is not None:
         return False
@@ -83,78 +92,85 @@ def is_overdue(state: State) -> bool:
 
 
 def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:
-    """Become the signer, from an export or (without `ask`) from a copy of the old signer's
-    /var/lib/keel/etcd. Returns the old signer's name."""
-    gone = _require_signer_gone(host, node)
+    """Become the signer with the same root, and return the old signer's name.
+
+    With `ask`, which prompts for the passphrase, `source` is an export. Otherwise `source` is a
+    copy of the old signer's /var/lib/keel/etcd.
+    """
+    previous_name = _require_signer_gone(host, node)
     signer_record.next_epoch(host, node)  # refuses if no epoch is left
     encrypted = read_export(source) if ask else None  # a wrong file is refused before the prompt
-    instead = f"with the same root, instead of {gone}; nothing restarts"
-    host.begin((True, "sign", "this node", instead))
+    take_over = f"make this node the signer instead of {previous_name}, with the same root"
+    host.begin((True, "sign", "this node", take_over))
     if ask and encrypted:
         state = decrypt(encrypted, ask())
-        _require_signer_gone(host, store.require(host))  # the prompt may have stood for hours
+        _require_signer_gone(host, store.require(host))  # The prompt may have waited for hours.
     else:
         state = signer_state.collect(host, node, source)
     with State(host).locked() as current:
         raw = signer_record.draft_takeover(host, current.node, state)
-        now, previous = host.clock.now(), signer.verified_signer(current) or state.signer
-        restored = Restored(since=now, heard=(previous,))  # the old signer is not waited for
+        now = host.clock.now()
+        previous = signer.verified_signer(current) or state.signer
+        restored = Restored(since=now, heard=(previous,))  # Do not wait for the old signer.
         host.save(host.paths.signer_restored, restored)
         host.save(host.paths.signer_state, structs.replace(state, time=now))
         host.files.write(host.paths.signing, raw)
     _announce(host)
-    return gone
+    return previous_name
 
 
 def _announce(host: Host) -> None:
     signer_record.follow(host)
-    units.kick_tend(host)  # to ask the members what was signed meanwhile
-    node, raw = store.require(host), files.load_signing_envelope(host) or b""
+    units.kick_tend(host)  # The pass asks the members what was signed in the meantime.
+    node = store.require(host)
+    raw = files.load_signing_envelope(host) or b""
     broadcast.push_records(host, node, store.others(node), (raw,))
 
 
 def _require_signer_gone(host: Host, node: Node) -> str:
-    """Refuse unless another member is the signer and does not answer. Returns its name."""
+    """Refuse unless another member is the signer and does not respond (X2). Return its name."""
     state = State(host, node)
     key = signer.verified_signer(state)
     if key is None or not state.roots:
         raise Refused(
             "no-certificate",
-            "this node is no member of the etcd cluster, and knows no signer",
-            "run it on a member: `keel mesh etcd status` names them",
+            "this node cannot become the signer, because it has no etcd certificate",
+            "run this command on a member that runs etcd",
         )
     if key == node.key:
-        raise Refused("signer-here", "this node signs already", "nothing is to be done")
-    member, name = node.view.by_key(key), node.name_of(key)
+        raise Refused("signer-here", "this node is already the signer", "no action is needed")
+    member = node.view.by_key(key)
+    name = node.name_of(key)
     if member is not None:
-        host.console.waiting(f"asking {name} whether it still signs")
+        host.console.waiting(f"Checking whether the signer {name} responds")
         answers = broadcast.ping(host, node, (member,))
         if broadcast.answered(answers):
             raise Refused(
                 "signer-answers",
-                f"{name} is the signer, and it answers",
-                "`keel mesh etcd signer move` there, with the name of this node",
+                f"cannot replace the signer: {name} still responds",
+                f"run `keel mesh etcd signer move {node.name}` on {name}",
             )
     return name
 
 
 def begin_new_root(host: Host, node: Node) -> None:
     """Become the signer with a new root, because the old root's key is lost."""
-    gone = _require_signer_gone(host, node)
+    previous_name = _require_signer_gone(host, node)
     root = f"g{_next_generation(host, node)}"
-    _refuse_unwanted(host, node, gone)
-    loads = "each loads both roots; one at a time, the leader last"
+    _refuse_unwanted(host, node, previous_name)
+    restart = "restart etcd on one member at a time, so that it trusts both roots"
+    wait = "wait for you to retire the old root with `keel mesh etcd rotate-ca drop-old`"
     host.begin(
-        (True, "make-root", root, "it is trusted beside the old one, whose key is lost"),
-        (True, "restart", "every etcd", loads),
-        (True, "sign", "this node", "every certificate again, without restarts"),
-        (True, "wait", "the operator", "`keel mesh etcd rotate-ca drop-old` ends the old root"),
+        (True, "make-root", root, f"create root {root}, and make this node the signer"),
+        (True, "restart", "every etcd", restart),
+        (True, "sign", "this node", "replace all certificates, without further restarts"),
+        (True, "wait", "the operator", wait),
     )
     with State(host).locked() as current:
         node = current.node
         old = signer.signing_root(current) or current.roots[0]
         number = _next_generation(host, node)
-        stale_signer.suspend_signing(host)  # until every running etcd has loaded the new root
+        stale_signer.suspend_signing(host)  # until every running etcd has loaded the new root (X3)
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signer_record.decide(host, node, signs=number, roots=(new.certificate, old))
     _announce(host)
@@ -166,39 +182,43 @@ def _next_generation(host: Host, node: Node) -> int:
 
 
 def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
-    """Refuse until every capable member would follow a new root: the old signer, `name`, must be
-    removed, and this node must be a trust root of each."""
+    """Refuse until the other members would accept a new root (X4). `name` is the old signer."""
     removed.refuse_removed(host, node)
     state = State(host, node)
-    gone = signer.verified_signer(state)
-    others = [member for member in health_probe.capable_others(node) if member.key != gone]
+    previous = signer.verified_signer(state)
+    others = [member for member in health_probe.capable_others(node) if member.key != previous]
     answers = health_probe.probe(state, others)
     epoch = signer.signer_epoch(State(host))
     if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
         raise Refused(
             "signer-newer",
-            f"{newer[0]} has heard of a newer signer than this node",
-            "`keel mesh etcd signer` there names it; `keel mesh trust add --root` here, with that"
-            " name, has this node follow it",
+            f"{newer[0]} follows a newer signing record than this node",
+            f"run `keel mesh etcd signer` on {newer[0]} to see which member is the signer. To"
+            " accept that signer, run `keel mesh trust add --root NAME` on this node",
         )
-    silent = [member.display for member in others if member not in answers]
+    offline = [member.display for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
-    if gone in node.view.removed and not silent and not untrusting:
+    if previous in node.view.removed and not offline and not untrusting:
         return
     remove = f"keel mesh remove --lost {name} --confirm {name}"
     trust = f"keel mesh trust add --root {node.name}"
     steps = []
-    if gone not in node.view.removed:
-        voted = gone in node.blocked
-        steps.append(f"{'on more than half of the members' if voted else 'here'} `{remove}`")
+    if previous not in node.view.removed:
+        voted = previous in node.blocked
+        where = "more than half of the members" if voted else "this node"
+        steps.append(f"Run `{remove}` on {where}")
     if untrusting:
-        steps.append(f"on {' and on '.join(untrusting)} `{remove} && {trust}`")
-    if silent:
-        steps.append(f"bring back {', '.join(silent)}, or remove it as well")
+        steps.append(f"Run `{remove} && {trust}` on {', '.join(untrusting)}")
+    if offline:
+        steps.append(f"Bring {', '.join(offline)} online, or remove a member that is lost")
+    steps.append("Then run this command again")
+    steps.append("If you have a copy of the keys, use `--from PATH` instead")
+    remedy = ". ".join(steps)
     raise Refused(
         "signer-not-wanted",
-        f"without a copy of {name}'s keys this node needs a new root, and every member's consent",
-        f"{'; '.join(steps)}; then this again. With a copy of the keys: `--from PATH`",
+        f"replacing {name} without a copy of its keys needs a new root. {name} must be removed"
+        " first, and every other member that can run etcd must be online and trust this node",
+        remedy[0].lower() + remedy[1:],
     )
 
 
@@ -207,7 +227,7 @@ def read_export(file: Path) -> Encrypted:
         raw = read_file(file, max_bytes=signer_state.MAX_BYTES)
     except UnreadableFile as error:
         missing = error.error_number == errno.ENOENT
-        why = f"{file} is not there" if missing else f"{file}: {error.problem}"
+        why = f"{file} does not exist" if missing else f"{file}: {error.problem}"
         raise _no_export(why) from error
     first, _, sealed = raw.partition(b"\n")
     try:
@@ -216,22 +236,23 @@ def read_export(file: Path) -> Encrypted:
         if MAGIC in first.replace(b"\0", b""):  # with a CR, a byte order mark, or in UTF-16
             raise Refused(
                 "signer-state",
-                f"{file} is damaged: an export is a binary file, and this one was copied as text",
+                f"{file} is damaged: the export is a binary file, but was copied as text",
                 "copy the original export again, for example with scp",
             ) from error
-        raise _no_export(f"{file} is no export of a signer") from error
+        raise _no_export(f"{file} is not an export of the signer's keys") from error
     return Encrypted(file=file, mesh=mesh, sealed=sealed)
 
 
 def decrypt(export: Encrypted, entered: Secret) -> signer_state.SignerState:
-    for words in passphrase.candidates(entered):
+    for candidate in passphrase.candidates(entered):
         with suppress(BadSignature, BadValue):
-            private = _derive_key(export.mesh, words).private
+            private = _derive_key(export.mesh, candidate).private
             return signer_state.parse(unseal(private, export.sealed))
     raise Refused(
         "passphrase-wrong",
         f"the passphrase is wrong, or {export.file} is damaged",
-        "type it again; `sha256sum` tells a damaged copy from a good one",
+        "check the passphrase, and try again. To detect damage, compare the file with another copy"
+        " using `sha256sum`",
     )
 
 
@@ -239,11 +260,11 @@ def _no_export(why: str) -> Refused:
     return Refused(
         "signer-state",
         why,
-        "name the file that `keel mesh etcd signer export` wrote; `keel mesh etcd signer replace"
-        " --from` takes the signer's /var/lib/keel/etcd as well",
+        "name a file that `keel mesh etcd signer export` wrote. `keel mesh etcd signer replace"
+        " --from` also accepts a copy of the signer's /var/lib/keel/etcd",
     )
 
 
-def _derive_key(mesh: MeshId, words: Secret) -> WgPair:
+def _derive_key(mesh: MeshId, secret: Secret) -> WgPair:
     salt = hashlib.sha256(f"keel signer {mesh}".encode()).digest()[:SALT_BYTES]
-    return passphrase_pair(words, salt)
+    return passphrase_pair(secret, salt)

@@ -1,7 +1,21 @@
-"""`keel mesh etcd signer move`: makes another member the signer, with the same root.
+"""`keel mesh etcd signer move` makes another member the signer, with the same root.
 
-The new signer stages the files and drafts a signing record. That takes effect when the old signer
-stores it, so there are never two. The old keys are removed once the new signer confirms.
+The steps, in order:
+
+1. The old signer sends its files. The new signer stages them, and drafts a signing record.
+2. The old signer stores that record, which puts the record in force.
+3. The new signer installs the files, and confirms.
+4. The old signer removes its keys.
+
+Invariants:
+(H1) There are never two signers. The draft has no effect before step 2, and the old signer stops
+     signing with the same write that puts the draft in force.
+(H2) The keys are never lost. The old signer keeps them until the new signer has confirmed, and
+     sends them again if the staged files have expired.
+(H3) The old signer stores the draft only if its files have not changed since it sent them. So the
+     new signer's ledger is complete.
+(H4) The draft changes nothing but the signer, and is a record that the members will accept.
+(H5) The files are encrypted to the receiver's WireGuard key. No message makes a signer send them.
 """
 
 from msgspec import Struct
@@ -26,7 +40,7 @@ from keel.ports import Host
 HAND_OVER = "hand-over"
 SIGN_ON = "sign-on"
 
-PIECE_BYTES = 96 << 10  # twice in base64, it still fits in a message of 256 KiB
+PIECE_BYTES = 96 << 10  # fits in a message of 256 KiB after being encoded in base64 twice
 MAX_PIECES = 1024
 
 
@@ -39,7 +53,7 @@ class HandOver(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not 0 <= self.number < self.of <= MAX_PIECES or len(self.piece) > PIECE_BYTES:
-            raise ValueError("no piece of a signer's files")
+            raise ValueError("invalid number or size of a piece of the signer's files")
 
 
 class HandOverAnswer(Struct, frozen=True, kw_only=True):
@@ -47,23 +61,24 @@ class HandOverAnswer(Struct, frozen=True, kw_only=True):
 
 
 class SignOn(Struct, frozen=True, kw_only=True):
-    """Tells the new signer that its record is in force."""
+    """Notifies the new signer that its record is in force."""
 
     record: bytes
 
 
 def move(host: Host, node: Node, to: Member) -> Waiting | None:
-    """Move the signer to that member, or resume an interrupted move."""
+    """Move the signer to the member `to`, or resume an interrupted move."""
     record = files.load_signing_envelope(host)
     resumes = to.key == signer.verified_signer(State(host)) != node.key
     if not resumes:
         _check_move(host, node, to)
     has_keys = bool(host.files.names(host.paths.roots))
-    keys = "the roots' keys, and what was signed with them"
+    send = f"send the root's key and the list of signed certificates to {to.display}"
+    remove = f"remove this node's copy of the root's key from {host.paths.roots}"
     host.begin(
-        (not resumes, "hand-over", to.display, keys),
-        (not resumes, "sign-over", to.display, "it signs from then on, for all members"),
-        (has_keys, "destroy", str(host.paths.roots), "the copy that is left here"),
+        (not resumes, "hand-over", to.display, send),
+        (not resumes, "sign-over", to.display, f"make {to.display} the signer"),
+        (has_keys, "destroy", str(host.paths.roots), remove),
     )
     if not resumes:
         record = _hand_over(host, node, to)
@@ -74,10 +89,10 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
         _activate(host, node, to, record)
     except PeerError as error:
         return Waiting(
-            what=f"the end of the keys at {host.paths.roots}",
+            what=f"the removal of the keys in {host.paths.roots}",
             waiting_for=to.display,
-            why=f"it is the signer now and has not said so yet: {error.text}",
-            remedy=f"`keel mesh etcd signer move {to.display}` again",
+            why=f"{to.display} is the signer now, but has not confirmed the move ({error.text})",
+            remedy=f"run `keel mesh etcd signer move {to.display}` again",
         )
     host.files.remove(host.paths.roots)
     others = [member for member in store.others(node) if member.key != to.key]
@@ -86,15 +101,18 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
 
 
 def handle_hand_over(request: Request) -> HandOverAnswer:
-    """Handle `hand-over`: store a piece. After the last, stage the files and draft the record."""
+    """Handle `hand-over`: store a piece.
+
+    After the last piece, stage the files and draft the record.
+    """
     host, node, body = request.host, request.node, request.body
     current = State(host, node)
     lacks_keys = signer.verified_signer(current) == node.key and current.authority is None
     if signer.verified_signer(current) != request.member.key and not lacks_keys:
         raise Refused(
             "handover-not-signer",
-            f"{request.member.display} is not the signer that this node knows",
-            "`keel mesh sync` on both, then try again",
+            f"{node.name} does not know {request.member.display} as the signer",
+            f"run `keel mesh sync` on {request.member.display} and on {node.name}, then try again",
         )
     parts = host.paths.signer_parts
     host.files.make_dir(parts)
@@ -106,7 +124,8 @@ def handle_hand_over(request: Request) -> HandOverAnswer:
     try:
         state = signer_state.parse(unseal(node.identity.wireguard.private, b"".join(pieces)))
     except (BadSignature, BadValue) as error:
-        raise Refused("signer-state", error.summary(), "type the same again") from error
+        problem = f"cannot read the signer's files that were sent: {error.summary()}"
+        raise Refused("signer-state", problem, "run the same command again") from error
     if not lacks_keys:
         signer_record.follow(host)  # the draft must build on the newest record
     with store.locked(host):
@@ -122,7 +141,7 @@ def handle_sign_on(request: Request) -> RotationAnswer:
         store.merge_locked(host, store.require(host), (request.body.record,))
     signer_record.follow(host)
     signing.require_authority(host)
-    units.kick_tend(host)  # to ask the members what was signed meanwhile
+    units.kick_tend(host)  # The pass asks the members what was signed in the meantime.
     return RotationAnswer(epoch=signer.signer_epoch(State(host)))
 
 
@@ -130,12 +149,18 @@ def _check_move(host: Host, node: Node, to: Member) -> None:
     signing.require_signer(host)
     signer_record.next_epoch(host, node)  # refuses if no epoch is left
     if to.key == node.key:
-        raise Refused("signer-here", "this node signs already", "name another member")
-    if not to.capable or not to.speaks(records.HANDOVER):
+        raise Refused("signer-here", f"{node.name} is already the signer", "name another member")
+    if not to.capable:
         raise Refused(
             "signer-unfit",
-            f"{to.display} runs no etcd, or an older keel that cannot take over",
-            "`keel mesh status` shows both; name another member, or upgrade keel there",
+            f"{to.display} cannot become the signer, because that member cannot run etcd",
+            "name a member that `keel mesh etcd status` lists",
+        )
+    if not to.speaks(records.HANDOVER):
+        raise Refused(
+            "signer-unfit",
+            f"{to.display} cannot become the signer, because its version of keel is too old",
+            f"upgrade keel on {to.display}, or name another member",
         )
 
 
@@ -146,7 +171,7 @@ def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:
     except PeerError as error:
         if error.reason != "signer-key-missing":
             raise
-        _send(host, node, to, signer_state.collect(host, node))  # the staged files expired
+        _send(host, node, to, signer_state.collect(host, node))  # The staged files expired (H2).
         rpc.call(host, node, to, SIGN_ON, body, RotationAnswer)
 
 
@@ -158,25 +183,26 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
         raw = _send(host, node, to, state)
         with store.locked_node(host) as node:
             if signer_state.collect(host, node).files != state.files:
-                continue  # a certificate missing from the new ledger could never be revoked
+                continue  # A certificate that the new ledger lacks could never be revoked (H3).
             if not _is_plain_takeover(host, node, to, raw):
-                raise PeerError(to.display, "bad-answer", "its record is not what was asked for")
+                problem = "sent a signing record that does not match the requested move"
+                raise PeerError(to.display, "bad-answer", problem)
             host.files.write(host.paths.signing, raw)
             store.merge_locked(host, node, (raw,))
         return raw
     raise Refused(
         "signer-busy",
-        "this node signed something each time that its files were on their way",
-        "try again once `keel mesh etcd status` names nothing that waits",
+        "cannot move the signer: its files changed during each of three transfers",
+        "try again when `keel mesh etcd status` shows no pending work",
     )
 
 
 def _is_plain_takeover(host: Host, node: Node, to: Member, raw: bytes) -> bool:
-    """Whether all members will accept the draft, and it makes `to` the signer with the same roots.
+    """Return whether the members will accept the draft, and only the signer changes (H4).
 
     A member that has missed a step of a rotation can draft a valid record with outdated roots.
     """
-    authority = signing.require_signer(host)  # again: the transfer may have taken minutes
+    authority = signing.require_signer(host)  # checked again, as the transfer may be slow
     merged = store.with_roster(node, roster.merge(node.roster, (raw,)).roster)
     if signer_record.find_newer(State(host, merged)) != raw:
         return False
@@ -194,7 +220,9 @@ def _send(host: Host, node: Node, to: Member, state: signer_state.SignerState) -
     sealed = seal(to.claimed, codec.dumps(state))
     pieces = [sealed[at : at + PIECE_BYTES] for at in range(0, len(sealed), PIECE_BYTES)]
     for number, piece in enumerate(pieces):
-        host.console.waiting(f"sending part {number + 1} of {len(pieces)} to {to.display}")
+        host.console.waiting(
+            f"Sending the signer's keys to {to.display}: part {number + 1} of {len(pieces)}"
+        )
         body = HandOver(number=number, of=len(pieces), piece=piece)
         answer = rpc.call(host, node, to, HAND_OVER, body, HandOverAnswer).body
     return answer.record or b""

@@ -1,4 +1,4 @@
-"""`keel mesh etcd credentials --bundle`: signs a program's certificate with the signer's export."""
+"""`keel mesh etcd credentials --bundle` signs a program's certificate with the signer's export."""
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
@@ -20,22 +20,26 @@ from keel.mesh.node import clock_check, store
 from keel.ports import Host
 from keel.types import Secret
 
-OFFLINE_LIFE = timedelta(days=7)  # short, because no ledger lists the certificate
+OFFLINE_LIFE = timedelta(days=7)  # short, because no ledger lists the certificate to revoke it
 
 
 def issue_offline(
     host: Host, name: str, source: Path, ask: Callable[[], Secret], to: Path
 ) -> tuple[x509.Certificate, x509.Certificate, datetime]:
-    """Write certificate, key and roots to a new directory. `ask` prompts for the passphrase.
-    This works on any machine, without the mesh. Returns leaf, root and the export's time."""
+    """Write a certificate, its key and the roots to a new directory, without using the mesh.
+
+    `ask` prompts for the passphrase. Returns the leaf, its root and the time of the export.
+    """
     store.refuse_existing(host, to, NEW_DIRECTORY)
     encrypted = signer_export.read_export(source)  # a wrong file is refused before the prompt
-    host.begin((True, "write", str(to), "certificate for a week, key and roots"))
-    if host.machine.is_root():  # only root can read what this machine knows of the time
+    write = f"write a certificate that is valid for a week, its key and the roots to {to}"
+    host.begin((True, "write", str(to), write))
+    if host.machine.is_root():  # Only root can read keel's record of the members' clocks.
         clock_check.refuse_wrong_clock(host)
     export = signer_export.decrypt(encrypted, ask())
     root, trusted = _choose_root(host, source, export)
-    key, now = files.new_key(host, certs.algorithm_of(root.certificate)), host.clock.now()
+    key = files.new_key(host, certs.algorithm_of(root.certificate))
+    now = host.clock.now()
     address = address_of(export.mesh, export.signer)
     leaf = etcdpki.sign_leaf(
         root,
@@ -55,7 +59,10 @@ def issue_offline(
 def _choose_root(
     host: Host, source: Path, export: signer_state.SignerState
 ) -> tuple[certs.Authority, tuple[x509.Certificate, ...]]:
-    """The root to sign with and those to trust: as this machine knows them, else as exported."""
+    """Return the root to sign with, and the roots to trust.
+
+    If this machine knows the mesh's roots, those roots count. Otherwise the export decides.
+    """
     exported = signer_state.authorities(export)
     readable = files.load_roots(host) if host.machine.is_root() else ()
     known = tuple(root for root in readable if certs.mesh_of(root) == export.mesh)
@@ -67,7 +74,8 @@ def _choose_root(
             return authority, known
     raise Refused(
         "bundle-old",
-        f"{source} has the key of root g{certs.generation_of(exported[0].certificate)}, and root"
-        f" g{certs.generation_of(signs)} signs now, as this machine knows",
-        "look for a newer export; or `keel mesh etcd credentials NAME --out DIR`, with the signer",
+        f"{source} has the key of root g{certs.generation_of(exported[0].certificate)}, but"
+        f" according to this machine root g{certs.generation_of(signs)} signs",
+        "use a newer export. If the signer is online, you can instead run"
+        " `keel mesh etcd credentials NAME --out DIR` on a member",
     )

@@ -1,11 +1,12 @@
 """Turns a line that was typed, piped or saved into the passphrase of a signer's export.
 
+Invariants:
 (P1) A new export is encrypted with the canonical form of the line: UTF-8 in Unicode's normal form
      C, with plain spaces, and without a byte order mark, a line ending or blanks at either end.
-     The same words therefore open the export however they are entered.
+     So the same words open the export, however they are entered.
 (P2) A new passphrase has only characters that can be typed again.
-(P3) Earlier releases encrypted with the line as it was read. To open an export, the forms that they
-     could have used are tried after the canonical one.
+(P3) Older exports were encrypted with the line exactly as it was read. So the forms that such an
+     export could have used are tried after the canonical form.
 """
 
 import locale
@@ -22,39 +23,39 @@ _REPLACEMENT = "\ufffd"  # what a program leaves in place of bytes that it could
 
 
 def for_new_export(entered: Secret) -> Secret:
-    """The canonical passphrase (P1), or an error if it is not fit to encrypt with (P2)."""
+    """Return the canonical passphrase (P1). Raise an error if the passphrase is unsuitable (P2)."""
     try:
-        words = _canonical(_first_line(_decode(entered.reveal())))
-    except UnicodeDecodeError:  # the error holds the bytes
-        words = _REPLACEMENT
-    if _REPLACEMENT in words:
+        canonical = _canonical(_first_line(_decode(entered.reveal())))
+    except UnicodeDecodeError:  # not chained, because the error contains the passphrase
+        canonical = _REPLACEMENT
+    if _REPLACEMENT in canonical:
         raise UsageError(
-            "the passphrase is not valid text: save it as UTF-8, or set the terminal to UTF-8"
+            "the passphrase is not valid text. Save the file as UTF-8, or set the terminal to UTF-8"
         )
-    if any(unicodedata.category(char) in ("Cc", "Cf") for char in words.replace("\t", "")):
+    if any(unicodedata.category(char) in ("Cc", "Cf") for char in canonical.replace("\t", "")):
         raise UsageError(
-            "the passphrase contains an invisible character, which could not be typed again; "
-            "an arrow key or text copied from a web page can add one"
+            "the passphrase contains an invisible character, which could not be typed again. "
+            "An arrow key or text copied from a web page can add one"
         )
-    if len(words) < MIN_CHARACTERS:
+    if len(canonical) < MIN_CHARACTERS:
         raise Refused(
             "passphrase-short",
             f"a passphrase needs at least {MIN_CHARACTERS} characters, because anyone who has the"
             " export can try passphrases without limit",
             "use four or more random words",
         )
-    return Secret(words.encode())
+    return Secret(canonical.encode())
 
 
 def candidates(entered: Secret) -> tuple[Secret, ...]:
-    """What an existing export may be encrypted with, the most likely first (P3)."""
+    """Return the passphrases that an existing export may have, the most likely first (P3)."""
     raw = entered.reveal()
     try:
         line = _first_line(_decode(raw))
-    except UnicodeDecodeError:  # a guess does no harm here: only the right one decrypts
+    except UnicodeDecodeError:  # A wrong guess does no harm, because it decrypts nothing.
         line = _first_line(raw.decode("cp1252", errors="replace"))
-    words = _canonical(line)
-    typed = (words, line, unicodedata.normalize("NFD", words))
+    canonical = _canonical(line)
+    typed = (canonical, line, unicodedata.normalize("NFD", canonical))
     forms = (
         *typed,
         *(f"{form}\r" for form in typed),  # standard input kept the CR of a CRLF
@@ -65,7 +66,7 @@ def candidates(entered: Secret) -> tuple[Secret, ...]:
 
 
 def _decode(raw: bytes) -> str:
-    """The locale's encoding is for a terminal that does not use UTF-8."""
+    """Decode as Unicode, or else by the locale, for a terminal that does not use UTF-8."""
     try:
         return decode_text(raw)
     except UnicodeDecodeError:
@@ -77,6 +78,6 @@ def _first_line(text: str) -> str:
 
 
 def _canonical(line: str) -> str:
-    """The mapping of RFC 8265 for passwords, and no blanks at either end."""
+    """Apply the mapping of RFC 8265 for passwords, and remove blanks at either end."""
     spaced = "".join(" " if unicodedata.category(char) == "Zs" else char for char in line)
     return unicodedata.normalize("NFC", spaced).strip()

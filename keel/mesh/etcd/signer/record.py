@@ -1,7 +1,17 @@
-"""The signing record: which node signs, with which root, and which roots are trusted.
+"""The signing record says which node signs, with which root, and which roots are trusted.
 
-There is none until the root is replaced or the signer moves. A record is in force once it is on the
-signer's disk, and then travels in the roster.
+A mesh has no signing record until its root is replaced or its signer moves.
+
+Invariants:
+(R1) A record is signed by the node that it names, and by the root that it names as signing.
+(R2) A record is in force once it is on the signer's disk. Only then is it published in the roster,
+     so a signer never publishes a decision that a crash could make it forget.
+(R3) A node ignores a record with a lower epoch than the record that it follows.
+(R4) A node accepts a newer record only from a member, and only in three cases: the current signer
+     signed the record; a trusted root signed the record; or the signer was removed and the record
+     is from a trust root of this node.
+(R5) A record that no member could accept has no effect on the epoch of the next record.
+(R6) After a node's first grant, only a signing record changes the roots that the node trusts.
 """
 
 from cryptography import x509
@@ -39,10 +49,13 @@ def decide(
     direction: Direction = Direction.FORWARD,
     programs: int | None = None,
 ) -> None:
-    """Put a record in force by which this node signs. `follow` publishes it. Hold the lock."""
+    """Put a record in force by which this node signs (R2). The caller holds the lock.
+
+    `follow` publishes the record.
+    """
     authority = files.load_generation(host, signs)
     if authority is None or authority.certificate not in roots:
-        raise Internal(f"root g{signs} is not to sign here")
+        raise Internal(f"root g{signs} cannot sign: its key is missing, or it is not trusted")
     raw = draft(host, node, authority, roots=roots, direction=direction, programs=programs)
     host.files.write(host.paths.signing, raw)
 
@@ -73,8 +86,8 @@ def draft(
 def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
     """Return an epoch above that of every record that a member could accept.
 
-    Any member can publish a record with any epoch, so other records do not count. Raises Refused
-    if the epoch would exceed `limit`.
+    Any member can publish a record with any epoch, so other records do not count (R5). Raises
+    Refused if the epoch would exceed `limit`.
     """
     state = State(host, node)
     newer = find_newer(state)
@@ -107,25 +120,28 @@ def _successor_epochs(node: Node, accepted: int) -> list[int]:
 
 
 def draft_takeover(host: Host, node: Node, state: signer_state.SignerState) -> bytes:
-    """Draft the record by which this node takes over with another signer's files. An open rotation
-    continues, or rolls back if the files lack the new root's key."""
+    """Draft the record by which this node takes over with another signer's files.
+
+    An open rotation continues. If the files lack the new root's key, the rotation is rolled back.
+    """
     record = files.load_signing_record(host)
     roots = files.load_roots(host) if record is None else signer.roots(record)
     for root in roots:
         number = certs.generation_of(root)
         if number > (record.signs if record else 1):
-            continue  # not every etcd may trust it yet
+            continue  # Some etcd members may not trust this root yet.
         authority = signer_state.authority_of(state, number)
         if authority is not None and authority.certificate == root:
             break
     else:
         raise Refused(
             "signer-state",
-            "these files have the key of no root that is trusted here: they are another mesh's, or"
-            " older than the root",
-            "look for a newer export, or for the signer's disk",
+            f"the signer's files contain no key of a root that {node.name} can sign with. They are"
+            " from another mesh, or from before the root was replaced",
+            "use a newer export, or a copy of /var/lib/keel/etcd from the signer's disk",
         )
-    direction, programs = Direction.FORWARD, None
+    direction = Direction.FORWARD
+    programs = None
     if signer_state.authority_of(state, certs.generation_of(roots[0])) is None:
         direction = Direction.BACK
     elif record is not None:
@@ -134,8 +150,12 @@ def draft_takeover(host: Host, node: Node, state: signer_state.SignerState) -> b
 
 
 def check(state: State) -> StepResult:
-    """The tend's step: `follow`, unless this node has followed the newest record already."""
-    host, node, record = state.host, state.node, state.signing_record
+    """Call `follow`, unless this node has already applied the newest record.
+
+    This is a step of the tend.
+    """
+    host, node = state.host, state.node
+    record = state.signing_record
     if find_newer(state) is not None or host.files.exists(host.paths.signer_state):
         return follow(host)
     if record is None:
@@ -153,8 +173,8 @@ def check(state: State) -> StepResult:
 
 def _unchanged(record: SigningRecord | None) -> StepResult:
     if record is None:
-        return nothing("the first root signs, where it was made")
-    return nothing(f"root g{record.signs} signs by record {record.epoch}")
+        return nothing("the signer and the root have never changed")
+    return nothing(f"root g{record.signs} signs (signing record {record.epoch})")
 
 
 def follow(host: Host) -> StepResult:
@@ -169,30 +189,32 @@ def follow(host: Host) -> StepResult:
         if record is None:
             signing.check_first_key(State(host, node))
             return _unchanged(record)
-        envelopes = [files.load_signing_envelope(host) or b""]  # it may not be in the roster yet
+        envelopes = [files.load_signing_envelope(host) or b""]  # It may be unpublished (R2).
         if record.ed25519 == node.key:
             signer_state.install(host)
             envelopes.append(_update_statement(host, node, record))
         published = bool(store.merge_locked(host, node, envelopes)[1].added)
-        roots, on_disk = signer.roots(record), files.load_roots(host)
+        roots = signer.roots(record)
+        on_disk = files.load_roots(host)
         if on_disk and on_disk != roots:
             host.files.write(host.paths.etcd_trust, bundle.encode_bundle(roots))
     if published:
         units.kick_sync(host)
     if published or newer is not None:
-        return done(f"root g{record.signs} signs by record {record.epoch}", is_open=True)
+        signs = f"{node.name_of(record.ed25519)} signs with root g{record.signs}"
+        return done(f"applied signing record {record.epoch}, by which {signs}", is_open=True)
     return _unchanged(record)
 
 
 def newest_published(host: Host, node: Node) -> bytes | None:
-    """The roster's newest record under a trusted root, to replace a damaged file."""
+    """Return the roster's newest record that a trusted root signed, to replace a damaged file."""
     trusted = bundle.fingerprints(files.load_roots(host))
     signed = [raw for body, raw in _published(node) if _verified_root(body, raw) in trusted]
     return signed[-1] if signed else None
 
 
 def _published(node: Node) -> list[tuple[SigningRecord, bytes]]:
-    """The signing records of current members, the newest last."""
+    """Return the signing records of current members, the newest last."""
     records = [
         (entry.body, entry.raw)
         for entry in node.roster.entries.values()
@@ -202,14 +224,17 @@ def _published(node: Node) -> list[tuple[SigningRecord, bytes]]:
 
 
 def find_newer(state: State) -> bytes | None:
-    """The newest acceptable record in the roster, unless this node follows it already.
+    """Return the newest acceptable record in the roster, unless this node already follows it.
 
-    Each record is judged by the one before. It must come from the current signer, or be signed by
-    a trusted root, or come from a trust root of this node after the signer was removed.
+    The records are taken in the order of their epochs. Each record is judged by the signer and the
+    roots of the last accepted record (R3, R4).
     """
-    node, record = state.node, state.signing_record
-    epoch, signer_key = signer.signer_epoch(state), signer.verified_signer(state)
-    trusted, newest = bundle.fingerprints(state.roots), None
+    node = state.node
+    record = state.signing_record
+    epoch = signer.signer_epoch(state)
+    signer_key = signer.verified_signer(state)
+    trusted = bundle.fingerprints(state.roots)
+    newest = None
     for body, raw in _published(node):
         # A grant or a cluster record may have brought this epoch's statement ahead of its record.
         lagging = record is None or record.epoch < epoch
@@ -217,17 +242,17 @@ def find_newer(state: State) -> bytes | None:
         if not catches_up and body.epoch <= epoch:
             continue
         root = _verified_root(body, raw)
-        successor = signer_key in node.view.removed and trust_store.may_ask(
-            node.trust, body.ed25519
-        )
+        signer_removed = signer_key in node.view.removed
+        successor = signer_removed and trust_store.may_ask(node.trust, body.ed25519)
         if root is not None and (body.ed25519 == signer_key or root in trusted or successor):
-            newest, record, epoch, signer_key = raw, body, body.epoch, body.ed25519
+            newest, record = raw, body
+            epoch, signer_key = body.epoch, body.ed25519
             trusted = bundle.fingerprints(signer.roots(body))
     return newest
 
 
 def _verified_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
-    """The root that the record names as signing, if that root did sign the record."""
+    """Return the root that the record names as signing, if that root signed the record (R1)."""
     try:
         roots = signer.roots(body)
     except PkiRejected:
@@ -241,10 +266,10 @@ def _verified_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
 
 
 def _update_statement(host: Host, node: Node, record: SigningRecord) -> bytes:
-    """The signer's statement for this record. It travels in grants and cluster records."""
+    """Return the signer's statement for this record. Grants and cluster records carry it."""
     root = State(host).authority
     if root is None:
-        raise signing.key_missing(record.signs)
+        raise signing.key_missing(node, record.signs)
     statement = files.load_statement_envelope(host)
     if statement is None or dsse.reopen(SignerRecord, statement).epoch < record.epoch:
         statement = signing.sign_statement(node, root, record.epoch, signer.generations(record))

@@ -1,7 +1,13 @@
-"""The files that make a node the signer: the roots' keys, the ledger and the cluster's logs.
+"""Collects, stages and installs the signer's files: the roots' keys, the ledger and the logs.
 
-A new signer stages them in one file, and installs them once the signing record names it. It then
-asks the members what was signed meanwhile, like a signer restored from a backup.
+Invariants:
+(K1) Staged files are installed only after the signing record names this node.
+(K2) Signing is suspended before the first file is installed. The node signs only after it has
+     caught up (keel.mesh.etcd.signer.catch_up).
+(K3) The staged copy is removed last, and the node does not sign while that copy exists. So the next
+     pass repeats an interrupted installation.
+(K4) A staged file can only have one of the signer's file names, so it cannot overwrite other state.
+(K5) Staged keys are removed after an hour if no signing record names this node.
 """
 
 import re
@@ -31,7 +37,7 @@ class SignerFile(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if self.name not in LOGS and not KEYS.fullmatch(self.name):
-            raise ValueError("no file of a signer")
+            raise ValueError("the name is not one of the signer's files")
 
 
 class SignerState(Struct, frozen=True, kw_only=True):
@@ -40,12 +46,12 @@ class SignerState(Struct, frozen=True, kw_only=True):
     time: datetime
     files: tuple[SignerFile, ...]
 
-    def __repr__(self) -> str:  # without the keys
+    def __repr__(self) -> str:  # leaves out the keys
         return f"SignerState(mesh={self.mesh!r})"
 
 
 def collect(host: Host, node: Node, directory: Path | None = None) -> SignerState:
-    """Read this signer's files, or those in a copy of another's /var/lib/keel/etcd."""
+    """Read this signer's files, or the files in a copy of another signer's /var/lib/keel/etcd."""
     directory = directory or host.paths.etcd
     generations = host.files.names(directory / "roots")
     roots = [f"roots/{name}/{file}" for name in generations for file in ("root.pem", "root.key")]
@@ -62,6 +68,7 @@ def parse(raw: bytes) -> SignerState:
 
 
 def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
+    """Return the root with this number and its key, if the files contain both."""
     data = {file.name: file.data for file in state.files}
     pem, key = (data.get(f"roots/g{generation}/root.{suffix}") for suffix in ("pem", "key"))
     if pem is None or key is None:
@@ -69,24 +76,24 @@ def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
     try:
         return certs.parse_authority(pem, Secret(key))
     except PkiRejected as error:
-        why = f"these are no signer's files: {error.summary()}"
-        raise Refused("signer-state", why, "try another copy") from error
+        why = f"root g{generation} in the signer's files is damaged: {error.summary()}"
+        raise Refused("signer-state", why, "use another copy of the signer's files") from error
 
 
 def authorities(state: SignerState) -> tuple[certs.Authority, ...]:
-    """Every root that has its key, newest first."""
+    """Return every root whose key the files contain, the newest first."""
     numbers = {int(number) for file in state.files for number, _ in KEYS.findall(file.name)}
     roots = (authority_of(state, number) for number in sorted(numbers, reverse=True))
     return tuple(filter(None, roots))
 
 
 def install(host: Host) -> None:
-    """Put the staged files, if any, in place. Hold the lock."""
+    """Install the staged files, if there are any (K2, K3). The caller holds the lock."""
     state = _load_staged(host)
     if state is None:
         return
-    stale_signer.suspend_signing(host, giver=state.signer)  # `signer replace` has done so already
-    for file in state.files:  # the keys come last: with them this node can sign
+    stale_signer.suspend_signing(host, giver=state.signer)  # (K2)
+    for file in state.files:  # The keys come last.
         target = host.paths.etcd / file.name
         host.files.make_dir(target.parent)
         host.files.write(target, file.data)
@@ -94,7 +101,7 @@ def install(host: Host) -> None:
 
 
 def discard_expired(host: Host) -> None:
-    """Remove staged keys for which no signing record came in time."""
+    """Remove staged keys for which no signing record arrived in time (K5)."""
     state = _load_staged(host)
     if state is not None and host.clock.now() - state.time > STAGED_FOR:
         host.files.remove(host.paths.signer_state)
