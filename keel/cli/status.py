@@ -74,10 +74,6 @@ def collect_status(host: Host) -> Status:
     return summarize(spec, mesh, etcd, capability, host.clock.now())
 
 
-def collect_document(host: Host) -> object:
-    return to_json(collect_status(host))
-
-
 _SOURCES = {
     Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
     Source.RECORD: (

@@ -1,10 +1,14 @@
 """What a node holds of the etcd cluster, as its disk has it, and what its status warns of."""
 
+from typing import Any
+
 from keel.cli import status
 from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.crls import Crl
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
+from keel.mesh.monitoring.status_document import to_json
+from keel.ports import Host
 from tests.flow.world import World
 from tests.records import replace
 
@@ -20,8 +24,13 @@ def failed(world: World, name: str) -> list[str]:
     return [one.code for one in files.load_failures(world.host(name)).entries]
 
 
+def status_json(host: Host) -> Any:
+    """What `keel mesh status --json` prints on this host."""
+    return to_json(status.collect_status(host))
+
+
 def warned(world: World, name: str = "a") -> list[dict[str, str]]:
-    found: list[dict[str, str]] = status.collect_document(world.host(name))["warnings"]  # type: ignore[assignment]
+    found: list[dict[str, str]] = status_json(world.host(name))["warnings"]
     return found
 
 

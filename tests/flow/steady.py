@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from keel.cli import status
+from keel.mesh.monitoring.status_document import Status, to_json
+from keel.record_types import replace
 
 GOLDEN = Path(__file__).parent / "golden"
 WHOLE = GOLDEN / "up.txt"
@@ -18,23 +20,27 @@ FIELDS = dict(line.split(": ") for line in (GOLDEN / "fields.txt").read_text().s
 _SECONDS = re.compile(r"(\dT\d\d:\d\d):\d\dZ")
 
 
-def steady(found: dict[str, Any]) -> dict[str, Any]:
-    """The same document: digest, formation, IDs and serials by their place alone, so that a golden
+def steady(found: Status) -> Status:
+    """The same status: digest, formation, IDs and serials by their place alone, so that a golden
     file changes only with what a person would see."""
-    found["mesh"]["digest"] = "0" * 32
-    etcd = found["etcd"]
-    if etcd["formation"] is not None:
-        etcd["formation"] = "f" * 16
-        etcd["cluster_id"] = "c" * 16
-    known = {}
-    for number, member in enumerate(etcd["members"], 1):
-        if member["id"] is not None:
-            known[member["id"]] = f"{number:016x}"
-            member["id"] = known[member["id"]]
-    etcd["leader"] = known.get(etcd["leader"], etcd["leader"])
-    for number, certificate in enumerate(etcd["certificates"], 1):
-        certificate["serial"] = f"{number:040x}"
-    return found
+    etcd = found.etcd
+    if etcd.formation is not None:
+        etcd = replace(etcd, formation="f" * 16, cluster_id="c" * 16)
+    ids: dict[str | None, str] = {
+        member.id: f"{number:016x}"
+        for number, member in enumerate(etcd.members, 1)
+        if member.id is not None
+    }
+    etcd = replace(
+        etcd,
+        leader=ids.get(etcd.leader, etcd.leader),
+        members=tuple(replace(member, id=ids.get(member.id)) for member in etcd.members),
+        certificates=tuple(
+            replace(certificate, serial=f"{number:040x}")
+            for number, certificate in enumerate(etcd.certificates, 1)
+        ),
+    )
+    return replace(found, mesh=replace(found.mesh, digest="0" * 32), etcd=etcd)
 
 
 def steady_text(text: str) -> str:
@@ -42,10 +48,11 @@ def steady_text(text: str) -> str:
     return _SECONDS.sub(r"\1:00Z", text)
 
 
-def expect(state: str, found: dict[str, Any], *more: str) -> None:
+def expect(state: str, found: Status, *more: str) -> None:
     """This document, its text and what else is reported are those of the golden files."""
-    document = steady(found)
-    text = steady_text("\n".join((status.status_text(document), *more, "")))
+    found = steady(found)
+    document = to_json(found)
+    text = steady_text("\n".join((status.status_text(found), *more, "")))
     golden = GOLDEN / f"{state}.txt"
     if golden == WHOLE:
         text = steady_text(json.dumps(document, indent=2, sort_keys=True)) + "\n\n" + text

@@ -4,12 +4,12 @@ import errno
 
 import pytest
 
-from keel.cli import status, sync as cli_sync
+from keel.cli import sync as cli_sync
 from keel.errors import StateCorrupt
 from keel.mesh import etcd
 from keel.mesh.etcdstate import files
 from tests.flow.commands import typed
-from tests.flow.held import warned
+from tests.flow.held import status_json, warned
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.world import World
 
@@ -100,7 +100,7 @@ def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
 
 def test_serials_are_shown_where_etcd_alone_is(world):
     formed(world)
-    serial = status.collect_document(world.host("a"))["etcd"]["certificates"][0]["serial"]
+    serial = status_json(world.host("a"))["etcd"]["certificates"][0]["serial"]
     assert serial not in typed(world, "a", "mesh status")[1]
     assert serial in typed(world, "a", "mesh etcd status")[1]
 

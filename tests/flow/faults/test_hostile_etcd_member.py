@@ -26,7 +26,7 @@ from keel.mesh.node import store
 from keel.types import EtcdMemberId, Fingerprint, Secret
 from tests.flow import growing
 from tests.flow.etcd.ca.revoke_kit import revoke
-from tests.flow.held import says
+from tests.flow.held import says, status_json
 from tests.flow.world import World
 from tests.records import replace
 
@@ -211,9 +211,9 @@ def test_who_calls_itself_the_signer_keeps_no_joiner_from_its_grant(fresh):
 def test_a_state_file_that_cannot_be_read_is_shown_and_stops_no_look(world, name):
     path = world.host("c").paths.etcd / name
     path.write_bytes(b"garbage")
-    found = status.collect_document(world.host("c"))
+    found = status_json(world.host("c"))
     assert str(path) in json.dumps(found["warnings"])
-    assert status.status_text(found)
-    seen = status.collect_document(world.host("a"))["members"]
+    assert status.status_text(status.collect_status(world.host("c")))
+    seen = status_json(world.host("a"))["members"]
     assert isinstance(seen, list)
     assert {one["name"]: one["state"] for one in seen}["c"] == "up"

@@ -22,7 +22,7 @@ from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.types import Endpoint
 from tests.flow.arranged import given
-from tests.flow.held import says
+from tests.flow.held import says, status_json
 from tests.flow.network.pending_change_kit import three_members
 from tests.raises import raises
 from tests.records import replace
@@ -182,13 +182,11 @@ def test_whatever_a_member_answers_the_others_look_and_sync(world, name):
     body, time = ANSWERS[name]
     answers(world, "b", body=body, time=time)
     before = roster.digest(world.loaded("a").roster)
-    shown = status.status_text(status.collect_document(world.host("a")))
+    shown = status.status_text(status.collect_status(world.host("a")))
     assert all(char.isprintable() or char == "\n" for char in shown)
     world.sync("a")
     assert roster.digest(world.loaded("a").roster) == before
-    assert {m["name"]: m["state"] for m in status.collect_document(world.host("a"))["members"]}[
-        "c"
-    ] == "up"
+    assert {m["name"]: m["state"] for m in status_json(world.host("a"))["members"]}["c"] == "up"
 
 
 def test_a_member_that_dawdles_and_has_always_more_to_tell_holds_no_pass_up(world):

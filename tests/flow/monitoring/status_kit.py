@@ -14,7 +14,7 @@ def formed(world):
 
 def down(world):
     formed(world)
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     for name in "ab":
         world.net.cut(name, "c")
     world.net.clock.sleep(60)

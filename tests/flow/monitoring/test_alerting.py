@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import ProcFailed
 from keel.mesh.etcdstate import files
-from keel.mesh.monitoring import alert_watch, notify, status, status_document
+from keel.mesh.monitoring import alert_watch, notify, status, status_warnings
 from keel.mesh.node import last_pass
 from keel.outcome import Done, Result
 from keel.unit_names import ALERT_UNIT
@@ -271,7 +271,7 @@ def test_a_node_tells_its_channels_that_it_was_removed(fresh):
 def silent(world, name):
     host, spec = world.host(name), world.spec(name)
     seen = status.collect(host, spec)
-    found = status_document.mesh_warnings(spec, seen, host.clock.now())
+    found = status_warnings.mesh_warnings(spec, seen, host.clock.now())
     return [w.subject for w in found if w.code == "tend-silent"]
 
 

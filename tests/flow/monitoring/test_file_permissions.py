@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from keel.cli import status as cli
 from keel.mesh.monitoring import status
 from keel.system.files import DurableFiles
+from tests.flow.held import status_json
 from tests.flow.world import World
 
 KINDS = {
@@ -86,9 +86,7 @@ def test_a_data_disk_behind_a_link_is_judged_by_itself(world):
 def test_status_says_it_and_what_mends_it(world):
     path = world.host("a").paths.mesh
     os.chmod(path, 0o704)
-    warnings = [
-        w for w in cli.collect_document(world.host("a"))["warnings"] if w["code"] == "file-exposed"
-    ]  # type: ignore[attr-defined]
+    warnings = [w for w in status_json(world.host("a"))["warnings"] if w["code"] == "file-exposed"]  # type: ignore[attr-defined]
     os.chmod(path, 0o700)
     assert [(w["severity"], str(path) in w["text"]) for w in warnings] == [("critical", True)]
     assert "chmod 700" in warnings[0]["remedy"]

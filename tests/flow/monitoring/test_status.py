@@ -8,10 +8,10 @@ import pytest
 from keel.cli import status as cli
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import validation
-from keel.mesh.monitoring import status, status_document
+from keel.mesh.monitoring import status, status_warnings
 from keel.mesh.node import store
 from tests.cases import cases
-from tests.flow.held import codes, says, warned
+from tests.flow.held import codes, says, status_json, warned
 from tests.flow.monitoring.status_kit import down, formed
 from tests.flow.steady import expect
 from tests.flow.world import World
@@ -33,7 +33,7 @@ def without_etcd(world):
 
 def suspect(world):
     without_etcd(world)
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     world.net.cut("a", "b")
     world.net.clock.sleep(20)
 
@@ -41,7 +41,7 @@ def suspect(world):
 def cut_off(world):
     """Seen from the one that is alone: its etcd has no leader, and it says so."""
     formed(world)
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     for name in "bc":
         world.net.cut("a", name)
     world.net.clock.sleep(60)
@@ -62,11 +62,11 @@ def clock_off(world):
 def one_way(world):
     """Packets pass from c to a, and none from a to c."""
     formed(world)
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     world.net.one_way("c", "a")
     for _ in range(4):
         world.net.clock.sleep(60)
-        cli.collect_document(world.host("a"))
+        cli.collect_status(world.host("a"))
     world.etcd.settle()
 
 
@@ -147,7 +147,7 @@ def test_status_says_what_is_so(state, tmp_path):
     arrange, name = STATES[state]
     world = World(tmp_path)
     arrange(world)
-    expect(state, cli.collect_document(world.host(name)))
+    expect(state, cli.collect_status(world.host(name)))
 
 
 def test_check_is_red_with_any_warning_and_green_without(world):
@@ -175,17 +175,17 @@ def test_when_nobody_was_heard_for_long_this_node_may_be_the_one_that_is_out(wor
 
 def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_that(world):
     world.mesh("abc", mode="cloud")
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     for name in "bc":
         world.net.nodes[name].power_off()
     world.net.clock.sleep(60)
     assert codes(world) == ["member-down", "member-down"]
     world.net.clock.sleep(600)
-    found = cli.collect_document(world.host("a"))
+    found = status_json(world.host("a"))
     assert [one["code"] for one in found["warnings"]] == ["all-silent"]
     assert [one["state"] for one in found["members"]] == ["down", "down"]
     spec, now = world.spec("a"), world.net.clock.now()
-    held = status_document.warnings(
+    held = status_warnings.warnings(
         spec, *status.collect_all(State(world.host("a"), spec=spec)), now
     )
     assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
@@ -241,7 +241,7 @@ def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
     ended = None if seconds is None else now - timedelta(seconds=seconds)
     peer = replace(one.peer, latest_handshake=ended)
     met = replace(one, heard=True, shut=False, peer=peer)
-    (told,) = status_document.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    (told,) = status_warnings.mesh_warnings(spec, replace(seen, members=(met,)), now)
     assert told.remedy.startswith("look again" if carries else "its packets arrive here")
 
 
@@ -262,18 +262,17 @@ def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
     spec, now = world.spec("a"), world.net.clock.now()
     seen = status.collect(world.host("a"), spec)
     met = replace(seen.members[0], silent_seconds=ago, silent_at_most=at_most)
-    (told,) = status_document.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    (told,) = status_warnings.mesh_warnings(spec, replace(seen, members=(met,)), now)
     assert expected in told.text
-    ages = {"rx_age_seconds": ago, "rx_age_at_most_seconds": at_most}
-    _, row = cli.members_text(
-        [{**cli.collect_document(world.host("a"))["members"][0], **ages}]
-    ).splitlines()
+    (member,) = cli.collect_status(world.host("a")).members
+    member = replace(member, rx_age_seconds=ago, rx_age_at_most_seconds=at_most)
+    _, row = cli.members_text([member]).splitlines()
     assert row.split()[-2] == shown
 
 
 def test_a_channel_that_is_down_here_is_no_reason_of_a_members_silence(world):
     without_etcd(world)
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     world.net.nodes["a"].units.stop("keel-channel.socket")
     world.net.cut("a", "b")
     world.net.clock.sleep(60)

@@ -13,12 +13,13 @@ from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcdstate import Failure, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status, status_document
+from keel.mesh.monitoring import status, status_warnings
 from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Member
 from tests.flow.etcd.form.form_kit import mesh_without_root
+from tests.flow.held import status_json
 from tests.flow.monitoring.status_kit import down, formed
 from tests.flow.steady import expect
 from tests.flow.world import World
@@ -337,7 +338,7 @@ def diff(world, name):
 @pytest.mark.parametrize("state", STATES)
 def test_status_tells_the_truth_about_the_cluster(state, world):
     name = STATES[state](world)
-    found = cli.collect_document(world.host(name))
+    found = cli.collect_status(world.host(name))
     check = cli.status.run(world.host(name), check=True).exit
     more = (f"status --check: exit {int(check)}", f"diff: {diff(world, name)}")
     expect(f"etcd-{state}", found, *more)
@@ -362,9 +363,9 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
     host = world.host("b")
     starting = replace(files.load_cluster(host), stage=etcdstate.Stage.STARTING)
     host.save(host.paths.etcd_cluster, starting)
-    assert cli.collect_document(host)["etcd"]["phase"] == "voter"  # type: ignore[index]
+    assert status_json(host)["etcd"]["phase"] == "voter"
     world.net.nodes["b"].units.stop("etcd.service")
-    assert cli.collect_document(host)["etcd"]["phase"] == "forming"  # type: ignore[index]
+    assert status_json(host)["etcd"]["phase"] == "forming"
 
 
 def test_the_cluster_s_own_status_shows_what_failed(world):
@@ -380,7 +381,7 @@ def seen_from_a(world):
 
 
 def told(world, spec, seen, etcd):
-    found = status_document.warnings(spec, seen, etcd, world.host("a").clock.now())
+    found = status_warnings.warnings(spec, seen, etcd, world.host("a").clock.now())
     return [(one.code, one.text.partition("; ")[2]) for one in found]
 
 
@@ -408,7 +409,7 @@ def test_who_waits_for_a_voter_that_is_down_says_only_that_it_is(world):
 def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
     data_lost(world)
     comes_up(world, "c")
-    (told,) = cli.collect_document(world.host("c"))["warnings"]
+    (told,) = status_json(world.host("c"))["warnings"]
     assert (told["code"], "data is gone" in told["text"]) == ("etcd-down", True)
 
 
@@ -438,7 +439,7 @@ def test_a_voter_that_is_no_node_of_the_mesh_is_told_as_such_alone(world):
     (cluster,) = world.etcd.births()
     cluster.members[7] = Member(7, "https://[fd00::7]:2380")
     assert told(world, *seen_from_a(world)) == [("etcd-stranger", LISTED)]
-    names = [one["name"] for one in cli.collect_document(world.host("a"))["etcd"]["members"]]  # type: ignore[index]
+    names = [one["name"] for one in status_json(world.host("a"))["etcd"]["members"]]
     assert names == ["a", "b", "c", "fd00::7"]
 
 
@@ -457,7 +458,7 @@ def test_who_joins_while_a_look_is_taken_is_no_stranger(world):
 
 def test_a_silent_voter_behind_a_path_that_is_too_narrow_is_told_by_that_alone(world):
     formed(world)
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     world.net.narrow("a", "c")
     world.net.nodes["c"].units.stop("etcd.service")
     world.etcd.settle()
@@ -469,7 +470,7 @@ def test_what_waits_for_the_operator_says_why_and_what_to_type_and_once(world):
     spec, seen, etcd = seen_from_a(world)
     waiting = Waiting(what="etcd here", waiting_for="the operator", why="it is odd", remedy="mend")
     waits = replace(etcd, waiting=(waiting,))
-    (one,) = status_document.warnings(spec, seen, waits, world.net.clock.now())
+    (one,) = status_warnings.warnings(spec, seen, waits, world.net.clock.now())
     assert one.text == "etcd: etcd here waits for the operator: it is odd"
     assert one.remedy == "mend"
     now = world.net.clock.now()

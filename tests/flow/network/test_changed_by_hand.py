@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import ProcFailed
 from keel.mesh.monitoring.status import collect
-from keel.mesh.monitoring.status_document import mesh_warnings
+from keel.mesh.monitoring.status_warnings import mesh_warnings
 from keel.mesh.reconcile import apply
 from keel.types import Secret
 from keel.unit_names import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER

@@ -15,7 +15,7 @@ from keel.mesh.reconcile import apply
 from keel.spec.model import MAX_MTU
 from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root
-from tests.flow.held import warned
+from tests.flow.held import status_json, warned
 from tests.flow.network.pending_change_kit import edit, three_members
 from tests.raises import raises
 
@@ -40,7 +40,7 @@ def test_status_on_both_ends_names_the_path(world):
     assert warned_about(world, "a") == [("path-mtu", "c")]
     assert warned_about(world, "c") == [("path-mtu", "a")]
     assert warned_about(world, "b") == []
-    found = cli.collect_document(world.host("a"))
+    found = status_json(world.host("a"))
     states = {one["name"]: one["state"] for one in found["members"]}  # type: ignore[attr-defined]
     assert states == {"b": "up", "c": "suspect"}
     world.net.heal()
@@ -55,7 +55,7 @@ def test_what_is_asked_in_full_packets_takes_more_than_one(world):
 
 
 def test_a_link_that_comes_back_while_it_is_looked_at_is_not_narrow(world):
-    cli.collect_document(world.host("a"))
+    cli.collect_status(world.host("a"))
     world.net.lose("reply", source="a", target="c")
     assert ("path-mtu", "c") not in warned_about(world, "a")
 

@@ -28,6 +28,7 @@ from keel.system.files import DurableFiles
 from keel.types import Secret
 from tests.fakes.clock import START
 from tests.fakes.etcd import Cluster, Member
+from tests.flow.held import status_json
 from tests.flow.node.kept_state_kit import STATE
 from tests.flow.world import World
 
@@ -145,7 +146,7 @@ def test_the_three_go_on_as_one_mesh_with_one_cluster_and_nothing_to_warn_of(wor
     assert world.formed(MEMBERS)
     assert len(world.etcd.clusters) == 1
     for name in MEMBERS:
-        found = status.collect_document(world.host(name))
+        found = status_json(world.host(name))
         assert [member["state"] for member in found["members"]] == ["up", "up"]
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
@@ -158,7 +159,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
         add_a_field(path)
     add_a_field(node.paths.disk_age)
     before = state(node)
-    status.collect_document(node.host)
+    status.collect_status(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER)
     write_again(node.host)
     store.load_anyway(node.host, alert_state.Alerts, node.paths.alerts)
@@ -233,7 +234,7 @@ def test_its_certificates_are_renewed_in_time(world):
         world.net.clock.leap(timedelta(days=12).total_seconds())
         world.timers(rounds=2)
     for name in MEMBERS:
-        found = status.collect_document(world.host(name))
+        found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
         leaves = files.load_leaves(world.host(name))
         assert leaves.number > 1
@@ -245,7 +246,7 @@ def test_it_goes_on_after_months_in_which_its_leaves_ended(world):
     go_on(world)
     world.timers()
     for name in MEMBERS:
-        found = status.collect_document(world.host(name))
+        found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
 

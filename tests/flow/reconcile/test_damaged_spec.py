@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from keel.cli import status
 from keel.errors import SpecError
 from keel.mesh.channel import broadcast
 from keel.mesh.lifecycle import create
@@ -16,6 +15,7 @@ from keel.outcome import Incomplete
 from keel.spec.model import Overlay
 from keel.types import Capability, Mode
 from tests.flow.arranged import arranged, given
+from tests.flow.held import status_json
 from tests.flow.network.pending_change_kit import seen
 from tests.flow.world import World
 
@@ -175,7 +175,7 @@ def test_an_open_window_is_confirmed(world):
 @damages
 def test_status_says_so(world, damage):
     spoil(world, damage)
-    found = status.collect_document(world.host("a"))
+    found = status_json(world.host("a"))
     (told,) = (one for one in found["warnings"] if one["code"] == "spec-invalid")
     assert str(world.host("a").paths.spec) in told["text"]
 

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from keel.cli import status
 from keel.errors import PeerError, Refused, StateCorrupt
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcdstate import Stage, files
@@ -15,7 +14,7 @@ from keel.mesh.membership.records import Removal
 from keel.mesh.node import store
 from keel.mesh.reconcile.repair import retry
 from tests.flow.arranged import arranged, given
-from tests.flow.held import failed, warned
+from tests.flow.held import failed, status_json, warned
 from tests.flow.removing import sign
 from tests.flow.world import World
 from tests.raises import raises
@@ -53,10 +52,10 @@ def test_who_was_blocked_here_stays_so(world, torn):
 def test_status_names_a_damaged_file_before_a_pass_has_met_it(world):
     host = world.host("b")
     host.paths.etcd_record.write_bytes(b"{")
-    found = status.collect_document(host)["warnings"]
+    found = status_json(host)["warnings"]
     assert str(host.paths.etcd_record) in str(found)
     world.timers("b")
-    assert "state-corrupt" not in str(status.collect_document(host))
+    assert "state-corrupt" not in str(status_json(host))
 
 
 def test_without_a_copy_it_stops_and_is_left_as_it_is(world):

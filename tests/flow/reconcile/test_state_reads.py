@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from keel.cli import status
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate.state import State
 from keel.outcome import Result
 from keel.system.files import DurableFiles
 from tests.flow.arranged import begun
+from tests.flow.held import status_json
 from tests.flow.world import World
 
 pytestmark = pytest.mark.lives
@@ -45,7 +45,7 @@ def tend_with_status(world):
 
 
 def full_status(world):
-    assert status.collect_document(world.host("a"))["warnings"] == []
+    assert status_json(world.host("a"))["warnings"] == []
 
 
 def sync(world):

@@ -18,7 +18,7 @@ from keel.errors import (
 )
 from keel.mesh.etcd.backup import compare, daily, snapshots
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status, status_document
+from keel.mesh.monitoring import status, status_warnings
 from keel.outcome import Result
 from keel.types import LOCALHOST
 from tests.flow.arranged import given
@@ -87,7 +87,7 @@ def test_a_failure_is_a_warning_until_one_succeeds(world):
         step(world)
     world.tend("a")
     seen, etcd = status.collect_all(State(world.host("a"), spec=world.spec("a")))
-    found = status_document.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
+    found = status_warnings.warnings(world.spec("a"), seen, etcd, world.net.clock.now())
     assert ("snapshot-failed", "warning") in [(one.code, one.severity) for one in found]
     world.net.nodes["a"].machine.free = 10 << 30
     pass_day(world, hours=1)

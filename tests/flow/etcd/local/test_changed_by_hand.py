@@ -17,7 +17,7 @@ from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import given
 from tests.flow.faults.full_disk import GROWS
 from tests.flow.growing import FOUNDERS, grow, off, the_cluster, three_voters
-from tests.flow.held import warned
+from tests.flow.held import status_json, warned
 from tests.raises import raises
 
 world = given(three_voters)
@@ -123,11 +123,11 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     world.etcd.users = True
     world.timers(*FOUNDERS)
     for name in FOUNDERS:
-        found = status.collect_document(world.host(name))
+        found = status_json(world.host(name))
         (warning,) = as_rows(found["warnings"])
         assert warning["code"] == "etcd-auth"
         assert "auth disable" in warning["remedy"]
-        assert "election" not in status.status_text(found)
+        assert "election" not in status.status_text(status.collect_status(world.host(name)))
     (waiting,) = local_etcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
     assert waiting == local_plan.BARRED
     world.etcd.users = False
@@ -156,7 +156,7 @@ def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world
     units.disable(UNIT)
     world.timers(*FOUNDERS)
     assert (units.unit(UNIT).active, units.unit(UNIT).enabled) == (True, True)
-    assert status.collect_document(world.host("c"))["warnings"] == []
+    assert status_json(world.host("c"))["warnings"] == []
 
 
 @pytest.mark.parametrize("runtime", [False, True], ids=["for good", "until the next boot"])
@@ -184,7 +184,7 @@ def test_an_etcd_that_ends_whenever_it_is_started_is_not_reported_to_wait_for_a_
     assert "it ends whenever it is started" in text
     assert "journalctl -u etcd" in text
     assert "recover --replace" in text
-    assert "election" not in status.status_text(status.collect_document(world.host("c")))
+    assert "election" not in status.status_text(status.collect_status(world.host("c")))
 
 
 def without_the_guard(world):
@@ -238,7 +238,7 @@ def test_a_setting_that_has_no_effect_is_told(world):
     unit.runs = UnitRuns(environment="ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000")
     (text,) = warning_texts(world, "c", "etcd-setting-ignored")
     assert text.startswith("ETCD_HEARTBEAT_INTERVAL=1000 in a drop-in")
-    assert len(as_rows(status.collect_document(world.host("c"))["warnings"])) == 1
+    assert len(as_rows(status_json(world.host("c"))["warnings"])) == 1
 
 
 def as_rows(value):

@@ -3,7 +3,6 @@
 import pytest
 
 from keel import codec
-from keel.cli import status
 from keel.errors import Exit, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import commands as credential_commands, gate as credential_gate
@@ -41,7 +40,7 @@ from tests.flow.etcd.rotation.rotation_kit import (
     use_elsewhere,
 )
 from tests.flow.growing import three_in_a_cluster
-from tests.flow.held import crl, failed, warned
+from tests.flow.held import crl, failed, status_json, warned
 from tests.monitoring.textfile import exporter_on, gauges
 
 pytestmark = pytest.mark.lives
@@ -411,7 +410,7 @@ def test_one_that_waits_or_is_forgotten_is_told(world):
     world.timers("a", "b")
     assert waits(world) == ["the rotation of etcd's root waits for c"]
     record = files.load_signing_record(world.host("a"))
-    assert status.collect_document(world.host("a"))["rotation"] == {
+    assert status_json(world.host("a"))["rotation"] == {
         "phase": "switching",
         "since": codec.format_time(record.time),
         "waits_for": ["c"],
