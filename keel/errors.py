@@ -241,14 +241,17 @@ class ProcFailed(KeelError):
     code = "program-failed"
     for_others = "a program that keel ran has failed"
 
-    def __init__(self, argv: Sequence[str], returncode: int, stderr_tail: str) -> None:
+    def __init__(
+        self, argv: Sequence[str], returncode: int, stderr_tail: str, *, summary: str = ""
+    ) -> None:
+        """With a `summary`, `argv` was not run: it is the command that shows the cause."""
         lines = stderr_tail.strip().splitlines()
         if returncode < 0:
             failure = f"{argv[0]} was killed by signal {-returncode}"
         else:
             failure = f"{argv[0]} failed with exit status {returncode}"
         super().__init__(
-            f"{failure}: {lines[-1]}" if lines else failure,
+            summary or (f"{failure}: {lines[-1]}" if lines else failure),
             f"find the cause in the output of `{' '.join(argv)}`",
         )
         self.returncode = returncode

@@ -50,14 +50,16 @@ def run() -> int:
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
     host.worker(worker_api.WorkerRequest.READY)
-    end_dead = partial(dead_tcp.end_dead, host.proc, node.prefix, etcd_ids.PEER_PORT)
-    watch(serving, end_dead, name_of=partial(member_at, host))
+    close_dead_connections = partial(
+        dead_tcp.close_dead_connections, host.proc, node.prefix, etcd_ids.PEER_PORT
+    )
+    watch(serving, close_dead_connections, name_of=partial(member_at, host))
     return 0
 
 
 def watch(
     serving: threading.Thread,
-    end_dead: Callable[[], Iterable[dead_tcp.Connection]],
+    close_dead_connections: Callable[[], Iterable[dead_tcp.Connection]],
     *,
     every: float = WATCH_SECONDS,
     name_of: Callable[[str], str] = str,
@@ -70,7 +72,7 @@ def watch(
     while serving.is_alive():
         serving.join(every)
         try:
-            ended = tuple(end_dead())
+            ended = tuple(close_dead_connections())
         except KeelError as error:
             if not warned:
                 log.warning("Cannot check for dead etcd connections: %s", error.summary())

@@ -124,7 +124,7 @@ def before_confirmation(host: Host, spec: Spec, node: Node, part: EtcdPart) -> N
         return
     with contextlib.suppress(KeelError):
         _store_grant(host, node, part.grant)
-        with host.locks.hold(host.paths.tend_lock, what="the tend"):
+        with host.locks.hold(host.paths.tend_lock, what="the etcd state"):
             local_etcd.reconcile(host, node)
 
 

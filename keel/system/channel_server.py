@@ -103,7 +103,7 @@ class ChannelServer:
         watched = (*self._sockets, self._stopped)
         for listening in self._sockets:
             listening.setblocking(False)  # another process may accept the connection first
-        interval = self._limits.look_seconds
+        interval = self._limits.poll_seconds
         while self._stopped not in (ready := select.select(watched, (), (), interval)[0]):
             for listening in ready:
                 self._accept(listening)

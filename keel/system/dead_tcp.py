@@ -38,7 +38,7 @@ class Connection(Struct, frozen=True, kw_only=True):
     remote: str
 
 
-def end_dead(
+def close_dead_connections(
     proc: Processes, prefix: IPv6Network, port: int, *, root: Path = Path("/")
 ) -> tuple[Connection, ...]:
     """Close the dead connections, and return those that the kernel actually closed."""

@@ -128,7 +128,9 @@ class WorkerClient:
                 return b""
             if isinstance(error, TimeoutError):
                 raise DeadlinePassed(f"the request {request}", "keel-passes.service") from error
-            raise ProcFailed(["systemctl", "status", PASSES_SOCKET], 1, why) from error
+            problem = f"cannot connect to {PASSES_SOCKET}: {why}"
+            argv = ["systemctl", "status", PASSES_SOCKET]
+            raise ProcFailed(argv, 1, why, summary=problem) from error
 
     def _send(self, request: str) -> bytes:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:

@@ -179,7 +179,7 @@ def test_one_that_never_started_goes_by_id_and_the_next_comes_in(cluster: Networ
     add(cluster, "d")
     late = NOW + timedelta(hours=1)
     found = learner_plan.plan_change(seen(cluster, "abc"), late)
-    assert isinstance(found, learner_plan.TakeOut)
+    assert isinstance(found, learner_plan.RemoveLearner)
     gone = found.member.id
     until(lambda: not why_not(member_list.remove, host(cluster), gone))
     add(cluster, "e")

@@ -34,7 +34,7 @@ from tests.desk import (
     serving,
 )
 
-LOOKS = records.replace(NO_RATE, look_seconds=0.005)
+LOOKS = records.replace(NO_RATE, poll_seconds=0.005)
 """The server's own bounds; on a clock that is set by hand it looks often."""
 HEAD = b"POST /v1/hello HTTP/1.1\r\nHost: keel\r\nContent-Length: 5\r\n\r\n"
 

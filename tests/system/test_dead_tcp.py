@@ -5,7 +5,7 @@ from ipaddress import IPv6Network
 import pytest
 
 from keel.errors import DiskTrouble
-from keel.system.dead_tcp import Connection, end_dead, find_dead
+from keel.system.dead_tcp import Connection, close_dead_connections, find_dead
 from tests.cases import cases
 from tests.fakes.machine import FakeProc
 
@@ -71,7 +71,7 @@ def test_each_dead_connection_is_ended_by_itself(tmp_path):
     kill = ["ss", "-K", "-H", "-n", "-t", "src"]
     ended = (*kill, "[fdfa:e1b9:e037::1]:35569")
     proc.answers[ended] = b"ESTAB 0 0 [fdfa:e1b9:e037::1]:35569 [fdfa:e1b9:e037::2]:2380\n"
-    found = end_dead(proc, MESH, 2380, root=tmp_path)
+    found = close_dead_connections(proc, MESH, 2380, root=tmp_path)
     assert [one.local for one in found] == ["[fdfa:e1b9:e037::1]:35569"]  # the kernel kept one
     assert [list(call.argv) for call in proc.calls] == [
         [*kill, "[fdfa:e1b9:e037::1]:35568", "dst", "[fdfa:e1b9:e037::2]:2380"],
@@ -81,4 +81,4 @@ def test_each_dead_connection_is_ended_by_itself(tmp_path):
 
 def test_without_the_kernels_table_it_says_so(tmp_path):
     with pytest.raises(DiskTrouble, match="tcp6"):
-        end_dead(FakeProc(), MESH, 2380, root=tmp_path)
+        close_dead_connections(FakeProc(), MESH, 2380, root=tmp_path)

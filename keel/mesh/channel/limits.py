@@ -37,7 +37,7 @@ class Limits(Struct, frozen=True, kw_only=True):
     request_seconds: float = 10.0
     answer_seconds: float = 30.0
     idle_seconds: float = 30.0
-    look_seconds: float = 1.0
+    poll_seconds: float = 1.0
     threads: int = 18
     source_rate: Rate = SOURCE_RATE
     total_rate: Rate = TOTAL_RATE

@@ -12,7 +12,7 @@ from datetime import datetime
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.node import clock_skew, store
-from keel.mesh.node.clock_skew import ACCEPT, SET_RIGHT, HighestTime, Offsets, Verdict
+from keel.mesh.node.clock_skew import ACCEPT, CORRECT_CLOCK, HighestTime, Offsets, Verdict
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
 
@@ -33,8 +33,8 @@ def accept_clock(host: Host) -> datetime:
     """Store the operator's confirmation that the clock is right (K2)."""
     verdict = judge_clock(host)
     now = host.clock.now()
-    if verdict.remedy == SET_RIGHT:
-        raise Refused("clock-contradicted", verdict.why, SET_RIGHT)
+    if verdict.remedy == CORRECT_CLOCK:
+        raise Refused("clock-contradicted", verdict.why, CORRECT_CLOCK)
     why = f"accept the current time, {codec.time_text(now)}, as correct"
     host.begin((True, "accept-clock", codec.time_text(now), why))
     save_highest_time(host, now)

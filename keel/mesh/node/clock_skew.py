@@ -13,7 +13,7 @@ from keel.record_types import StateRecord, replace
 
 LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger difference.
 
-SET_RIGHT = "correct the clock with `timedatectl set-ntp true` or `timedatectl set-time`"
+CORRECT_CLOCK = "correct the clock with `timedatectl set-ntp true` or `timedatectl set-time`"
 ACCEPT = (
     "if the clock is right, run `keel mesh doctor --accept-clock`. Otherwise correct it with"
     " `timedatectl set-time`"
@@ -72,7 +72,7 @@ def judge(
     if now < earliest:
         built = codec.format_time(earliest)
         why = f"the clock shows a time before {built}, when this version of keel was built"
-        return Verdict(why=why, remedy=SET_RIGHT)
+        return Verdict(why=why, remedy=CORRECT_CLOCK)
     if offsets is None or offsets.monotonic > monotonic:
         if damaged:
             why = "clock.json is damaged, and no member has confirmed the time since the boot"
@@ -91,7 +91,7 @@ def judge(
     if 2 * differ <= verdict.heard:
         return verdict
     why = f"the clock differs from {differ} of {verdict.heard} members by five minutes or more"
-    return replace(verdict, why=why, remedy=SET_RIGHT)
+    return replace(verdict, why=why, remedy=CORRECT_CLOCK)
 
 
 def vouched(verdict: Verdict, *, ntp: bool) -> bool:

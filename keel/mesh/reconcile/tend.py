@@ -260,7 +260,7 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     "superseded": lambda _: nothing("replaced certificates are left to expire"),
     "relay": lambda current: enrol.relay(current.state),
     "programs": lambda current: credentials.maintain(current.state),
-    "expulsion": lambda current: member_removal.take_out_removed(current.state),
+    "expulsion": lambda current: member_removal.drop_removed_members(current.state),
     "membership": lambda current: add_learners.add_and_promote(current.state),
     "replacement": lambda current: member_place.resume_replacement(current.state),
     "place": lambda current: member_place.ask_position(current.state),

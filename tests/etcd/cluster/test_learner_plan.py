@@ -10,8 +10,8 @@ from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
 from keel.mesh.etcd.cluster.learner_plan import (
     AddLearner,
     Promote,
+    RemoveLearner,
     ScaleView,
-    TakeOut,
 )
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate.bootstraps import BootstrapMember
@@ -98,7 +98,7 @@ def brief(result):
             return f"add {name}"
         case Promote(member=member):
             return f"promote {member.name}"
-        case TakeOut(member=member):
+        case RemoveLearner(member=member):
             return f"take {member.name} out"
         case Waiting(waiting_for=whom, why=why):
             return f"wait for {whom}: {why}"

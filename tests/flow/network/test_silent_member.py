@@ -85,7 +85,7 @@ def test_of_two_that_were_removed_each_goes_by_what_the_members_say_then(world):
     for name in "cd":
         sign(world, "a", name)
     before = world.net.clock.monotonic()
-    found = member_removal.take_out_removed(State(world.host("a"), world.loaded("a")))
+    found = member_removal.drop_removed_members(State(world.host("a"), world.loaded("a")))
     (cluster,) = world.etcd.births()
     assert (found.result, len(cluster.members)) == (Result.DONE, 3)
     assert world.net.clock.monotonic() == before  # nobody who is a member still is silent

@@ -30,7 +30,13 @@ from keel.mesh.etcd.cluster import (
     member_list,
     newcomer,
 )
-from keel.mesh.etcd.cluster.learner_plan import AddLearner, Change, Promote, ScaleView, TakeOut
+from keel.mesh.etcd.cluster.learner_plan import (
+    AddLearner,
+    Change,
+    Promote,
+    RemoveLearner,
+    ScaleView,
+)
 from keel.mesh.etcd.cluster.quorum_policy import (
     ClusterMember,
     QuorumImpact,
@@ -191,7 +197,7 @@ def _execute(
             return added if isinstance(added, Waiting) else f"added {new.name} as a learner"
         case Promote():
             return _promote(host, node, change.member)
-        case TakeOut():
+        case RemoveLearner():
             return _remove_from_etcd(host, change.member, snapshot)
         case _:
             return change

@@ -82,7 +82,7 @@ def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
         )
     attempt = bootstraps.current_attempt(view.log, now)
     if attempt is not None and not bootstraps.is_given_up(attempt, view.removed):
-        return _go_on_with(attempt, view)
+        return _continue_attempt(attempt, view)
     if view.change_pending:
         return _waiting("the signer", "the signer has a pending network change")
     if not view.signer_ready:
@@ -130,7 +130,7 @@ def new_attempt(
     )
 
 
-def _go_on_with(attempt: bootstraps.BootstrapAttempt, view: BootstrapView) -> Decision:
+def _continue_attempt(attempt: bootstraps.BootstrapAttempt, view: BootstrapView) -> Decision:
     if not attempt.confirmed:
         return _waiting(
             "a joining node",

@@ -55,11 +55,11 @@ class Promote(Struct, frozen=True, kw_only=True):
     member: ClusterMember
 
 
-class TakeOut(Struct, frozen=True, kw_only=True):
+class RemoveLearner(Struct, frozen=True, kw_only=True):
     member: ClusterMember
 
 
-Change = AddLearner | Promote | TakeOut | Waiting
+Change = AddLearner | Promote | RemoveLearner | Waiting
 
 
 def plan_change(view: ScaleView, now: datetime) -> Change | None:
@@ -70,7 +70,7 @@ def plan_change(view: ScaleView, now: datetime) -> Change | None:
     if not learner.started:
         since = view.log.open.since if view.log.open else now
         if now - since >= NEVER_STARTED:
-            return TakeOut(member=learner)
+            return RemoveLearner(member=learner)
         what = addition_of(learner.name)
         why = f"etcd has not started on {learner.name} yet"
         return Waiting(what=what, waiting_for=learner.name, why=why, since=since)

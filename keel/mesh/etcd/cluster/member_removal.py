@@ -101,7 +101,7 @@ def check_removal(
     if impact is not QuorumImpact.NOT_LISTED and not host.dry_run:
         daily.before_change(host)
         if impact is QuorumImpact.ONE_VOTER:
-            _take_out_now(host, members, subject)
+            _remove_one_of_two(host, members, subject)
     return quorum_policy.warnings(impact, members, subject.address)
 
 
@@ -117,7 +117,7 @@ def leave_last_of_two(host: Host, node: Node) -> None:
         return
     voters = [member.address for member in members if not member.learner]
     if len(voters) == 2 and me.address in voters:
-        _take_out_now(host, members, me)
+        _remove_one_of_two(host, members, me)
 
 
 def _refuse_concurrent(
@@ -178,7 +178,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
     return Enforced(holds=tuple(holds), waiting=tuple(waiting))
 
 
-def take_out_removed(state: State, *, ask_others: bool = False) -> StepResult:
+def drop_removed_members(state: State, *, ask_others: bool = False) -> StepResult:
     """Remove from etcd's list the members that were removed from the mesh. A step of the tend.
 
     If this node's etcd gives no list, the cluster record decides whether the other members are
@@ -258,7 +258,7 @@ def _remove_from_etcd(host: Host, node: Node, key: SigningKey, name: str) -> str
         return f"this node runs no etcd. If {name} is in etcd, the other members remove it"
     host.console.waiting(f"Removing {name} from etcd")
     for _ in attempts(host.clock, SETTLE_SECONDS, pause=PAUSE_SECONDS):
-        waiting = take_out_removed(State(host, node), ask_others=True).waiting
+        waiting = drop_removed_members(State(host, node), ask_others=True).waiting
         if not waiting:
             was_listed = node.roster.founding.address_of(key) in recorded(State(host))
             return f"{name} was removed from etcd" if was_listed else f"{name} is not in etcd"
@@ -280,7 +280,7 @@ def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting
     return f"the signer revoked the etcd certificates of {name} (CRL {answer})"
 
 
-def _take_out_now(host: Host, members: Sequence[ClusterMember], subject: Member) -> None:
+def _remove_one_of_two(host: Host, members: Sequence[ClusterMember], subject: Member) -> None:
     """Remove one of two voters from etcd's list (R3).
 
     A leader that removes itself gets the error "leader changed" before the list shows the removal,

@@ -72,7 +72,7 @@ def still_counted(world, name):
 
 
 def take_out(world, by):
-    return member_removal.take_out_removed(State(world.host(by), world.loaded(by)))
+    return member_removal.drop_removed_members(State(world.host(by), world.loaded(by)))
 
 
 def serves(world, name):

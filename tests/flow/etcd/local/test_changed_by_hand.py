@@ -143,7 +143,9 @@ def test_a_removal_blames_nobody_for_etcd_s_users(world):
     assert isinstance(
         world.remove("a", "c", typed="c", consent=Override(without_quorum=True)), Done
     )
-    (waiting,) = member_removal.take_out_removed(State(world.host("a"), world.loaded("a"))).waiting
+    (waiting,) = member_removal.drop_removed_members(
+        State(world.host("a"), world.loaded("a"))
+    ).waiting
     assert waiting.why == local_plan.BARRED.why
     world.etcd.users = False
     world.timers("a", "b")
