@@ -32,8 +32,11 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
             raise ValueError("etcd's IDs and indexes must be unsigned 64-bit numbers")
 
 
-class PendingLearner(Struct, frozen=True, kw_only=True):
-    """The learner that is waiting for its promotion. `key` is None if the roster lacks the node."""
+class PendingLearner(StateRecord, frozen=True, kw_only=True):
+    """The learner that is waiting for its promotion. `key` is None if the roster lacks the node.
+
+    Release 0.1 also wrote `heard` and `replaces`, which `extra` keeps.
+    """
 
     address: IPv6Address
     since: datetime
