@@ -126,8 +126,6 @@ def parser() -> argparse.ArgumentParser:
         verbs.add_parser(verb, help=about).add_argument("snapshot", metavar="SNAP")
     verbs.add_parser("status", help="what runs, on what, and what the links carried")
     verbs.add_parser("down", help="remove the lab; nothing is left")
-    vm = verbs.add_parser("vm", help="run a command in a guest with Debian's own kernel")
-    vm.add_argument("command", nargs=argparse.REMAINDER, metavar="-- CMD...")
     return top
 
 
@@ -155,7 +153,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run one verb; returns the exit code."""
     top = parser()
     options = top.parse_args(argv)
-    if options.verb in ("exec", "vm") and not command_of(options.command):
+    if options.verb == "exec" and not command_of(options.command):
         top.error(f"{options.verb}: no command; write it after --")
     if os.geteuid() != 0:
         return _fail("needs root\nhint: run it as root", 77)
@@ -192,9 +190,6 @@ def _run(lab: Lab, options: argparse.Namespace) -> int:
             _status(lab)
         case "down":
             lab.down()
-        case _:
-            hint = "appliances share this machine's kernel: netns/lab up"
-            return _fail(f"there is no guest yet\nhint: {hint}", 3)
     return 0
 
 
