@@ -9,8 +9,6 @@ from pathlib import Path
 from _pytest.terminal import TerminalReporter
 from hypothesis import HealthCheck, settings
 
-from tests import memo
-
 # Machines are shared and noisy: no test fails for taking long, and a run is the same every time.
 settings.register_profile(
     "keel", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -33,7 +31,6 @@ def _in_memory() -> None:
 
 
 _in_memory()
-memo.install()
 gc.set_threshold(50_000)
 
 

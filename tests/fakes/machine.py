@@ -330,6 +330,7 @@ class RecordingConsole:
         self.said.append(text)
 
     def waiting(self, text: str) -> None:
+        assert len(text) <= 80, f"progress must fit in 80 columns: {text}"
         self.waited.append(text)
 
     def end(self) -> None:
