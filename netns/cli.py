@@ -190,6 +190,8 @@ def _run(lab: Lab, options: argparse.Namespace) -> int:
             _status(lab)
         case "down":
             lab.down()
+        case verb:
+            raise AssertionError(f"the parser accepted the unknown command {verb}")
     return 0
 
 
