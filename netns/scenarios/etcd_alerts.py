@@ -106,11 +106,12 @@ def trial(lab: Lab, report: Report) -> None:
     took = time.monotonic() - began
     lab.exec(B, ["nft", "delete", "table", "inet", "deaf"])
     lab.put(A, SPEC, spec)
-    report.expect(output.count("it cannot be reached") == 3, f"three are silent, for {took:.0f} s")
+    unreachable = output.count("the server is unreachable")
+    report.expect(unreachable == 3, f"three webhooks are unreachable, after {took:.0f} s")
     report.expect(took < LIMIT_SECONDS, "and all were told at once")
     found = told(lab, "trial")
     report.expect(found == both(["raised"]), f"`keel mesh etcd alert --test`: {found}")
-    lab.wait(partial(mailed, lab, "this is a trial"), TOLD_SECONDS, "the trial's mail")
+    lab.wait(partial(mailed, lab, "this is a test alert"), TOLD_SECONDS, "the trial's mail")
     report.note("and its mail is in the mailbox")
 
 
@@ -121,9 +122,8 @@ def raised(lab: Lab, report: Report) -> None:
     events(lab, report, ["raised"], "told once")
     lab.wait(partial(mailed, lab, f"({CODE})"), TOLD_SECONDS, "the mail")
     output = lab.journal(A, "-u", "keel-*", "-o", "cat")  # whichever unit's pass looked first
-    report.expect(
-        output.count("alert: critical: etcd: etcd failed") == 1, "and in the journal once"
-    )
+    logged = output.count('alert: critical: the task "local etcd" failed')
+    report.expect(logged == 1, "the journal has the alert once")
     tend(lab)
     events(lab, report, ["raised"], "another pass tells nothing more")
     for unit in UNITS:
@@ -166,7 +166,7 @@ def closed(lab: Lab, report: Report) -> None:
     mail = lab.exec(A, ["cat", MAILBOX]).stdout
     subjects = [one for one in mail.splitlines() if one.startswith("Subject: keel on a: ")]
     report.note(f"a's mailbox: {subjects}")
-    report.expect("Subject: keel on a: over: " in mail, "the mailbox has it as well")
+    report.expect("Subject: keel on a: resolved: " in mail, "the mailbox has the resolution")
 
 
 def tend(lab: Lab) -> None:
@@ -227,4 +227,4 @@ def failing(lab: Lab) -> bool:
     """Whether a pass reports the failing channel without revealing its URL."""
     tend(lab)
     output = lab.journal(A, "-u", "keel-*", "-o", "cat")
-    return "takes no alerts since" in output and "s3cret" not in output
+    return "has accepted no alerts since" in output and "s3cret" not in output

@@ -57,7 +57,7 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.query(lab, A, "put", "first", "by nobody")
     etcdcluster.query(lab, A, "put", "since", "new")
     output = lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--dry-run"]).stdout
-    named = "set-back first: " in output and "delete since: " in output
+    named = "revert the key first " in output and "delete the key since " in output
     report.expect(named, "the dry run names what is newer and would be lost")
     done = json.loads(lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--json"]).stdout)
     counts = (done["back"], done["changed"], done["deleted"])

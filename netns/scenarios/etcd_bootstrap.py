@@ -1,6 +1,7 @@
 """The third join bootstraps one cluster over the bad link. Then checks listeners, file owners and
 journals, and that each unit's programs work in its sandbox."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -95,8 +96,10 @@ echo probed
 """
 PROBE_PATH = "/usr/local/sbin/probe"
 CHANGED = ("ExecStart=", "Type=", "Restart", "Requires=", "SuccessExitStatus=", "RemainAfterExit=")
-BUSY = re.compile(" is held by process |another command is at work on it")
+BUSY = re.compile(" is held by process |another keel command is running")
 """Two passes collided, here or on a peer: exit 5, and the next pass retries."""
+STARTING = "etcd is starting on a, b and c; this takes about ten seconds."
+RUNNING = "etcd is running on this node."
 INSTALLED = {"crl.der", "etcd.env", "member.pem", "server.pem", "trust.pem"}
 
 
@@ -126,8 +129,7 @@ def bootstrap(lab: Lab, report: Report) -> None:
     mesh.join(lab, B, mesh.invite(lab, A))
     before = mesh.status(lab, B)["etcd"]["phase"]
     report.expect(before != "voter", f"two members and no cluster: b is {before}")
-    mesh.join(lab, C, mesh.invite(lab, A))
-    report.note("the third has joined")
+    third_join(lab, report)
     took = etcdcluster.wait_for_write(lab, C, "first", "by c", etcdcluster.BOOTSTRAP_SECONDS)
     report.note(f"first write committed {took:.1f} s after the join command ended")
     etcdcluster.wait_for_voters(lab, EVERYONE)
@@ -143,6 +145,15 @@ def bootstrap(lab: Lab, report: Report) -> None:
         partial(lists_voters, lab), etcdcluster.BOOTSTRAP_SECONDS, "a's status to list three voters"
     )
     report.expect(True, "status --json lists three voters")
+
+
+def third_join(lab: Lab, report: Report) -> None:
+    """The join reports that etcd is starting, unless the first election has already ended."""
+    output = lab.exec(C, mesh.JOIN, input=f"{mesh.invite(lab, A)}\n").stdout
+    stage = json.loads(lab.exec(C, ["cat", "/var/lib/keel/etcd/cluster.json"]).stdout)["stage"]
+    sentences = (STARTING, RUNNING) if stage == "formed" else (STARTING,)
+    expected = [f"Joined the mesh as c.\n{sentence}\n" for sentence in sentences]
+    report.expect(output in expected, f"the third join prints {output!r}; c's stage is {stage}")
 
 
 def lists_voters(lab: Lab) -> bool:

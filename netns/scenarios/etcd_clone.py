@@ -52,7 +52,8 @@ def warnings_appear(lab: Lab, report: Report) -> None:
     report.expect(keys > 0, f"the cluster took {keys} writes meanwhile")
     for name in EVERYONE:
         report.expect("clone" in hints(lab, name), f"status on {name} warns")
-    report.expect("shut this machine down" in hints(lab, COPY)["etcd-down"], "the copy knows it")
+    hint = hints(lab, COPY)["etcd-down"]
+    report.expect("shut down this machine" in hint, f"the hint on the copy: {hint}")
     started = lab.journal(COPY, "-u", "etcd", "-b", "-o", "cat")
     report.expect("etcd may start" not in started, "the copy's etcd never started")
     report.expect("panic" not in lab.journal(B, "-u", "etcd"), "the original's did not panic")

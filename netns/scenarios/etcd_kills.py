@@ -31,7 +31,7 @@ CLUSTER = "var/lib/keel/etcd/cluster.json"
 RECORD = "var/lib/keel/etcd/record"
 MARKER = "var/lib/keel-etcd/marker.json"
 DATA, SAVED = "/var/lib/keel-etcd/data", "/var/lib/keel-etcd.saved"
-WAY_OUT = "move it back"
+REMEDY = "restore it and run `keel mesh etcd tend`"
 LATER = "+3h"
 TWO_HOURS = timedelta(hours=2)
 """A record signed three hours ahead expires later than this, by the machine's clock."""
@@ -178,7 +178,7 @@ def refuses(lab: Lab, name: Name) -> bool:
     """Whether the guard refused by its rule for lost data, with the way out."""
     argv = ["journalctl", "-u", "etcd.service", "-n", "40", "-o", "cat", "--no-pager"]
     output = lab.exec(name, argv).stdout
-    return "its data is gone" in output and WAY_OUT in output
+    return "its etcd data is missing" in output and REMEDY in output
 
 
 def tells_of_it(lab: Lab, name: Name) -> bool:

@@ -73,10 +73,9 @@ def grow(lab: Lab, report: Report, name: Name) -> None:
     output = lab.exec(name, mesh.JOIN, input=f"{token}\n").stderr
     begun = time.monotonic()
     listed = len(etcdcluster.cluster(lab, A).members) == 4
-    told = [
-        line for line in output.splitlines() if "waits for" in line
-    ]  # a voter, held up just then
-    report.expect(listed or bool(told), f"{name} is listed when its join has ended {told or ''}")
+    # A slow voter can delay the addition. The join must then report the wait.
+    waits = [line for line in output.splitlines() if "is waiting for" in line]
+    report.expect(listed or bool(waits), f"etcd lists {name} after the join {waits or ''}")
     etcdcluster.wait_for_voters(lab, (name,), PATIENCE_SECONDS)
     took = time.monotonic() - begun
     report.note(f"{name} votes {took:.1f} s after its join command ended")
@@ -125,8 +124,8 @@ def lived_on(lab: Lab, names: tuple[Name, ...]) -> None:
 def counts_more(lab: Lab, name: Name, before: int) -> bool:
     """Whether the disk age has grown after a pass, also in the member's own record, which it may
     not sign while it catches up."""
-    output = lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).stdout
-    return "counted within the hour" in output and lived(lab, name) > before
+    output = lab.exec(name, ["keel", "mesh", "etcd", "tend", "-v"], check=False).stdout
+    return "counted less than an hour ago" in output and lived(lab, name) > before
 
 
 def lived(lab: Lab, name: Name) -> int:
@@ -226,7 +225,7 @@ def stolen_is_good(lab: Lab, name: Name, stolen: str) -> bool:
 def gate(lab: Lab, name: Name) -> str:
     """The signer's journal line about the learner's promotion."""
     output = lab.journal(A, "-u", "keel-*", "-o", "cat")
-    found = [line for line in output.splitlines() if f"{name} is a voter now" in line]
+    found = [line for line in output.splitlines() if f"promoted {name} to a voter" in line]
     return found[-1] if found else ""
 
 

@@ -78,8 +78,9 @@ def signer_gone(lab: Lab, report: Report) -> None:
     argv = ["keel", "mesh", "join", "--token-file", "-"]
     token = mesh.invite(lab, B)
     done = lab.exec(C, argv, input=f"{token}\n")
-    told = [line for line in done.stderr.splitlines() if line.startswith("keel: etcd:")]
-    report.expect(any("waits for a" in line for line in told), f"c is told: {told}")
+    notes = [line for line in done.stderr.splitlines() if line.startswith("keel: etcd:")]
+    names_signer = any("is waiting for a: " in note for note in notes)
+    report.expect(names_signer, f"c's join reports: {notes}")
     lab.start(A)
     lab.wait(
         partial(granted, lab), etcdcluster.BOOTSTRAP_SECONDS, "c to be granted its certificate"
@@ -102,4 +103,4 @@ def granted(lab: Lab) -> bool:
 def _waits_for(lab: Lab, name: Name, whom: Name) -> bool:
     """Whether a tend pass on the member reports that it waits for `whom`."""
     output = lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).stdout
-    return f"waits for {whom}: " in output
+    return f"is waiting for {whom}: " in output

@@ -77,7 +77,7 @@ def run(lab: Lab, report: Report) -> None:
 
 def files(lab: Lab, report: Report) -> None:
     bare = "/root/foreign/member/snap/db"
-    refused(lab, report, "/root/truncated.db", "is truncated: it has 10000 of")
+    refused(lab, report, "/root/truncated.db", "is truncated: the file has 10000 of")
     refused(lab, report, bare, "add --without-checksum")
     refused(lab, report, "/root/plain.db.age", "add --key FILE")
     for words in (
@@ -99,9 +99,8 @@ def terminal(lab: Lab, report: Report) -> None:
     for answer, status, value in (("n", REFUSED, "kept"), ("y", 0, None)):
         argv = ["python3", "-c", ON_A_TERMINAL, answer, *RESTORE, "/root/plain.db"]
         done = lab.exec(A, argv, check=False)
-        asked = (
-            "delete newer: created after the snapshot" in done.stderr and "Continue?" in done.stderr
-        )
+        listed = "delete the key newer (created after the snapshot)" in done.stderr
+        asked = listed and "Continue?" in done.stderr
         result = (asked, done.returncode, etcdcluster.get(lab, B, "newer"))
         report.expect(result == (True, status, value), f"asked on a terminal, answered {answer}")
 
@@ -113,8 +112,9 @@ def leases(lab: Lab, report: Report) -> None:
     lab.exec(A, ["systemctl", "kill", "--signal=KILL", "candidate-dead"])
     living = campaign(lab, "living")
     lab.wait(lambda: candidates(lab) == [living], PATIENCE_SECONDS, "the old lease to expire")
-    plan = lab.exec(A, [*RESTORE, file, "--dry-run"]).stdout.strip()
-    report.expect(plan.startswith("skip 2 leased keys"), f"the plan says: {plan}")
+    plan = restore(lab, file, "--dry-run")
+    steps = [(step["action"], step["subject"]) for step in plan["steps"]]
+    report.expect(steps == [("skip", "2 leased keys")], f"the dry run's steps: {steps}")
     restore(lab, file)
     report.expect(candidates(lab) == [living], "the living leader still leads, alone")
     etcdcluster.query(lab, A, "lease", "revoke", f"{living:x}")
@@ -148,7 +148,7 @@ def killed(lab: Lab, report: Report) -> None:
     said = lab.exec(A, argv).stderr
     written = count(lab, "many-")
     report.expect(0 < written < MANY, f"killed after {written} of {MANY} keys")
-    named = re.findall(r"before the restore is in (\S+)", said)
+    named = re.findall(r"The snapshot (\S+) has the data from before the restore", said)
     undo = restore(lab, file)["before"]
     report.expect(count(lab, "many-") == MANY, "a second run completes the restore")
     report.expect(named == [undo], f"both runs name {undo} to undo it")
@@ -158,7 +158,7 @@ def killed(lab: Lab, report: Report) -> None:
 
 
 def large_value(lab: Lab, report: Report) -> None:
-    said = refused(lab, report, "/root/large.db", "writing the key large takes")
+    said = refused(lab, report, "/root/large.db", "writing the key large needs a request of")
     (setting,) = re.findall(r"Environment=\S+", said)
     for name in EVERYONE:
         edit = ["systemctl", "edit", "--stdin", "etcd"]
@@ -176,7 +176,7 @@ def small_quota(lab: Lab, report: Report) -> None:
     etcdcluster.query(lab, A, "del", "bulk-", "--prefix")
     spec = lab.exec(C, ["cat", "/etc/keel/spec.yaml"]).stdout
     set_quota(lab, spec, 64)
-    said = refused(lab, report, file, "on c, and the quota is 64 MB")
+    said = refused(lab, report, file, "on c, but the quota is 64 MB")
     report.expect(not etcdcluster.etcdctl(lab, A, "alarm", "list").stdout, "no alarm is raised")
     (advised,) = re.findall(r"etcd.quota_mb to (\d+)", said)
     set_quota(lab, spec, int(advised))

@@ -40,12 +40,12 @@ def run(lab: Lab, report: Report) -> None:
     report.expect(not update_warnings(lab, first), "status reports no update before there is one")
     publish(lab, old, new)
     plan = shell(lab, first, f"{UPGRADE} --dry-run").stdout
-    report.expect(f"etcd {new}" in plan, f"the dry run plans to install {new}:\n{plan}")
+    report.expect(f"install etcd {new}" in plan, f"the dry run plans to install {new}:\n{plan}")
     for name in (first, second):  # a member knows its revision from its first pass on
         lab.exec(name, etcdcluster.TEND, check=False)
-    refusal = shell(lab, leader, UPGRADE)
-    report.expect("is the last" in refusal.stderr, f"the leader waits: {refusal.stderr}")
-    follow_hint(lab, report, first, new, then=f"{second}, {leader}")
+    refusal = json.loads(shell(lab, leader, f"{UPGRADE} --json").stdout)
+    report.expect(refusal.get("rule") == "upgrade-leader-last", f"the leader is refused: {refusal}")
+    follow_hint(lab, report, first, new, then=f"{second}, then on {leader}")
     interrupted(lab, report, second, new)
     held(lab, report, leader, new)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after the updates")
@@ -83,7 +83,9 @@ def follow_hint(lab: Lab, report: Report, name: Name, new: str, *, then: str) ->
     report.expect(len(warnings) == 1 and new in warnings[0]["text"], f"status: {warnings}")
     before = starts(lab, name)
     done = shell(lab, name, re.findall(r"`(.*?)`", warnings[0]["remedy"])[0])
-    report.expect(f"{new}; next: {then}" in done.stdout, done.stdout + done.stderr)
+    upgraded = f"Upgraded etcd on this member to {new}." in done.stdout
+    names_next = f"hint: run the same command on {then}\n" in done.stderr
+    report.expect(upgraded and names_next, done.stdout + done.stderr)
     expect_upgraded(lab, report, name, new, before)
 
 
@@ -98,7 +100,8 @@ def interrupted(lab: Lab, report: Report, name: Name, new: str) -> None:
     report.expect(halfway, f"{new} is installed on {name}, and etcd was not restarted")
     lab.exec(name, etcdcluster.TEND, check=False)
     warnings = update_warnings(lab, name)
-    report.expect(len(warnings) == 1 and "installed" in warnings[0]["text"], f"status: {warnings}")
+    is_reported = len(warnings) == 1 and f"{new} is installed" in warnings[0]["text"]
+    report.expect(is_reported, f"status: {warnings}")
     done = shell(lab, name, UPGRADE)
     report.expect(done.returncode == 0, done.stdout + done.stderr)
     expect_upgraded(lab, report, name, new, before)
@@ -124,7 +127,7 @@ def expect_upgraded(lab: Lab, report: Report, name: Name, new: str, starts_befor
     report.expect(starts(lab, name) == starts_before + 1, "etcd was restarted once")
     report.expect(not update_warnings(lab, name), "status reports no update any more")
     plan = shell(lab, name, f"{UPGRADE} --dry-run").stdout
-    report.expect("nothing to do" in plan, "a second run has nothing to do")
+    report.expect("There is nothing to do." in plan, "a second run has nothing to do")
 
 
 def update_warnings(lab: Lab, name: Name) -> list[dict[str, Any]]:

@@ -28,7 +28,7 @@ OUTPUTS = (
     "keel mesh etcd status --json",
     "keel mesh etcd env --json",
     "keel mesh trust list --json",
-    "keel mesh etcd tend",
+    "keel mesh etcd tend --verbose",
     "keel mesh sync",
     "keel spec show",
     "keel diff",

@@ -37,7 +37,8 @@ def run(lab: Lab, report: Report) -> None:
     lab.kill(A)
     lab.exec(B, ["sh", "-euc", f"base64 -d >{KEYS}"], input=keys)
     output = lab.exec(B, [*SIGNER, "replace", "--from", KEYS, *BY_STDIN], input=WORDS).stdout
-    report.expect(output == "this node signs now\n", f"a is off: {output.strip()}")
+    replaced = output == "Made this node the signer instead of a.\n"
+    report.expect(replaced, f"a is offline: {output.strip()}")
     lab.wait(partial(signs, lab, C, B), PATIENCE_SECONDS, "c to obey b")
     lab.wait(partial(provided, lab, C), PATIENCE_SECONDS, "b to sign for c")
     report.expect(True, "b signs a certificate for a program on c")
@@ -50,7 +51,7 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.expect(True, "c has a new place in the cluster, by b's word")
     output = lab.exec(B, [*SIGNER, "move", A]).stdout
-    report.expect(output == "a signs now\n", "b gives the keys back to a")
+    report.expect(output == "The signer is now a.\n", f"b moves the keys to a: {output.strip()}")
     for name in EVERYONE:
         lab.wait(partial(signs, lab, name, A), PATIENCE_SECONDS, f"{name} to obey a")
     lab.exec(C, [*PROVIDE[:-2], "--revoke"])
