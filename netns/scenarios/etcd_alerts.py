@@ -1,6 +1,8 @@
-"""keel-mesh-alert.service delivers alerts to a webhook, a mailbox and a program: once when raised,
-again after a day, and once when closed. A reboot repeats nothing. A channel that is down gets its
-alerts later and delays no other."""
+"""keel-mesh-alert.service sends alerts to a webhook, a mailbox and a program.
+
+Each channel is notified when an alert is raised, again after a day, and when the alert is resolved.
+A reboot repeats nothing. A channel that is down gets its alerts later, and delays no other channel.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ PAGER = "/usr/local/sbin/page"
 PAGE = f"""\
 #!/bin/sh
 set -eu
-ip -j address show dev wan0 >/dev/null  # as little allowed as a pager may be used to
+ip -j address show dev wan0 >/dev/null  # a pager may need more than keel's sandbox allows
 cat >>{PAGED}
 echo >>{PAGED}
 """
@@ -38,7 +40,7 @@ monitor:
   channels:
     - {{type: webhook, url: "http://{node(C).hosts[0]}:{PORT}/hook?key=s3cret"}}
     - {{type: mail, to: root@localhost}}
-    - type: command  # as a shell is used: what it makes of each $ is its own
+    - type: command  # the shell must receive every $ unchanged
       argv: [/bin/sh, -euc, 'm=$(cat); printf %s "${{m}}" | "$0" "$@"', {PAGER}, oncall]
 """
 DEAD = "".join(
@@ -51,12 +53,12 @@ add chain inet deaf in { type filter hook input priority 0; }
 add rule inet deaf in tcp dport 81-83 drop'
 """
 LIMIT_SECONDS = 30.0
-"""The limit for all channels in parallel; three in sequence would exceed it."""
+"""The limit for all channels in parallel. Three timeouts in sequence would exceed it."""
 HOOK = Path(inside.__file__).parent / "webhook.py"
 UNITS = ("keel-mesh-etcd.service", "keel-mesh-alert.service")
 DATA, AWAY = "/var/lib/keel-etcd/data", "/var/lib/keel-etcd.away"
 CODE = "etcd-failed"
-TOLD_SECONDS = PATIENCE_SECONDS
+ALERT_SECONDS = PATIENCE_SECONDS
 REMINDED = ["raised", "reminder", "reminder"]
 
 
@@ -70,7 +72,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def prepare(lab: Lab, report: Report) -> None:
-    """A mail server and a pager on a, a web server on c."""
+    """Install a mail server and a pager on a, and start a web server on c."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.put_tree(A, image.layer("mail") / "repo", "/srv/mail")
     install = "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/mail/*.deb"
@@ -79,7 +81,7 @@ def prepare(lab: Lab, report: Report) -> None:
     spec = lab.exec(A, ["cat", SPEC]).stdout
     lab.put(A, SPEC, spec + CHANNELS)
     hook(lab, "start")
-    report.note("a has a mail server and a pager, c a web server")
+    report.note("a has a mail server and a pager, and c has a web server")
 
 
 def hook(lab: Lab, verb: str) -> None:
@@ -89,7 +91,7 @@ def hook(lab: Lab, verb: str) -> None:
         return
     argv = ["python3", "/root/webhook.py", str(PORT), HOOKED]
     lab.exec(C, ["systemd-run", "--quiet", "--collect", "--unit=webhook.service", *argv])
-    lab.wait(partial(listens, lab), TOLD_SECONDS, "c's web server")
+    lab.wait(partial(listens, lab), ALERT_SECONDS, "c's web server")
 
 
 def listens(lab: Lab) -> bool:
@@ -97,7 +99,7 @@ def listens(lab: Lab) -> bool:
 
 
 def trial(lab: Lab, report: Report) -> None:
-    """Three web servers that are silent come before the others in the spec."""
+    """Send a test alert. The first three channels in the spec are unreachable webhooks."""
     spec = lab.exec(A, ["cat", SPEC]).stdout
     lab.put(A, SPEC, spec.replace("  channels:\n", f"  channels:\n{DEAD}"))
     lab.exec(B, ["sh", "-euc", DROP])
@@ -108,61 +110,61 @@ def trial(lab: Lab, report: Report) -> None:
     lab.put(A, SPEC, spec)
     unreachable = output.count("the server is unreachable")
     report.expect(unreachable == 3, f"three webhooks are unreachable, after {took:.0f} s")
-    report.expect(took < LIMIT_SECONDS, "and all were told at once")
-    found = told(lab, "trial")
+    report.expect(took < LIMIT_SECONDS, "the channels were tried in parallel")
+    found = received(lab, "trial")
     report.expect(found == both(["raised"]), f"`keel mesh etcd alert --test`: {found}")
-    lab.wait(partial(mailed, lab, "this is a test alert"), TOLD_SECONDS, "the trial's mail")
-    report.note("and its mail is in the mailbox")
+    lab.wait(partial(mailed, lab, "this is a test alert"), ALERT_SECONDS, "the test mail")
+    report.note("the test mail is in the mailbox")
 
 
 def raised(lab: Lab, report: Report) -> None:
-    """a's data is moved away and its guard refuses: one alert, immediately."""
+    """a's data is moved aside, so the guard refuses to start etcd. That raises one alert."""
     etcdcluster.restart_around(lab, A, f"mv {DATA} {AWAY}")
     tend(lab)
-    events(lab, report, ["raised"], "told once")
-    lab.wait(partial(mailed, lab, f"({CODE})"), TOLD_SECONDS, "the mail")
-    output = lab.journal(A, "-u", "keel-*", "-o", "cat")  # whichever unit's pass looked first
+    events(lab, report, ["raised"], "the alert is sent once")
+    lab.wait(partial(mailed, lab, f"({CODE})"), ALERT_SECONDS, "the mail")
+    output = lab.journal(A, "-u", "keel-*", "-o", "cat")  # any unit may have raised the alert
     logged = output.count('alert: critical: the task "local etcd" failed')
     report.expect(logged == 1, "the journal has the alert once")
     tend(lab)
-    events(lab, report, ["raised"], "another pass tells nothing more")
+    events(lab, report, ["raised"], "another pass sends nothing more")
     for unit in UNITS:
         result = lab.exec(A, ["systemctl", "show", "-P", "Result", unit]).stdout.strip()
         report.expect(result == "success", f"a: {unit}: {result}")
 
 
 def reminded(lab: Lab, report: Report) -> None:
-    """A day later, by the clock of keel's units."""
+    """Move the clock of keel's units a day ahead, and back again."""
     clock.shift(lab, A, "+25h")
     tend(lab)
-    events(lab, report, ["raised", "reminder"], "a day later: reminded")
+    events(lab, report, ["raised", "reminder"], "a reminder is sent a day later")
     clock.restore(lab, A)
     tend(lab)
-    events(lab, report, REMINDED, "the clock is right again, and nobody waits for its future")
+    events(lab, report, REMINDED, "a time in the future delays no reminder")
 
 
 def rebooted(lab: Lab, report: Report) -> None:
     lab.reboot(A)
     tend(lab)
-    events(lab, report, REMINDED, "after a reboot nothing is told again")
-    silent = told(lab, "tend-silent")
-    report.expect(silent == both([]), "nor that nothing tended it while it was off")
+    events(lab, report, REMINDED, "a reboot repeats no alert")
+    silent = received(lab, "tend-silent")
+    report.expect(silent == both([]), "the time offline raises no tend-silent")
 
 
 def closed(lab: Lab, report: Report) -> None:
-    """Its data is back. c's web server is down meanwhile: it is told later."""
+    """a's data is restored while c's web server is down. The webhook is notified later."""
     hook(lab, "stop")
     etcdcluster.restart_around(lab, A, f"rm -rf {DATA}; mv {AWAY} {DATA}")
     etcdcluster.wait_for_voters(lab, (A,))
     tend(lab)
-    whole = [*REMINDED, "closed"]
-    paged = partial(tends_until, lab, lambda: told(lab, CODE)["command"] == whole)
-    lab.wait(paged, TOLD_SECONDS, "the pager to be told")
-    report.expect(told(lab, CODE)["webhook"] == REMINDED, "over: the pager is told, the web not")
-    lab.wait(partial(failing, lab), TOLD_SECONDS, "the web server's silence to be a failure")
+    all_events = [*REMINDED, "closed"]
+    paged = partial(tends_until, lab, lambda: received(lab, CODE)["command"] == all_events)
+    lab.wait(paged, ALERT_SECONDS, "the pager to be notified")
+    report.expect(received(lab, CODE)["webhook"] == REMINDED, "only the pager has the resolution")
+    lab.wait(partial(failing, lab), ALERT_SECONDS, "a to report the failing webhook")
     hook(lab, "start")
     tend(lab)
-    events(lab, report, whole, "the web server is back: told that it is over")
+    events(lab, report, all_events, "the web server is back, and gets the resolution")
     mail = lab.exec(A, ["cat", MAILBOX]).stdout
     subjects = [one for one in mail.splitlines() if one.startswith("Subject: keel on a: ")]
     report.note(f"a's mailbox: {subjects}")
@@ -173,26 +175,28 @@ def tend(lab: Lab) -> None:
     """Run a tend pass that checks for alerts now, and wait for their delivery."""
     lab.exec(A, ["rm", "-f", "/run/keel/looked"])
     lab.exec(A, ["systemctl", "start", "keel-mesh-etcd.service"])
-    lab.wait(lambda: not told_now(lab), TOLD_SECONDS, "the alert's unit to end")
+    lab.wait(lambda: not is_sending(lab), ALERT_SECONDS, "the alert unit to finish")
 
 
 def tends_until(lab: Lab, holds: Callable[[], bool]) -> bool:
-    """Check the condition, after one more pass if need be: a pass that a timer started earlier may
-    have seen the old clock or state."""
+    """Check the condition, after one more pass if necessary.
+
+    A pass that a timer started earlier may have seen the old clock or the old state.
+    """
     if not holds():
         tend(lab)
     return holds()
 
 
-def told_now(lab: Lab) -> bool:
+def is_sending(lab: Lab) -> bool:
     """Whether the alert unit is starting or running."""
     argv = ["systemctl", "show", "-P", "ActiveState", "keel-mesh-alert.service"]
     return lab.exec(A, argv).stdout.strip() in {"activating", "active"}
 
 
 def events(lab: Lab, report: Report, wanted: list[str], what: str) -> None:
-    told_so = partial(tends_until, lab, lambda: told(lab, CODE) == both(wanted))
-    lab.wait(told_so, TOLD_SECONDS, f"{what}: {wanted}")
+    has_events = partial(tends_until, lab, lambda: received(lab, CODE) == both(wanted))
+    lab.wait(has_events, ALERT_SECONDS, f"{what}: {wanted}")
     report.expect(True, f"{what}: {', '.join(wanted)}")
 
 
@@ -200,7 +204,7 @@ def both(wanted: list[str]) -> dict[str, list[str]]:
     return {"webhook": wanted, "command": wanted}
 
 
-def told(lab: Lab, code: str) -> dict[str, list[str]]:
+def received(lab: Lab, code: str) -> dict[str, list[str]]:
     """The events of one code that the web server and the pager received, in order."""
     return {
         "webhook": events_in(lab, C, HOOKED, code),
@@ -211,11 +215,12 @@ def told(lab: Lab, code: str) -> dict[str, list[str]]:
 def events_in(lab: Lab, name: Name, path: str, code: str) -> list[str]:
     lines = lab.exec(name, ["cat", path], check=False).stdout.splitlines()
     messages: list[dict[str, Any]] = [json.loads(line) for line in lines if line]
+    # A failing channel raises an alert with the same code, and with the subject "alerts".
     return [
         alert["event"]
         for message in messages
         for alert in message["alerts"]
-        if alert["code"] == code and alert["subject"] != "alerts"  # who takes none is told of, too
+        if alert["code"] == code and alert["subject"] != "alerts"
     ]
 
 

@@ -1,7 +1,9 @@
-"""Snapshots of a real cluster: every member takes its own by itself, in the sandbox of its unit;
-one is copied, encrypted, and decrypted; and from that copy alone every key comes back that was
-deleted since, then once more on three new machines. These have the same names and spec, and their
-first copies replace none of the old mesh's.
+"""Takes, copies and restores snapshots of a real cluster.
+
+Every member takes a snapshot automatically, in the sandbox of its unit. One snapshot is encrypted,
+copied and decrypted. That copy restores all deleted keys, first in the running cluster and then on
+three new machines. The new machines have the same names and the same spec, but their copies must
+not replace those of the old mesh.
 """
 
 import base64
@@ -22,7 +24,7 @@ EVERYONE = names(3)
 A, B, C = EVERYONE
 KEYS = 200
 BATCH = 100
-"""etcd takes 128 changes in one transaction."""
+"""etcd accepts at most 128 changes in one transaction."""
 FILL = f"""\
 {etcdcluster.ENV}\
 for first in $(seq 0 {BATCH} {KEYS - 1}); do
@@ -47,33 +49,35 @@ backup:
 
 def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
-        lab.wait(partial(has_one, lab, name), PATIENCE_SECONDS, f"{name} to have a snapshot")
-    report.expect(True, "every member took one by itself")
+        lab.wait(partial(has_snapshot, lab, name), PATIENCE_SECONDS, f"{name} to have a snapshot")
+    report.expect(True, "every member took a snapshot automatically")
     etcdcluster.wait_for_write(lab, A, "first", "by a", PATIENCE_SECONDS)
     lab.exec(A, ["sh", "-c", FILL])
     held = count(lab)
-    opened = far_copy(lab, report, held)
+    opened = decrypted_copy(lab, report, held)
     etcdcluster.query(lab, A, "del", "kept-", "--prefix")
     etcdcluster.query(lab, A, "put", "first", "by nobody")
     etcdcluster.query(lab, A, "put", "since", "new")
     output = lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--dry-run"]).stdout
     named = "revert the key first " in output and "delete the key since " in output
-    report.expect(named, "the dry run names what is newer and would be lost")
+    report.expect(named, "the dry run names the newer keys that would be lost")
     done = json.loads(lab.exec(A, ["keel", "mesh", "etcd", "restore", opened, "--json"]).stdout)
     counts = (done["back"], done["changed"], done["deleted"])
     report.expect(counts == (KEYS, 1, 1), f"restored on the running cluster: {done}")
     found = etcdcluster.query(lab, C, "get", "kept-", "--prefix")["kvs"]
     right = all(text(one["key"]) == f"kept-{text(one['value'])}" for one in found)
-    report.expect(right and len(found) == KEYS, f"c reads {len(found)} of them with their values")
+    report.expect(
+        right and len(found) == KEYS, f"c reads {len(found)} restored keys with their values"
+    )
     first, since = (etcdcluster.get(lab, B, key) for key in ("first", "since"))
-    report.expect((first, since) == ("by a", None), "what was newer is as it was")
+    report.expect((first, since) == ("by a", None), "the newer changes are undone")
     left = lab.exec(A, ["systemctl", "is-active", "keel-snapshot-etcd"], check=False).stdout
-    report.expect(left.strip() == "inactive", "nothing is left of the etcd that read the snapshot")
+    report.expect(left.strip() == "inactive", "no private etcd for the snapshot is running")
     on_new_machines(lab, report, opened)
 
 
 def on_new_machines(lab: Lab, report: Report, copy: str) -> None:
-    """Restore the copy on three new machines; the old ones are gone."""
+    """Replace the three machines with new ones, and restore the copy there."""
     raw = lab.exec(A, ["base64", "--wrap=0", copy]).stdout
     spec = lab.exec(A, ["cat", "/etc/keel/spec.yaml"]).stdout
     share = lab.exec(A, ["sh", "-c", f"tar -C {FAR} -c . | base64"]).stdout
@@ -85,7 +89,7 @@ def on_new_machines(lab: Lab, report: Report, copy: str) -> None:
     lab.put(A, "/etc/keel/spec.yaml", f"{spec}  keep: 1\n", mode=0o640)
     lab.exec(A, ["systemctl", "start", "keel-mesh-backup.service"])
     lab.exec(A, ["keel", "mesh", "etcd", "backup", "now"])
-    report.expect(old < checksums(lab), "the new mesh's copies lie beside all of the old mesh's")
+    report.expect(old < checksums(lab), "the new mesh adds copies, and keeps those of the old mesh")
     lab.put(B, copy, base64.b64decode(raw), mode=0o600)
     lab.exec(B, ["keel", "mesh", "etcd", "restore", copy])
     found = etcdcluster.query(lab, C, "get", "kept-", "--prefix")["kvs"]
@@ -93,8 +97,8 @@ def on_new_machines(lab: Lab, report: Report, copy: str) -> None:
     report.expect(right and len(found) == KEYS, f"{len(found)} keys are on three new machines")
 
 
-def far_copy(lab: Lab, report: Report, held: int) -> str:
-    """Take a snapshot, have it copied encrypted, and decrypt the copy; returns its path."""
+def decrypted_copy(lab: Lab, report: Report, held: int) -> str:
+    """Take a snapshot with an encrypted copy. Decrypt the copy, and return its path."""
     lab.exec(A, ["mkdir", "-m", "700", FAR])
     recipient = lab.exec(A, ["keel", "mesh", "etcd", "backup", "key", "/root/key"]).stdout.strip()
     lab.put(A, "/etc/keel/spec.yaml", SPEC.format(far=FAR, recipient=recipient), mode=0o640)
@@ -102,7 +106,7 @@ def far_copy(lab: Lab, report: Report, held: int) -> str:
     newest = snapshots(lab, A)[0]
     same = (newest["path"], newest["keys"]) == (taken["path"], held)
     report.expect(same, f"a snapshot with {held} keys")
-    # newest first: after midnight, yesterday's copies are there too
+    # Sort by time, because after midnight the directory also has yesterday's copies.
     names = lab.exec(A, ["ls", "-t", FAR]).stdout.split()
     copy = names[0].removeprefix("by-")
     both = {copy, f"by-{copy}"} <= set(names)
@@ -111,7 +115,7 @@ def far_copy(lab: Lab, report: Report, held: int) -> str:
     argv = ["keel", "mesh", "etcd", "backup", "open", sealed, "--key", "/root/key", "--to", opened]
     lab.exec(A, argv)
     lab.exec(A, ["cmp", opened, str(taken["path"])])
-    report.expect(True, "the encrypted copy opens to the same bytes")
+    report.expect(True, "the decrypted copy equals the snapshot")
     return opened
 
 
@@ -132,7 +136,7 @@ def snapshots(lab: Lab, name: Name) -> list[dict[str, object]]:
     return found
 
 
-def has_one(lab: Lab, name: Name) -> bool:
+def has_snapshot(lab: Lab, name: Name) -> bool:
     return bool(snapshots(lab, name))
 
 

@@ -1,5 +1,8 @@
-"""The third join bootstraps one cluster over the bad link. Then checks listeners, file owners and
-journals, and that each unit's programs work in its sandbox."""
+"""The third join bootstraps one cluster over the bad link.
+
+The scenario then checks the listening sockets, the owners of files and the journals. It also checks
+that the programs of each unit work in the sandbox of that unit.
+"""
 
 import json
 import re
@@ -39,7 +42,7 @@ ONCE = (
     *("keel-mesh-etcd-fast", "keel-mesh-etcd", "keel-mesh-sync"),
 )
 OFF_THE_NETWORK = ("keel-mesh-alert.service", "keel-mesh-backup.service")
-# What units call of others, one a line; below, what those call that have to do with the network.
+# The commands that the units run, one per line. Only some units run NETWORK_PROGRAMS.
 PROGRAMS = """\
 systemctl show --property=ActiveState -- etcd.service
 systemctl start --no-block -- keel-mesh-sync.service
@@ -57,7 +60,7 @@ nft list table inet keel
 etcd --version
 systemctl daemon-reload
 """
-# What the channel calls, and what whoever took its process over would try.
+# The commands that the channel runs. FORBIDDEN has those that its sandbox must refuse.
 CHANNEL_PROGRAMS = """\
 wg show interfaces
 wg show keel0 dump
@@ -97,7 +100,7 @@ echo probed
 PROBE_PATH = "/usr/local/sbin/probe"
 CHANGED = ("ExecStart=", "Type=", "Restart", "Requires=", "SuccessExitStatus=", "RemainAfterExit=")
 BUSY = re.compile(" is held by process |another keel command is running")
-"""Two passes collided, here or on a peer: exit 5, and the next pass retries."""
+"""Two passes collided on this node or on a peer. That is harmless, as the next pass retries."""
 STARTING = "etcd is starting on a, b and c; this takes about ten seconds."
 RUNNING = "etcd is running on this node."
 INSTALLED = {"crl.der", "etcd.env", "member.pem", "server.pem", "trust.pem"}
@@ -112,10 +115,10 @@ def run(lab: Lab, report: Report) -> None:
         for part in [pool.submit(each, lab, report) for each in (units, sandboxes, two_tends)]:
             part.result()
     with ThreadPoolExecutor(len(EVERYONE)) as pool:
-        list(pool.map(partial(as_it_stands, lab, report), EVERYONE))
+        list(pool.map(partial(inspect_member, lab, report), EVERYONE))
 
 
-def as_it_stands(lab: Lab, report: Report, name: Name) -> None:
+def inspect_member(lab: Lab, report: Report, name: Name) -> None:
     listeners(lab, report, name)
     modes(lab, report, name)
     exposure(lab, report, name)
@@ -136,11 +139,11 @@ def bootstrap(lab: Lab, report: Report) -> None:
     found = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "bootstrap")
     for name in EVERYONE:
         lab.wait(
-            partial(computes, lab, name, found.identity),
+            partial(shows_cluster_id, lab, name, found.identity),
             etcdcluster.BOOTSTRAP_SECONDS,
-            f"{name} to say so",
+            f"{name}'s status to show the cluster's ID",
         )
-    report.expect(True, f"the ID that keel computed is etcd's: {found.identity}")
+    report.expect(True, f"keel computed the same cluster ID as etcd: {found.identity}")
     lab.wait(
         partial(lists_voters, lab), etcdcluster.BOOTSTRAP_SECONDS, "a's status to list three voters"
     )
@@ -160,7 +163,7 @@ def lists_voters(lab: Lab) -> bool:
     return [one["role"] for one in mesh.status(lab, A)["etcd"]["members"]] == ["voter"] * 3
 
 
-def computes(lab: Lab, name: Name, identity: str) -> bool:
+def shows_cluster_id(lab: Lab, name: Name, identity: str) -> bool:
     return bool(mesh.status(lab, name)["etcd"]["cluster_id"] == identity)
 
 
@@ -174,9 +177,7 @@ def quiet(lab: Lab, report: Report) -> None:
         ]
         failed = lab.exec(name, ["systemctl", "--failed", "--plain", "--no-legend"]).stdout
         fine = not (loud or errors or failed)
-        report.expect(
-            fine, f"{name}'s journal: nothing at warning or worse {loud} {errors}{failed}"
-        )
+        report.expect(fine, f"{name}'s journal: no warning and no error {loud} {errors}{failed}")
 
 
 def units(lab: Lab, report: Report) -> None:
@@ -187,7 +188,7 @@ def units(lab: Lab, report: Report) -> None:
 
 
 def runs(lab: Lab, unit: str) -> bool:
-    """Raises ExecFailed if the unit fails. False if it was skipped: a pass held its lock."""
+    """Start the unit. Return False if a pass held its lock. Raises ExecFailed if it fails."""
     lab.exec(A, ["systemctl", "start", unit])
     return lab.exec(A, ["systemctl", "show", "-P", "Result", unit]).stdout.strip() == "success"
 
@@ -197,7 +198,7 @@ def two_tends(lab: Lab, report: Report) -> None:
     argv = ["flock", "/run/keel/tend.lock", "keel", "mesh", "etcd", "tend"]
     done = lab.exec(C, argv, check=False)
     output = done.stderr.strip()
-    report.expect(done.returncode == 5, f"c: two tends at once: exit 5: {output}")
+    report.expect(done.returncode == 5, f"c: a second tend exits with status 5: {output}")
 
 
 def sandboxes(lab: Lab, report: Report) -> None:
@@ -216,18 +217,18 @@ def sandboxes(lab: Lab, report: Report) -> None:
     report.expect(not failed, f"b: {count} programs work inside {CHANNEL} {failed or ''}")
     allowed = set(forbidden.splitlines()) - set(inside(lab, CHANNEL, forbidden))
     count = len(forbidden.splitlines())
-    report.expect(not allowed, f"b: {count} others are refused inside {CHANNEL} {allowed or ''}")
+    report.expect(not allowed, f"b: {count} other programs fail inside {CHANNEL} {allowed or ''}")
     lab.exec(B, ["mkdir", "-p", LAX_PATH.removesuffix("/lax.conf")])
     lab.put(B, LAX_PATH, LAX)
     allowed = set(FORBIDDEN.splitlines()) - set(inside(lab, CHANNEL, FORBIDDEN))
     lab.exec(B, ["rm", "-f", LAX_PATH, "/etc/systemd/system/planted.service"])
     lab.exec(B, ["systemctl", "daemon-reload"])
     seen = "touch /etc/systemd/system/planted.service" in allowed
-    report.expect(seen, f"and a drop-in that gives a way back is seen: {sorted(allowed)}")
+    report.expect(seen, f"the probe detects a drop-in that weakens the sandbox: {sorted(allowed)}")
 
 
 def inside(lab: Lab, unit: str, programs: str) -> list[str]:
-    """Run the programs in a unit's sandbox on b; returns those that fail."""
+    """Run the programs in a unit's sandbox on b, and return those that fail."""
     lab.exec(B, ["systemctl", "daemon-reload"])
     lab.put(B, "/etc/probe", programs)
     text = lab.exec(B, ["systemctl", "cat", unit]).stdout
@@ -243,7 +244,7 @@ def inside(lab: Lab, unit: str, programs: str) -> list[str]:
 
 
 def probing(unit: str) -> str:
-    """The unit with its sandbox, running the probe once."""
+    """Return a unit that has the same sandbox, and runs the probe once."""
     kept = [line for line in unit.splitlines() if not line.startswith(CHANGED)]
     at = kept.index("[Service]") + 1
     return "\n".join([*kept[:at], "Type=oneshot", f"ExecStart={PROBE_PATH}", *kept[at:], ""])
@@ -266,42 +267,44 @@ def listeners(lab: Lab, report: Report, name: Name) -> None:
         if process != "etcd" and (kind, port) not in (WIREGUARD, SSH)
     }
     report.expect(
-        other == {("tcp", own, "4780")}, f"{name}: besides WireGuard only the channel, on its /128"
+        other == {("tcp", own, "4780")},
+        f"{name}: only WireGuard and the channel listen besides etcd",
     )
 
 
 def modes(lab: Lab, report: Report, name: Name) -> None:
-    """Check modes and owners under the tend lock: a pass sets a file's owner just after creating
-    it."""
+    """Check modes and owners under the tend lock, as a pass sets an owner after creating a file."""
     places = ["/var/lib/keel", "/etc/etcd/keel", "/var/lib/keel-etcd"]
     find = etcdcluster.without_passes("find", *places, "-printf", "%y %m %u %p\n")
-    wrong, seen = [], set()
-    for line in lab.exec(name, find, check=False).stdout.splitlines():  # 1: a file went meanwhile
+    wrong = []
+    seen = set()
+    # find exits with status 1 if a file disappears during the search.
+    for line in lab.exec(name, find, check=False).stdout.splitlines():
         kind, mode, owner, path = line.split(maxsplit=3)
         seen.add(path)
-        etcds = path.startswith(("/etc/etcd/keel", "/var/lib/keel-etcd"))
+        belongs_to_etcd = path.startswith(("/etc/etcd/keel", "/var/lib/keel-etcd"))
         if path == "/var/lib/keel-etcd/marker.json":
-            etcds = False
+            belongs_to_etcd = False
         private = "700" if kind == "d" else "600"
-        if (mode, owner) != (private, "etcd" if etcds else "root"):
+        if (mode, owner) != (private, "etcd" if belongs_to_etcd else "root"):
             wrong.append(line)
     fine = not wrong and seen.issuperset(places)
     report.expect(fine, f"{name}: modes and owners{': ' if wrong else ''}{wrong or ''}")
     listing = etcdcluster.without_passes("ls", "-A", "/etc/etcd/keel")
     installed = set(lab.exec(name, listing).stdout.split())
     report.expect(
-        installed == INSTALLED, f"{name}: under /etc/etcd/keel stand {', '.join(sorted(installed))}"
+        installed == INSTALLED, f"{name}: /etc/etcd/keel contains {', '.join(sorted(installed))}"
     )
 
 
 def exposure(lab: Lab, report: Report, name: Name) -> None:
-    etcd = sum_of(lab, name, "etcd.service")
+    etcd = exposure_of(lab, name, "etcd.service")
     report.expect(etcd <= 2.0, f"{name}: exposure of etcd.service: {etcd}")
-    worst = max((sum_of(lab, name, unit), unit) for unit in KEEL_UNITS)
+    worst = max((exposure_of(lab, name, unit), unit) for unit in KEEL_UNITS)
     report.expect(worst[0] <= 3.0, f"{name}: exposure of keel's units at most {worst}")
 
 
-def sum_of(lab: Lab, name: Name, unit: str) -> float:
+def exposure_of(lab: Lab, name: Name, unit: str) -> float:
     text = lab.exec(name, ["systemd-analyze", "security", "--no-pager", unit]).stdout
     found = re.search(r"Overall exposure level for .*: ([\d.]+)", text)
     return float(found[1]) if found else 10.0

@@ -1,5 +1,7 @@
-"""A copy of a voter's disk boots beside the original. Every member warns, and the copy's etcd never
-starts. The hint is typed: the cluster is healthy again, and the copy joins as a new member.
+"""A copy of a voter's disk boots beside the original.
+
+Every member warns, and the copy's etcd never starts. The scenario follows the hint. The cluster is
+then healthy again, and the copy joins as a new member.
 """
 
 from functools import partial
@@ -19,7 +21,7 @@ VOTERS = (A, B, C)
 WARNS_SECONDS = 600.0
 BESIDE_SECONDS = 420.0
 """How long both machines run: longer than the five minutes for which a moved disk waits."""
-ENDS_SECONDS = 900.0
+CLEAR_SECONDS = 900.0
 ERASE = "rm -r /var/lib/keel/* /var/lib/keel-etcd/*"
 
 
@@ -35,7 +37,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def warnings_appear(lab: Lab, report: Report) -> None:
-    """Waits by the journals' alerts, because a status would itself move the tunnel's sessions."""
+    """Wait for the alerts in the journals, because `status` would move the tunnel's sessions."""
     waited = 0.0
     for name in VOTERS:
         waited += lab.wait(partial(has_alerted, lab, name), WARNS_SECONDS, f"{name} to alert")
@@ -49,14 +51,14 @@ def warnings_appear(lab: Lab, report: Report) -> None:
         return int(uptime) > BESIDE_SECONDS
 
     lab.wait(has_run_long, 2 * BESIDE_SECONDS, "both machines to run side by side")
-    report.expect(keys > 0, f"the cluster took {keys} writes meanwhile")
+    report.expect(keys > 0, f"the cluster accepted {keys} writes while both machines ran")
     for name in EVERYONE:
         report.expect("clone" in hints(lab, name), f"status on {name} warns")
     hint = hints(lab, COPY)["etcd-down"]
     report.expect("shut down this machine" in hint, f"the hint on the copy: {hint}")
     started = lab.journal(COPY, "-u", "etcd", "-b", "-o", "cat")
     report.expect("etcd may start" not in started, "the copy's etcd never started")
-    report.expect("panic" not in lab.journal(B, "-u", "etcd"), "the original's did not panic")
+    report.expect("panic" not in lab.journal(B, "-u", "etcd"), "b's etcd did not panic")
 
 
 def hint_is_followed(lab: Lab, report: Report) -> None:
@@ -67,8 +69,10 @@ def hint_is_followed(lab: Lab, report: Report) -> None:
     report.expect(etcdcluster.get(lab, B, "beside-0") == "kept", "the original has caught up")
     waited = 0.0
     for name in VOTERS:
-        waited += lab.wait(partial(is_healthy, lab, name), ENDS_SECONDS, f"{name}'s warning to end")
-    report.note(f"no member warns any more after {waited:.0f} s")
+        waited += lab.wait(
+            partial(is_healthy, lab, name), CLEAR_SECONDS, f"{name}'s warning to clear"
+        )
+    report.note(f"all warnings are cleared after {waited:.0f} s")
 
 
 def copy_joins(lab: Lab, report: Report) -> None:

@@ -1,5 +1,8 @@
-"""Copies of snapshots with the real systemd, mounts and age: a share that is not mounted, a share
-that is full, what an operator's commands get, and what a user does without root."""
+"""Copies snapshots with the real systemd, real mounts and the real age.
+
+The scenario covers a share that is not mounted, a share that is full, the environment of an
+operator's commands, and the commands that work without root.
+"""
 
 import json
 import re
@@ -44,13 +47,13 @@ def not_mounted(lab: Lab, report: Report) -> None:
     configure(lab, [DIRECTORY, {"type": "directory", "path": "/mnt/unit"}])
     done = backup(lab, "now")
     refused = all(f"{path} is not mounted" in done.stderr for path in (SHARE, "/mnt/unit"))
-    report.expect(done.returncode == 4 and refused, "shares that are not mounted take no copy")
+    report.expect(done.returncode == 4 and refused, "shares that are not mounted get no copy")
     report.expect(shell(lab, "find /mnt -type f") == "", "nothing was written to the root disk")
     hint = warnings(lab)["snapshot-not-copied"]
     shell(lab, f"mount {SHARE}; systemctl start mnt-unit.mount; {commands_in(hint)[0]}")
     modes = shell(lab, "find /mnt -type f -printf '%m\\n'").split()
-    report.expect(modes == ["600", "600"], f"once mounted, the hint copies, with mode {modes}")
-    report.expect("snapshot-not-copied" not in warnings(lab), "and the warning is gone")
+    report.expect(modes == ["600", "600"], f"the hint's command writes copies with mode {modes}")
+    report.expect("snapshot-not-copied" not in warnings(lab), "the warning is cleared")
 
 
 def full(lab: Lab, report: Report) -> None:
@@ -61,7 +64,7 @@ def full(lab: Lab, report: Report) -> None:
     report.expect(listing(lab) == before, "a full share keeps its copies and gets no partial file")
     report.expect("no space left on device" in done.stderr, "keel names the cause")
     shell(lab, f"rm {SHARE}/filler")
-    report.expect(backup(lab, "copy").returncode == 0, "with room, the copy succeeds")
+    report.expect(backup(lab, "copy").returncode == 0, "with free space, the copy succeeds")
 
 
 def commands(lab: Lab, report: Report) -> None:
@@ -79,7 +82,7 @@ def commands(lab: Lab, report: Report) -> None:
     report.expect("day.db" in daily, f"the daily copy's name arrives without a shell: {daily}")
     etcdcluster.query(lab, A, "put", "mistake", "made")
     backup(lab, "now")
-    report.expect({daily} < listing(lab, "/root/in"), "`backup now` leaves the daily copy alone")
+    report.expect({daily} < listing(lab, "/root/in"), "`backup now` keeps the daily copy")
 
 
 def killed(lab: Lab, report: Report) -> None:
@@ -89,14 +92,15 @@ def killed(lab: Lab, report: Report) -> None:
         configure(lab, [{"type": "command", "argv": ["/root/copy.sh"]}])
         done = backup(lab, "now")
         failed = done.returncode == 4 and status in done.stderr
-        report.expect(failed, f"a command that ends with `{script}` has not copied")
+        report.expect(failed, f"a command that ends with `{script}` counts as a failed copy")
 
 
 def alerts_and_renewals(lab: Lab, report: Report) -> None:
     channel = {"type": "command", "argv": ["/bin/sh", "-c", PROBE.replace("NAME", "alert")]}
     configure(lab, [], monitor={"channels": [channel]})
     lab.exec(A, [*ETCD, "alert", "--test"])
-    report.expect(shell(lab, "cat /root/seen/alert") == PROBED, "an alert's command gets the same")
+    seen = shell(lab, "cat /root/seen/alert")
+    report.expect(seen == PROBED, "an alert's command has the same environment")
     command = PROBE.replace("NAME", "renewal")
     lab.exec(A, [*ETCD, "credentials", "app", "--owner", "nobody", "--run", command])
     shell(lab, "rm /var/lib/keel/etcd/credentials/app/key.pem")  # a lost key causes a renewal
@@ -106,14 +110,15 @@ def alerts_and_renewals(lab: Lab, report: Report) -> None:
         return shell(lab, "cat /root/seen/renewal || true") == PROBED
 
     lab.wait(renewed, PATIENCE_SECONDS, "the command of --run")
-    report.note("and so does the command of --run")
+    report.note("the command of --run has the same environment")
 
 
 def with_age(lab: Lab, report: Report) -> None:
     recipient = shell(lab, "age-keygen -o /root/age.key; age-keygen -y /root/age.key").strip()
     shell(lab, "mv /usr/bin/age /root/age")
     configure(lab, [DIRECTORY], recipient=recipient)
-    before, done = listing(lab), backup(lab, "now")
+    before = listing(lab)
+    done = backup(lab, "now")
     shell(lab, "mv /root/age /usr/bin/age")
     refused = "`apt install age`" in done.stderr and listing(lab) == before
     report.expect(refused, "without age nothing is copied, and keel names the package")
@@ -123,7 +128,7 @@ def with_age(lab: Lab, report: Report) -> None:
     report.note("the unit encrypts in its sandbox, and age opens the copy without keel")
     shell(lab, "; ".join(commands_in(warnings(lab)["snapshot-copy-unencrypted"])))
     cleared = "snapshot-copy-unencrypted" not in warnings(lab) and len(listing(lab)) == 1
-    report.expect(cleared, "unencrypted copies are a warning, which its hint clears")
+    report.expect(cleared, "unencrypted copies cause a warning, and its hint clears the warning")
     shell(lab, "ssh-keygen -q -t ed25519 -N '' -f /root/ssh.key")
     configure(lab, [DIRECTORY], recipient=shell(lab, "cat /root/ssh.key.pub").strip())
     shell(lab, f"systemctl start {UNIT}")
@@ -132,7 +137,7 @@ def with_age(lab: Lab, report: Report) -> None:
 
 
 def without_root(lab: Lab, report: Report) -> None:
-    """On a member, whose own state the user cannot read."""
+    """The commands run on a member, where the user cannot read keel's state."""
     home = "/home/user"
     shell(lab, f"install -d -o nobody {home}; echo 'four random words are easy' >{home}/words")
     words = ("--passphrase-file", f"{home}/words")
@@ -147,7 +152,7 @@ def without_root(lab: Lab, report: Report) -> None:
     bundle = ("--bundle", f"{home}/export", *words, "--out", f"{home}/rescue")
     lab.exec(A, [*AS_USER, *ETCD, "credentials", "rescue", *bundle])
     access = shell(lab, f"stat -c '%U %a' {home}/db {home}/rescue/key.pem").splitlines()
-    report.expect(set(access) == {"nobody 600"}, "a user makes a key, opens a copy and an export")
+    report.expect(set(access) == {"nobody 600"}, "a user can decrypt a copy and use an export")
 
 
 def configure(
@@ -177,7 +182,7 @@ def listing(lab: Lab, directory: str = SHARE) -> set[str]:
 
 
 def warnings(lab: Lab) -> dict[str, str]:
-    """Each warning's hint by its code, after a pass of the tend."""
+    """Run a tend, and return the hint of each warning by its code."""
     lab.exec(A, [*ETCD, "tend"], check=False)
     return {one["code"]: one["remedy"] for one in mesh.status(lab, A)["warnings"]}
 

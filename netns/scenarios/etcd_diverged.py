@@ -1,6 +1,7 @@
-"""One member's data is wrong, and etcd has raised no alarm. A good member then fails etcd's check
-at its start. It must not be replaced by a copy of the wrong data, and the manual's steps lead back
-to a healthy cluster.
+"""One member's data is wrong, and etcd has raised no alarm.
+
+A good member then fails the check that etcd makes when it starts. That member must not be replaced
+with a copy of the wrong data. The steps in the manual lead back to a healthy cluster.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ def run(lab: Lab, report: Report) -> None:
 def diverge(lab: Lab, report: Report) -> None:
     """etcd compares the members' data at a start only once it has written a raft snapshot."""
     etcdcluster.wait_for_write(lab, A, "value", RIGHT, PATIENCE_SECONDS)
-    lab.wait(lambda: etcdcluster.get(lab, B, "value") == RIGHT, PATIENCE_SECONDS, "b to have it")
+    lab.wait(lambda: etcdcluster.get(lab, B, "value") == RIGHT, PATIENCE_SECONDS, "b's value")
     database = f"{MEMBER}/snap/db"
     etcdcluster.restart_around(
         lab, B, f"LC_ALL=C sed -i s/{RIGHT}/{WRONG}/ {database}; chown etcd: {database}"
@@ -57,11 +58,11 @@ def diverge(lab: Lab, report: Report) -> None:
 
 
 def writes_until_snapshot(lab: Lab) -> bool:
-    """A minute of writes. Their verdict on this machine's speed does not matter."""
+    """Write for a minute. etcdctl's verdict on this machine's speed does not matter."""
     etcdcluster.etcdctl(lab, A, "check", "perf", "--load=m", check=False)
     return ".snap" in lab.exec(C, ["ls", f"{MEMBER}/snap"]).stdout
 
 
 def is_replaced(lab: Lab, name: Name) -> bool:
-    """The command is refused until the two others have a leader."""
+    """The command is refused until the other two members have a leader."""
     return lab.exec(name, RECOVER, check=False).returncode in (0, 4)

@@ -1,6 +1,9 @@
-"""`keel mesh etcd form` over the bad link, on a mesh without an etcd root: two operators at once,
-partitioned and connected, while a fourth member is cut off. Then a follower and the leader are cut
-off in turn, and finally the fourth comes back."""
+"""Runs `keel mesh etcd form` over the bad link, in a mesh that has no etcd root.
+
+Two operators run the command at the same time, first partitioned and then connected. A fourth
+member is cut off during both attempts. Then a follower and the leader are cut off in turn. Finally
+the fourth member returns.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ ELECTIONS = range(3)
 
 ALL = names(4)
 *EVERYONE, D = ALL
-"""The three that form the cluster, and the one that is cut off meanwhile."""
+"""EVERYONE forms the cluster while D is cut off."""
 A, B, C = EVERYONE
 FORM = ["keel", "mesh", "etcd", "form"]
 TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer")
@@ -48,7 +51,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def without_a_root(lab: Lab, report: Report) -> None:
-    """Make a mesh of nodes that cannot run etcd, then make them capable."""
+    """Create a mesh of nodes that cannot run etcd, then change their mode so that they can."""
     set_mode(lab, "cloud_advanced", "cloud")
     for name in ALL:
         lab.set_link(name, SHORT)
@@ -65,14 +68,16 @@ def without_a_root(lab: Lab, report: Report) -> None:
     for name in ALL:
         lab.set_link(name, STANDARD)
     held = [name for name in ALL if has(lab, name, "/var/lib/keel/etcd/roots")]
-    report.expect(held == [], "four capable members, and no etcd root anywhere")
+    report.expect(held == [], "four members can run etcd, and no member has a root")
 
 
 def dry_run(lab: Lab, report: Report) -> None:
-    """The dry run shows the plan and changes no file on any node. Timers are stopped, since their
-    passes may write."""
+    """The dry run shows the plan, and changes no file on any node.
+
+    The timers are stopped, because their passes may write.
+    """
     together(lab, ["systemctl", "stop", *TIMERS])
-    together(lab, ["systemctl", "start", *PASSES])  # one that runs has ended when this returns
+    together(lab, ["systemctl", "start", *PASSES])  # this also waits for a running pass
     before = at_rest(lab)
     done = lab.exec(A, [*FORM, "--dry-run", "--json"], timeout=PATIENCE_SECONDS)
     planned = json.loads(done.stdout)
@@ -98,70 +103,75 @@ def measured(report: Report, checks: list[dict[str, Any]]) -> None:
     bad = [f"{one['what']} {one['where']} {one['value']}" for one in checks if one["remedy"]]
     values = {(one["what"], one["where"]): one["value"] for one in checks}
     report.note(f"disk {values['disk-sync', C]}, etcd {values['etcd-version', C]}; no-go: {bad}")
-    busy = ("loss", "disk-sync", "round-trip")  # what a machine that others load may spoil
+    busy = ("loss", "disk-sync", "round-trip")  # these checks may fail on a busy machine
     machines = [text for text in bad if not text.startswith(busy)]
-    report.expect(machines == [], "machines, versions, clocks, MTU: go")
+    report.expect(machines == [], "the checks of machines, versions, clocks and MTU pass")
 
 
 def two_apart(lab: Lab, report: Report) -> None:
-    """a and b form at one moment with the link between them cut; c hears both. Neither may."""
+    """a and b run `form` at once. They reach c, but not each other. Both must be refused."""
     for pair in ((A, B), (B, A)):
         lab.set_direction(*pair, Quality(cut=True))
     with ThreadPoolExecutor(2) as pool:
-        came_of = dict(zip((A, B), pool.map(partial(form, lab), (A, B)), strict=True))
-    for name, (code, document) in came_of.items():
+        results = dict(zip((A, B), pool.map(partial(form, lab), (A, B)), strict=True))
+    for name, (code, document) in results.items():
         refused = (code, document.get("rule")) == (3, "form-silent")
         report.expect(refused, f"{name}, cut off from the other: {document.get('summary')}")
         advised = f"--without {D}" in str(document.get("remedy"))
-        report.expect(advised, f"{name} is told: {document.get('remedy')}")
+        report.expect(advised, f"the hint on {name}: {document.get('remedy')}")
     held = [name for name in EVERYONE if has(lab, name, "/var/lib/keel/etcd/roots")]
-    report.expect(held == [], "no etcd root anywhere, as before")
+    report.expect(held == [], "still no member has a root")
     for pair in ((A, B), (B, A)):
         lab.set_direction(*pair, STANDARD)
     for name in EVERYONE:
         lab.wait(
-            partial(hears_the_others, lab, name),
+            partial(sees_the_others, lab, name),
             PATIENCE_SECONDS,
             f"{name} to see the other two up again",
         )
 
 
-def hears_the_others(lab: Lab, name: Name) -> bool:
+def sees_the_others(lab: Lab, name: Name) -> bool:
     up = [one["name"] for one in mesh.status(lab, name)["members"] if one["state"] == "up"]
     return {*up, name} == {*EVERYONE}
 
 
 def two_at_once(lab: Lab, report: Report) -> None:
-    """a and b form without d at one moment: one wins, the other is refused and has no root."""
+    """a and b run `form --without d` at once. One wins. The other is refused and has no root."""
     without_d = partial(form, lab, without=(D,))
     with ThreadPoolExecutor(2) as pool:
-        came_of = dict(zip((A, B), pool.map(without_d, (A, B)), strict=True))
-    for name, (code, document) in came_of.items():
+        results = dict(zip((A, B), pool.map(without_d, (A, B)), strict=True))
+    for name, (code, document) in results.items():
         report.note(f"{name}: exit {code}: {document.get('rule') or document.get('changed')}")
-    report.expect(sorted(code for code, _ in came_of.values()) == [0, 3], "one of two wins")
+    report.expect(
+        sorted(code for code, _ in results.values()) == [0, 3], "exactly one run succeeds"
+    )
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "formed")
     held = [name for name in EVERYONE if has(lab, name, "/var/lib/keel/etcd/roots/g1/root.key")]
-    winner = next(name for name, (code, _) in came_of.items() if code == 0)
+    winner = next(name for name, (code, _) in results.items() if code == 0)
     report.expect(held == [winner], f"only {winner} holds a root")
-    again = partial(already_so, lab, report, winner)
+    again = partial(has_nothing_to_do, lab, report, winner)
     lab.wait(again, PATIENCE_SECONDS, f"{winner} to have nothing left to do")
 
 
-def already_so(lab: Lab, report: Report, name: Name) -> bool:
-    """Whether form has nothing left to do. It is never refused, though d is still silent, but it
-    may record a change just before the tend does."""
+def has_nothing_to_do(lab: Lab, report: Report, name: Name) -> bool:
+    """Whether `form` has nothing left to do.
+
+    The command is never refused, although d is still offline. It may record a change just before
+    the tend does.
+    """
     code, document = form(lab, name)
-    report.expect(code == 0, f"formed again: {document.get('changed', document)}")
+    report.expect(code == 0, f"another run of `form`: {document.get('changed', document)}")
     return bool(document["changed"] == [])
 
 
 def member_cut(lab: Lab, report: Report) -> None:
-    """A follower that is cut off raises no term, serves no linearizable read, and is back alone."""
+    """A follower that is cut off serves no linearizable read, and returns without an election."""
     for _ in ELECTIONS:
         if member_cut_once(lab, report):
             return
-    raise Failed("each time another leader or term once it was back")
+    raise Failed("in every attempt, the leader or the term changed after the follower returned")
 
 
 def member_cut_once(lab: Lab, report: Report) -> bool:
@@ -176,59 +186,61 @@ def member_cut_once(lab: Lab, report: Report) -> bool:
     )
     with ThreadPoolExecutor(3) as pool:
         read = pool.submit(etcdcluster.etcdctl, lab, cut, "get", "formed", check=False)
-        says = pool.submit(mesh.status, lab, cut)
+        status = pool.submit(mesh.status, lab, cut)
         wrote = (lab, other, "cut", f"while {cut} was cut", PATIENCE_SECONDS)
         pool.submit(etcdcluster.wait_for_write, *wrote).result()
-        report.expect(True, f"{cut} is cut: the others write")
+        report.expect(True, f"the other members accept a write while {cut} is cut off")
         report.expect(read.result().returncode != 0, f"{cut} serves no linearizable read")
-        told(report, cut, says.result())
+        expect_no_leader(report, cut, status.result())
     lab.heal(cut)
     took = lab.wait(
         partial(reads, lab, cut, "cut", f"while {cut} was cut"),
         PATIENCE_SECONDS,
         f"{cut} to catch up",
     )
-    report.note(f"{cut} has caught up by itself {took:.1f} s after the cut")
+    report.note(f"{cut} has caught up {took:.1f} s after its link returned")
     after = (leader_of(lab), term_at(lab, cut))
     report.note(f"leader and term: {leader}, {term}; afterwards {after}")
     return after == (leader, term)
 
 
 def leader_cut(lab: Lab, report: Report) -> None:
-    """The majority elects another; the old one steps down and comes back as a follower."""
+    """The majority elects a new leader. The old leader steps down, and returns as a follower."""
     old = leader_of(lab)
     others = [name for name in EVERYONE if name != old]
     lab.cut(old)
     with ThreadPoolExecutor(1) as pool:
         read = pool.submit(etcdcluster.etcdctl, lab, old, "get", "formed", check=False)
         took = etcdcluster.wait_for_write(lab, others[0], "elected", "by two", PATIENCE_SECONDS)
-        report.note(f"{old}, the leader, is cut: the others write again after {took:.1f} s")
+        report.note(f"the leader {old} is cut off, and writes resume after {took:.1f} s")
         report.expect(read.result().returncode != 0, f"{old} serves no linearizable read")
     elected = leader_of(lab, others)
     term = term_at(lab, elected)
     lab.heal(old)
     lab.wait(partial(reads, lab, old, "elected", "by two"), PATIENCE_SECONDS, f"{old} to catch up")
     back = state_at(lab, old)
-    deposed = not leads(back) or int(back["raftTerm"]) > term  # elected again, on a busy machine
-    report.expect(deposed, f"{old} is back and leads no more; {elected} was elected")
+    # On a busy machine, the old leader may win a later election.
+    deposed = not leads(back) or int(back["raftTerm"]) > term
+    report.expect(deposed, f"{old} is back and has stepped down; {elected} was elected")
 
 
 def comes_later(lab: Lab, report: Report) -> None:
-    """d's link is healed, and the timers alone bring it into the cluster."""
+    """d's link is repaired, and the timers add d to the cluster without a command."""
     before = etcdcluster.cluster(lab, A).identity
-    silent = has(lab, D, "/var/lib/keel/etcd/cluster.json")
-    report.expect(not silent, "d was left out, and knows of no cluster")
+    knows_cluster = has(lab, D, "/var/lib/keel/etcd/cluster.json")
+    report.expect(not knows_cluster, "d was left out, and knows of no cluster")
     lab.heal(D)
     begun = time.monotonic()
     etcdcluster.wait_for_voters(lab, (D,), PATIENCE_SECONDS)
     report.note(f"d votes {time.monotonic() - begun:.0f} s after its link is back")
     after = etcdcluster.expect_one_cluster(lab, report, ALL, "later")
-    report.expect(after.identity == before, "in the cluster that the three formed without it")
+    report.expect(after.identity == before, "d is in the cluster that a, b and c formed")
 
 
-def told(report: Report, name: Name, found: mesh.Status) -> None:
+def expect_no_leader(report: Report, name: Name, found: mesh.Status) -> None:
     """Status on a member that is cut off shows no leader and the last known voters."""
-    etcd, codes = found["etcd"], {one["code"] for one in found["warnings"]}
+    etcd = found["etcd"]
+    codes = {one["code"] for one in found["warnings"]}
     report.expect(
         (etcd["phase"], etcd["leader"], etcd["voters"], etcd["quorum"], etcd["fault_tolerance"])
         == ("voter", None, 3, 2, 0)
@@ -238,21 +250,21 @@ def told(report: Report, name: Name, found: mesh.Status) -> None:
 
 
 def form(lab: Lab, name: Name, *, without: Sequence[Name] = ()) -> tuple[int, dict[str, Any]]:
-    """Run form; returns its exit status and document."""
+    """Run `form`, and return its exit status and its JSON document."""
     argv = [*FORM, "--json", *(word for one in without for word in ("--without", one))]
     done = lab.exec(name, argv, timeout=PATIENCE_SECONDS, check=False)
     return done.returncode, json.loads(done.stdout)
 
 
 def at_rest(lab: Lab) -> dict[Name, set[str]]:
-    """The disks' contents once they stop changing: a pass may still be running."""
+    """Return the disks' contents once they stop changing, as a pass may still be running."""
     seen: list[dict[Name, set[str]]] = [{}]
 
     def same_again() -> bool:
         seen.append({name: disk(lab, name) for name in ALL})
         return seen[-1] == seen[-2]
 
-    lab.wait(same_again, PATIENCE_SECONDS, "the disks to be at rest")
+    lab.wait(same_again, PATIENCE_SECONDS, "the disks to stop changing")
     return seen[-1]
 
 
@@ -265,7 +277,7 @@ def disk(lab: Lab, name: Name) -> set[str]:
         " find /etc /var/lib -type f -exec sha256sum {} +"
     )
     lines = lab.exec(name, ["sh", "-c", script]).stdout.splitlines()
-    # systemd keeps timers' stamps there
+    # systemd stores the timers' timestamps in these directories.
     return {line for line in lines if not re.search(r"/var/lib/(systemd|private)/", line)}
 
 

@@ -1,6 +1,8 @@
-"""Power cuts at sample points of a bootstrap. The timers or a repeated command end in one cluster
-with all earlier writes, even when the third member returns three hours later. Members that lost
-their data stay out."""
+"""Cuts the power at several points of a bootstrap.
+
+The timers or a repeated command must lead to one cluster that has all earlier writes, even if the
+third member returns three hours later. Members that have lost their data must not start etcd.
+"""
 
 import base64
 import contextlib
@@ -40,7 +42,7 @@ Judge = Callable[[], bool]
 
 
 def run(lab: Lab, report: Report) -> None:
-    """Every sample begins with two members and an open invite, at the same moment."""
+    """Every sample begins from the same saved state: two members and an open invite."""
     snapshot = f"{lab.instance}-two"
     mesh.create(lab, A)
     mesh.join(lab, B, mesh.invite(lab, A))
@@ -66,7 +68,9 @@ def signer_before_the_record(lab: Lab, report: Report, token: str) -> None:
     """The signer goes down with the claim on disk, before it signs a bootstrap attempt."""
     joining = in_background(lab, C, token)
     cut_when(lab, {A: lambda: claimed(lab) and not reserved(lab)})
-    report.expect(claimed(lab) and not reserved(lab), "the signer is cut: a claim and no attempt")
+    report.expect(
+        claimed(lab) and not reserved(lab), "the signer is off, with only a claim on disk"
+    )
     lab.start(A)
     finish(lab, report, token, joining)
 
@@ -75,8 +79,8 @@ def signer_after_the_record(lab: Lab, report: Report, token: str) -> None:
     """The signer goes down with a bootstrap attempt reserved but not confirmed."""
     joining = in_background(lab, C, token)
     cut_when(lab, {A: partial(reserved, lab)})
-    report.expect(reserved(lab), "the signer is cut: the attempt is reserved")
-    report.expect(not on_disk(lab, A, MARKER), "and no etcd of it has started")
+    report.expect(reserved(lab), "the signer is off, with a reserved attempt")
+    report.expect(not on_disk(lab, A, MARKER), "the signer's etcd has not started")
     lab.start(A)
     finish(lab, report, token, joining)
 
@@ -86,28 +90,29 @@ def two_between_record_and_start(lab: Lab, report: Report, token: str) -> None:
     starts first, so b learns of the bootstrap only once a is back."""
     joining = in_background(lab, C, token)
     cut_when(lab, {A: partial(between, lab, A)})
-    report.expect(between(lab, A), "a is cut: it has the record and never started")
+    report.expect(between(lab, A), "a is off, and has the record but has not started etcd")
     with ThreadPoolExecutor(1) as pool:
         cutting = pool.submit(cut_when, lab, {B: partial(between, lab, B)})
         lab.start(A)
         cutting.result()
-    report.expect(between(lab, B), "b is cut: it has the record and never started")
+    report.expect(between(lab, B), "b is off, and has the record but has not started etcd")
     lab.start(B)
     finish(lab, report, token, joining)
 
 
 def third_confirmed_and_dead(lab: Lab, report: Report, token: str) -> None:
-    """The third is confirmed and goes down before its etcd starts: the others form and serve at
-    once. It is back three hours later, by keel's clock on all three: the record has expired, and by
-    the timers alone it joins the same cluster.
+    """c goes down after its join is confirmed, and before its etcd starts.
+
+    a and b form the cluster and serve at once. c returns three hours later, by keel's clock on all
+    members. Its record has expired by then, but the timers add c to the same cluster.
     """
     in_background(lab, C, token)
     cut_when(lab, {C: lambda: confirmed(lab) and not on_disk(lab, C, MARKER)})
-    report.expect(not on_disk(lab, C, MARKER), "c is cut: confirmed, its etcd never started")
+    report.expect(not on_disk(lab, C, MARKER), "c is off, confirmed, and has not started etcd")
     etcdcluster.wait_for_voters(lab, (A, B))
     for name in (A, B):
         etcdcluster.wait_for_write(lab, name, f"by-{name}", "without c", PATIENCE_SECONDS)
-    report.expect(True, "the other two serve, written through each")
+    report.expect(True, "a and b both accept writes")
     before = etcdcluster.cluster(lab, A).identity
     three_hours_pass(lab)
     lab.start(C)
@@ -116,9 +121,9 @@ def third_confirmed_and_dead(lab: Lab, report: Report, token: str) -> None:
     report.note(f"three hours later: c votes {time.monotonic() - begun:.0f} s after its boot")
     same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "later").identity == before
     read = [etcdcluster.get(lab, C, f"by-{name}") for name in (A, B)]
-    report.expect(same and read == ["without c"] * 2, f"c is in the same cluster, it reads {read}")
-    lives = expires(lab, C) - datetime.now(UTC)
-    report.expect(lives > TWO_HOURS, f"by a record of then, which lives for another {lives}")
+    report.expect(same and read == ["without c"] * 2, f"c is in the same cluster, and reads {read}")
+    remaining = expires(lab, C) - datetime.now(UTC)
+    report.expect(remaining > TWO_HOURS, f"c has a new record, which expires in {remaining}")
     for name in EVERYONE:
         clock.restore(lab, name)
     for name in EVERYONE:
@@ -126,14 +131,14 @@ def third_confirmed_and_dead(lab: Lab, report: Report, token: str) -> None:
 
 
 def three_hours_pass(lab: Lab) -> None:
-    """Shift keel's clock on all members; etcd keeps the machine's."""
+    """Shift keel's clock on all members. etcd keeps the machine's clock."""
     for name in EVERYONE:
         clock.shift(lab, name, LATER)
         clock.shift_guard(lab, name, LATER)
     for name in (A, B):
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
-    # Had the hours really passed, a would have compared clocks since. Until it has, it distrusts
-    # its own, and c would wait for the five-minute timer.
+    # If the hours had really passed, a would have compared its clock with b's. Until that
+    # comparison, a distrusts its own clock, and c would wait for the five-minute timer.
     lab.exec(A, ["systemctl", "restart", "keel-mesh-sync.service"])
 
 
@@ -144,8 +149,10 @@ def expires(lab: Lab, name: Name) -> datetime:
 
 
 def wiped(lab: Lab, report: Report) -> None:
-    """Two of three lose their data: they refuse to start and say what to do; with their data back
-    everything is there."""
+    """Two of three members lose their data. Their guards refuse to start etcd, and name the remedy.
+
+    When the data is restored, the cluster has all its keys again.
+    """
     etcdcluster.wait_for_write(lab, A, "precious", "kept", PATIENCE_SECONDS)
     before = etcdcluster.cluster(lab, A).identity
     for name in (A, B):
@@ -154,34 +161,34 @@ def wiped(lab: Lab, report: Report) -> None:
         lab.wait(partial(tend_fails, lab, name), PATIENCE_SECONDS, f"{name}'s tend to fail")
     for name in (A, B):
         lab.wait(partial(refuses, lab, name), PATIENCE_SECONDS, f"{name}'s guard to refuse")
-        tells = partial(tells_of_it, lab, name)
-        lab.wait(tells, PATIENCE_SECONDS, f"{name}'s status to say why its guard refuses")
-        report.expect(True, f"{name}: its guard refuses, and status says so")
+        is_reported = partial(reports_missing_data, lab, name)
+        lab.wait(is_reported, PATIENCE_SECONDS, f"{name}'s status to report the missing data")
+        report.expect(True, f"{name}: the guard refuses, and status shows the reason")
         report.expect(not on_disk(lab, name, "var/lib/keel-etcd/data/member"), f"{name}: no data")
     write = etcdcluster.etcdctl(lab, C, "put", "lost", "quorum", check=False)
-    report.expect(write.returncode != 0, "no quorum, and no second cluster: nothing is written")
+    report.expect(write.returncode != 0, "a write fails, as there is no quorum and no new cluster")
     for name in (A, B):
-        put_back = f"rm -rf {DATA}; mv {SAVED} {DATA}"
-        lab.exec(name, etcdcluster.without_passes("sh", "-euc", put_back))
+        restore = f"rm -rf {DATA}; mv {SAVED} {DATA}"
+        lab.exec(name, etcdcluster.without_passes("sh", "-euc", restore))
     etcdcluster.wait_for_voters(lab, EVERYONE)
     same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "back").identity == before
     kept = etcdcluster.get(lab, C, "precious") == "kept"
-    report.expect(same and kept, "their data put back: the same cluster, the keys are there")
+    report.expect(same and kept, "with the restored data, the same cluster has its keys again")
 
 
 def tend_fails(lab: Lab, name: Name) -> bool:
-    """Exit 4 means that a step failed; 5 would be another pass at work."""
+    """Status 4 means that a step failed. Status 5 would mean that another pass is running."""
     return lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False).returncode == 4
 
 
 def refuses(lab: Lab, name: Name) -> bool:
-    """Whether the guard refused by its rule for lost data, with the way out."""
+    """Whether the guard has logged that the data is missing, and the remedy."""
     argv = ["journalctl", "-u", "etcd.service", "-n", "40", "-o", "cat", "--no-pager"]
     output = lab.exec(name, argv).stdout
     return "its etcd data is missing" in output and REMEDY in output
 
 
-def tells_of_it(lab: Lab, name: Name) -> bool:
+def reports_missing_data(lab: Lab, name: Name) -> bool:
     failures = mesh.status(lab, name)["etcd"]["failures"]
     return "etcd-data-missing" in [one["code"] for one in failures]
 
@@ -203,8 +210,10 @@ def joined(lab: Lab, token: str) -> bool:
 
 
 def in_background(lab: Lab, name: Name, token: str) -> threading.Thread:
-    """Run the join in a thread. It is repeated if it fails before the claim, or the point to cut at
-    would never come."""
+    """Run the join in a thread.
+
+    A join that fails before its claim is repeated. Otherwise the moment of the cut would not come.
+    """
     argv = ["keel", "mesh", "join", "--token-file", "-"]
 
     def ask() -> None:
@@ -219,7 +228,7 @@ def in_background(lab: Lab, name: Name, token: str) -> threading.Thread:
 
 
 def cut_when(lab: Lab, moments: dict[Name, Judge]) -> None:
-    """Cut each one's power at its moment. Raises TimeoutError when a moment does not come."""
+    """Cut each member's power when its condition holds. Raises TimeoutError if one never holds."""
     machines = {name: lab.machine(name) for name in moments}
     left = dict(moments)
     deadline = time.monotonic() + PATIENCE_SECONDS
@@ -242,7 +251,7 @@ def disk(lab: Lab, name: Name, path: str) -> Path:
 
 
 def document(lab: Lab, name: Name, path: str) -> dict[str, object]:
-    """A state file, {} while there is none; keel replaces them whole."""
+    """Return a state file, or {} if it is missing. keel replaces these files atomically."""
     try:
         found: dict[str, object] = json.loads(disk(lab, name, path).read_bytes())
     except FileNotFoundError:
@@ -280,6 +289,6 @@ def confirmed(lab: Lab) -> bool:
 
 
 def between(lab: Lab, name: Name) -> bool:
-    return document(lab, name, CLUSTER).get("stage") == "starting" and not on_disk(
-        lab, name, MARKER
-    )
+    """Whether the member has a cluster record, and has not started etcd yet."""
+    has_record = document(lab, name, CLUSTER).get("stage") == "starting"
+    return has_record and not on_disk(lab, name, MARKER)

@@ -1,7 +1,10 @@
-"""A cluster that grows and shrinks over the bad link while a client writes: the fourth joins, is a
-learner before its join is answered, is promoted by keel's own gate, and is removed again: out of
-the mesh, of etcd's list, and with its certificates revoked. Nothing acknowledged is lost. Then the
-signer's disk, and after it a voter's, is put back to what it was before all that.
+"""A cluster grows and shrinks over the bad link while a client writes.
+
+The fourth node joins, and is a learner when its join ends. keel promotes it after its own checks.
+The node is then removed from the mesh and from etcd, and its certificates are revoked. No
+acknowledged write may be lost.
+
+Finally the signer's disk, and then another voter's disk, is restored to its state before the join.
 """
 
 import json
@@ -28,13 +31,13 @@ def run(lab: Lab, report: Report) -> None:
     snapshot = f"{lab.instance}-old"
     three_voters(lab, report)
     lab.save(snapshot)
-    lived_on(lab, (A, C))
+    age_disks(lab, (A, C))
     try:
         stolen = live(lab, report)
         for name in EVERYONE:
             lab.set_link(name, SHORT)
         for name in (A, C):
-            put_back(lab, report, name, snapshot, stolen)
+            restore_disk(lab, report, name, snapshot, stolen)
     finally:
         forget_snapshot(snapshot)
 
@@ -45,9 +48,9 @@ def live(lab: Lab, report: Report) -> str:
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "grown")
     for name in EVERYONE:
         lab.wait(
-            partial(voter_by_keel, lab, name), PATIENCE_SECONDS, f"{name} to call itself a voter"
+            partial(voter_by_keel, lab, name), PATIENCE_SECONDS, f"{name}'s status to show a voter"
         )
-    report.expect(True, "keel says so as well, on each")
+    report.expect(True, "status shows the phase `voter` on every member")
     stolen = shrink(lab, report, D)
     etcdcluster.expect_one_cluster(lab, report, (A, B, C), "shrunk")
     writer.judge(report, (A, B, C))
@@ -68,7 +71,7 @@ def three_voters(lab: Lab, report: Report) -> None:
 
 
 def grow(lab: Lab, report: Report, name: Name) -> None:
-    """Invited by the signer: listed as a learner when the join ends, a voter soon after."""
+    """The signer invites the node. It is a learner when the join ends, and a voter soon after."""
     token = mesh.invite(lab, A)
     output = lab.exec(name, mesh.JOIN, input=f"{token}\n").stderr
     begun = time.monotonic()
@@ -80,62 +83,69 @@ def grow(lab: Lab, report: Report, name: Name) -> None:
     took = time.monotonic() - begun
     report.note(f"{name} votes {took:.1f} s after its join command ended")
     lab.wait(
-        partial(gate_is_told, lab, name),
+        partial(is_promotion_logged, lab, name),
         PATIENCE_SECONDS,
-        "the signer's journal to have the numbers",
+        "the signer to log the promotion",
     )
-    report.expect(True, f"the gate in the signer's journal: {gate(lab, name)}")
+    report.expect(True, f"the signer's journal: {promotion_line(lab, name)}")
 
 
 def shrink(lab: Lab, report: Report, name: Name) -> str:
     """Remove the member, then check that neither its tunnel nor its certificate works."""
     stolen = steal(lab, name)
     report.expect(
-        stolen_is_good(lab, A, stolen), f"{name}'s certificate is good at a's etcd before"
+        accepts(lab, A, stolen), f"a's etcd accepts {name}'s certificate before the removal"
     )
     target = mesh.status(lab, A)["self"]["address"]
     result = lab.exec(A, ["keel", "mesh", "remove", name, "--json"], check=False)
     done = json.loads(result.stdout)
     report.expect(done["mesh_wide"], f"removed: {done['enforced']}, not yet: {done['not_yet']}")
     listed = len(etcdcluster.cluster(lab, A).members)
-    true = listed == 3 or bool(done["not_yet"])  # an election just then: the tend goes on
-    report.expect(true, f"etcd lists {listed} members when the command ends")
+    # An election can delay the removal. The command then reports that, and the tend continues.
+    is_accurate = listed == 3 or bool(done["not_yet"])
+    report.expect(is_accurate, f"etcd lists {listed} members when the command ends")
     lab.wait(
-        lambda: len(etcdcluster.cluster(lab, A).members) == 3, PATIENCE_SECONDS, "it to be out"
+        lambda: len(etcdcluster.cluster(lab, A).members) == 3, PATIENCE_SECONDS, "three members"
     )
-    for one in (A, B, C):  # all of them: a signer that nobody heard in time would sign without it
+    # Wait for every member, because a restored signer learns of the revocation from the others.
+    for one in (A, B, C):
         refuses(lab, report, one, stolen)
     probe = lab.exec(name, ["ping", "-6", "-c", "2", "-W", "3", target], check=False)
-    report.expect(probe.returncode != 0, f"{name} reaches a over the overlay no more")
-    report.expect(not etcdcluster.put(lab, name, "from-outside", "1"), f"{name} writes no more")
+    report.expect(probe.returncode != 0, f"{name} cannot reach a through the mesh")
+    report.expect(not etcdcluster.put(lab, name, "from-outside", "1"), f"{name} cannot write")
     return stolen
 
 
-def lived_on(lab: Lab, names: tuple[Name, ...]) -> None:
-    """Age the members' disks past the snapshot: keel counts hours and starts of etcd."""
+def age_disks(lab: Lab, names: tuple[Name, ...]) -> None:
+    """Raise the members' disk age above the snapshot's. keel counts hours and starts of etcd."""
     for name in names:
-        before = lived(lab, name)
+        before = disk_age(lab, name)
         lab.exec(name, ["systemctl", "restart", "etcd.service"])
         etcdcluster.wait_for_voters(lab, (name,))
         counted = partial(counts_more, lab, name, before)
-        lab.wait(counted, PATIENCE_SECONDS, f"{name} to count and tell the start of its etcd")
+        lab.wait(counted, PATIENCE_SECONDS, f"{name} to count and publish the start of its etcd")
 
 
 def counts_more(lab: Lab, name: Name, before: int) -> bool:
-    """Whether the disk age has grown after a pass, also in the member's own record, which it may
-    not sign while it catches up."""
+    """Run a pass, and return whether the disk age has grown and is published.
+
+    A member publishes the age in its self record, which it does not sign while it catches up.
+    """
     output = lab.exec(name, ["keel", "mesh", "etcd", "tend", "-v"], check=False).stdout
-    return "counted less than an hour ago" in output and lived(lab, name) > before
+    return "counted less than an hour ago" in output and disk_age(lab, name) > before
 
 
-def lived(lab: Lab, name: Name) -> int:
+def disk_age(lab: Lab, name: Name) -> int:
     output = lab.exec(name, ["cat", "/var/lib/keel/etcd/lived"], check=False).stdout
     return int(json.loads(output)["counter"]) if output else 0
 
 
-def put_back(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -> None:
-    """Restore a disk from before d joined: its etcd does not start, revocations still hold, and
-    `recover --replace` makes it a member again."""
+def restore_disk(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -> None:
+    """Restore a member's disk from before d joined.
+
+    The member's etcd does not start, the revocations still hold, and `recover --replace` makes the
+    node a member again.
+    """
     left = (A, B, C)
     before = etcdcluster.cluster(lab, B)
     crl = crl_number(lab, B)
@@ -145,15 +155,15 @@ def put_back(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -
     lab.wait(
         lambda: "restored" in codes(lab, name),
         PATIENCE_SECONDS,
-        f"{name}'s status to say `restored`",
+        f"{name}'s status to show `restored`",
     )
     active = lab.exec(name, ["systemctl", "show", "-P", "SubState", "etcd.service"]).stdout.strip()
-    report.expect(active != "running", f"{name}: put back, says `restored`; its etcd: {active}")
+    report.expect(active != "running", f"{name} warns of a restored disk, and its etcd is {active}")
     report.expect(
-        etcdcluster.cluster(lab, B) == before, "the others serve, their list is as it was"
+        etcdcluster.cluster(lab, B) == before, "the other members serve, with the same member list"
     )
     recovers = partial(recovered, lab, report, name)
-    lab.wait(recovers, PATIENCE_SECONDS, f"{name} to be heard by a quorum of the others")
+    lab.wait(recovers, PATIENCE_SECONDS, f"{name} to be replaced")
     etcdcluster.wait_for_voters(lab, left, PATIENCE_SECONDS)
     after = etcdcluster.expect_one_cluster(lab, report, left, f"put-back-{name}")
     same = len(set(before.members) & set(after.members))
@@ -161,15 +171,15 @@ def put_back(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -
         (after.identity, same) == (before.identity, 2), f"the same cluster, {name} has a new ID"
     )
     report.expect(
-        etcdcluster.get(lab, name, f"without-{name}") == "old disk", f"{name} has what it missed"
+        etcdcluster.get(lab, name, f"without-{name}") == "old disk", f"{name} has the missed write"
     )
     lab.wait(
-        lambda: crl_number(lab, name) >= crl, PATIENCE_SECONDS, f"{name} to have the others' CRL"
+        lambda: crl_number(lab, name) >= crl, PATIENCE_SECONDS, f"{name} to have the current CRL"
     )
     for one in left:
         refuses(lab, report, one, stolen)
     lab.wait(
-        lambda: "restored" not in codes(lab, name), PATIENCE_SECONDS, f"{name} to be itself again"
+        lambda: "restored" not in codes(lab, name), PATIENCE_SECONDS, f"{name}'s warning to clear"
     )
 
 
@@ -177,8 +187,10 @@ RECOVER = ["keel", "mesh", "etcd", "recover", "--replace", "--json"]
 
 
 def recovered(lab: Lab, report: Report, name: Name) -> bool:
-    """Run `recover --replace`. On a busy machine the others may seem silent for a moment; only that
-    refusal is retried."""
+    """Run `recover --replace`, and return whether it succeeded.
+
+    On a busy machine the other members may briefly seem offline. Only that refusal is retried.
+    """
     done = lab.exec(name, RECOVER, check=False)
     document = json.loads(done.stdout)
     if document.get("rule") == "replace-no-quorum":
@@ -202,17 +214,16 @@ def steal(lab: Lab, name: Name) -> str:
 
 
 def refuses(lab: Lab, report: Report, name: Name, stolen: str) -> None:
-    """Wait until the member's etcd takes its own certificate and refuses the revoked one."""
+    """Wait until the member's etcd accepts its own certificate and rejects the revoked one."""
     took = lab.wait(
-        lambda: stolen_is_good(lab, name, steal(lab, name))
-        and not stolen_is_good(lab, name, stolen),
+        lambda: accepts(lab, name, steal(lab, name)) and not accepts(lab, name, stolen),
         PATIENCE_SECONDS,
-        f"{name}'s etcd to refuse what was revoked",
+        f"{name}'s etcd to reject the revoked certificate",
     )
-    report.expect(True, f"d's certificate is refused at {name}'s etcd {took:.0f} s later")
+    report.expect(True, f"{name}'s etcd rejects d's certificate after {took:.0f} s")
 
 
-def stolen_is_good(lab: Lab, name: Name, stolen: str) -> bool:
+def accepts(lab: Lab, name: Name, stolen: str) -> bool:
     """Whether the member's etcd accepts the certificate."""
     lab.put(name, STOLEN, stolen, mode=0o600)
     words = (
@@ -222,15 +233,15 @@ def stolen_is_good(lab: Lab, name: Name, stolen: str) -> bool:
     return lab.exec(name, ["sh", "-c", words], check=False).returncode == 0
 
 
-def gate(lab: Lab, name: Name) -> str:
+def promotion_line(lab: Lab, name: Name) -> str:
     """The signer's journal line about the learner's promotion."""
     output = lab.journal(A, "-u", "keel-*", "-o", "cat")
     found = [line for line in output.splitlines() if f"promoted {name} to a voter" in line]
     return found[-1] if found else ""
 
 
-def gate_is_told(lab: Lab, name: Name) -> bool:
-    return bool(gate(lab, name))
+def is_promotion_logged(lab: Lab, name: Name) -> bool:
+    return bool(promotion_line(lab, name))
 
 
 def voter_by_keel(lab: Lab, name: Name) -> bool:

@@ -1,5 +1,7 @@
-"""A member also runs an etcd that is not keel's, on etcd's usual ports of another address. A
-rotation ends the connections of keel's etcd, and leaves those of the other etcd open."""
+"""A member also runs an etcd that keel does not manage, on etcd's usual ports of another address.
+
+A rotation closes the connections of keel's etcd, and leaves those of the other etcd open.
+"""
 
 from functools import partial
 
@@ -50,7 +52,7 @@ def watch(lab: Lab, name: Name, address: str) -> set[str]:
 
 
 def own_connections_end(lab: Lab, report: Report) -> None:
-    """A rollback restarts no etcd, so only keel's `ss -K` can end these connections."""
+    """A rollback restarts no etcd, so only keel's `ss -K` can close these connections."""
     remote = f"https://[{etcdcluster.address(lab, C)}]:2379"
     for endpoint in ("https://[::1]:2379", remote):
         script = f"{etcdcluster.ENV}ETCDCTL_ENDPOINTS='{endpoint}' exec etcdctl watch key"
@@ -64,7 +66,7 @@ def own_connections_end(lab: Lab, report: Report) -> None:
     etcdcluster.rotate(lab, A, "rollback", "--follow")
     report.expect(main_pid(lab) == process, "the rollback did not restart b's etcd")
     ended = bool(clients) and bool(peers) and not (clients | peers) & own()
-    report.expect(ended, f"{len(clients)} client and {len(peers)} peer connections were ended")
+    report.expect(ended, f"{len(clients)} client and {len(peers)} peer connections were closed")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after the rollback")
 
 

@@ -1,4 +1,4 @@
-"""Proxy variables point to a dead port everywhere; keel and etcd ignore them."""
+"""The proxy variables point to a closed port everywhere. keel and etcd must ignore them."""
 
 from functools import partial
 
@@ -25,7 +25,7 @@ STEPS = """\
 set -eu
 for number in $(seq 1 @RESTARTS@); do
     systemctl restart etcd.service
-    # b may have led: a write that meets the election is refused
+    # If b was the leader, a write during the election fails.
     until etcdctl --command-timeout=60s put restarted "$number" >/dev/null 2>&1; do sleep 1; done
     curl --silent --fail --noproxy '*' --max-time 60 --cacert "$ETCDCTL_CACERT" \\
         --cert "$ETCDCTL_CERT" --key "$ETCDCTL_KEY" --data '{}' \\
@@ -38,7 +38,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         poison(lab, report, name)
     output = lab.exec(A, ["env", *VARIABLES, "keel", "mesh", "create"])
-    report.expect(output.returncode == 0, "create")
+    report.expect(output.returncode == 0, "a has created the mesh")
     for name in (B, C):
         token = mesh.invite(lab, A)
         argv = ["env", *VARIABLES, "keel", "mesh", "join", "--token-file", "-"]
@@ -48,7 +48,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         fine = partial(finds_nothing, lab, name)
         lab.wait(fine, PATIENCE_SECONDS, f"{name}'s status to find nothing wrong")
-    report.expect(True, "status finds nothing wrong, on each")
+    report.expect(True, "`status --check` passes on every member")
     restarts(lab, report)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "proxy")
 
@@ -73,12 +73,12 @@ def poison(lab: Lab, report: Report, name: Name) -> None:
     lab.exec(name, ["systemctl", "set-environment", *VARIABLES])
     probe = ["systemd-run", "--quiet", "--pipe", "--wait", "env"]
     seen = lab.exec(name, probe).stdout
-    report.expect(all(one in seen for one in VARIABLES), f"{name}: a service is given them")
+    report.expect(all(one in seen for one in VARIABLES), f"{name}: a service gets the variables")
 
 
 def restarts(lab: Lab, report: Report) -> None:
-    """Restart etcd repeatedly, so that its gateway and its peers dial again."""
+    """Restart etcd repeatedly, so that its gateway and its peers connect again."""
     script = 'eval "$(keel mesh etcd env)"\n' + STEPS.replace("@RESTARTS@", str(RESTARTS))
     lab.exec(B, ["env", *VARIABLES, "sh", "-c", script], timeout=RESTARTS_SECONDS)
     last = etcdcluster.get(lab, A, "restarted")
-    report.expect(last == str(RESTARTS), f"{RESTARTS} restarts on b, a write and the gateway each")
+    report.expect(last == str(RESTARTS), f"{RESTARTS} restarts on b; writes and the gateway work")

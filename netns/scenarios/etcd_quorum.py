@@ -1,7 +1,10 @@
-"""Two of four voters are switched off, and the operator does as keel says: removes neither, and has
-the cluster back with its data when they are on again. Meanwhile all that a survivor holds is saved;
-it is restored later. Then the data of one member is changed on its disk: it is found and named, and
-replaced as the hint says.
+"""The cluster loses its quorum, and later one member's data is corrupted.
+
+Two of four voters are switched off. keel refuses to remove them, and the scenario follows the hint.
+The cluster has its data again when both voters return. A snapshot that a survivor took without a
+quorum is restored afterwards.
+
+Then one member's data is changed on its disk. keel names that member, and the hint replaces it.
 """
 
 import re
@@ -38,12 +41,12 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.etcdctl(lab, B, "del", "early")
     lab.exec(B, ["keel", "mesh", "etcd", "restore", saved])
     kept = etcdcluster.get(lab, D, "early") == "kept"
-    report.expect(kept, f"what {B} held without a quorum is there again, from {saved}")
+    report.expect(kept, f"{saved}, which {B} took without a quorum, restores the key")
     corrupted(lab, report)
 
 
 def as_advised(lab: Lab, report: Report, name: Name) -> None:
-    """The removal is refused; whatever the hint says is typed."""
+    """The removal is refused. Run every command that the hint names."""
     done = lab.exec(A, ["keel", "mesh", "remove", name], check=False)
     hint = done.stderr.splitlines()[-1]
     report.expect(done.returncode == REFUSED, f"`keel mesh remove {name}` is refused: {hint}")
@@ -52,9 +55,9 @@ def as_advised(lab: Lab, report: Report, name: Name) -> None:
 
 
 def corrupted(lab: Lab, report: Report) -> None:
-    """etcd compares the members' data when it compacts, and does not say whose is wrong."""
+    """etcd compares the members' data when it compacts, but does not name the corrupt member."""
     etcdcluster.wait_for_write(lab, A, "value", RIGHT, PATIENCE_SECONDS)
-    lab.wait(lambda: etcdcluster.get(lab, C, "value") == RIGHT, PATIENCE_SECONDS, "c to have it")
+    lab.wait(lambda: etcdcluster.get(lab, C, "value") == RIGHT, PATIENCE_SECONDS, "c's value")
     database = "/var/lib/keel-etcd/data/member/snap/db"
     etcdcluster.restart_around(
         lab, C, f"LC_ALL=C sed -i s/{RIGHT}/{WRONG}/ {database}; chown etcd: {database}"
@@ -64,34 +67,34 @@ def corrupted(lab: Lab, report: Report) -> None:
     etcdcluster.etcdctl(lab, A, "compact", str(revision))
     hint = ""
 
-    def is_told() -> bool:
+    def names_c() -> bool:
         nonlocal hint
         found = mesh.status(lab, B)["warnings"]
         hint = next((one["remedy"] for one in found if one["code"] == "etcd-corrupt"), "")
         return " on c;" in hint
 
-    lab.wait(is_told, PATIENCE_SECONDS, "b to name c as corrupt")
+    lab.wait(names_c, PATIENCE_SECONDS, "b to name c as corrupt")
     refused = not etcdcluster.put(lab, A, "any", "thing")
-    report.expect(refused, f"the cluster takes no writes, and status on b says: {hint}")
+    report.expect(refused, f"the cluster accepts no writes, and the hint on b is: {hint}")
 
     def c_answers() -> bool:
         read = ("get", "value", "--consistency=s", "--command-timeout=3s")
         return etcdcluster.etcdctl(lab, C, *read, check=False).returncode == 0
 
     def is_stopped() -> bool:
-        lab.exec(C, ["keel", "mesh", "etcd", "tend"], check=False)  # what its timer runs
+        lab.exec(C, ["keel", "mesh", "etcd", "tend"], check=False)  # as the etcd timer does
         return not c_answers()
 
     lab.wait(is_stopped, PATIENCE_SECONDS, "c to stop its etcd")
     lab.exec(C, ["systemctl", "start", "etcd"], check=False)
-    report.expect(not c_answers(), "c serves no wrong value any more")
-    lab.wait(is_told, PATIENCE_SECONDS, "b to name c, whose etcd is stopped")
+    report.expect(not c_answers(), "c does not serve the wrong value")
+    lab.wait(names_c, PATIENCE_SECONDS, "b to name c, whose etcd is stopped")
     codes = {one["code"] for one in mesh.status(lab, C)["warnings"]}
     report.expect("etcd-corrupt" in codes, f"c itself warns of {', '.join(sorted(codes))}")
     lab.exec(C, COMMAND.findall(hint)[0].split())
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.wait_for_write(lab, C, "any", "thing", PATIENCE_SECONDS)
-    report.note("replaced, and the cluster takes writes again")
+    report.note("c is replaced, and the cluster accepts writes again")
     lab.wait(lambda: len(hashes(lab)) == 1, PATIENCE_SECONDS, "all members to have the same data")
     read = etcdcluster.get(lab, C, "value")
     alarms = etcdcluster.etcdctl(lab, A, "alarm", "list").stdout.strip()

@@ -1,5 +1,8 @@
-"""Irregular bootstraps: two simultaneous joiners, an inviter that is not the signer, a member that
-is off, a node without the overlay. Each ends in one cluster, and no join fails because of etcd."""
+"""Bootstraps in unusual conditions.
+
+The cases are two simultaneous joins, an inviter that is not the signer, a member that is offline,
+and a node that cannot run etcd. Each case must end in one cluster, and etcd must not fail a join.
+"""
 
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -18,7 +21,7 @@ A, B, C, D = EVERYONE
 
 
 def run(lab: Lab, report: Report) -> None:
-    """Each part begins with two members; a holds the root."""
+    """Each part begins with two members, and a is the signer."""
     snapshot = f"{lab.instance}-pair"
     mesh.create(lab, A)
     mesh.join(lab, B, mesh.invite(lab, A))
@@ -34,7 +37,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def at_once(lab: Lab, report: Report) -> None:
-    """Two invites redeemed at one moment: three of the four form, the fourth comes in after."""
+    """Two nodes join at once. Three members form the cluster, and the fourth is added later."""
     tokens = {name: mesh.invite(lab, A) for name in (C, D)}
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(lambda name: mesh.join(lab, name, tokens[name]), tokens))
@@ -50,8 +53,10 @@ def at_once(lab: Lab, report: Report) -> None:
 
 
 def party_off(lab: Lab, report: Report) -> None:
-    """d joins without the overlay. With b off, c's join starts no cluster and the signer reports
-    that it waits for b. Once b is back, the timers bootstrap."""
+    """d joins, but cannot run etcd. Then c joins while b is offline, which starts no cluster.
+
+    The signer reports that it is waiting for b. When b returns, the timers start the cluster.
+    """
     lab.exec(D, ["sed", "-i", "s/cloud_advanced/cloud/", "/etc/keel/spec.yaml"])
     mesh.join(lab, D, mesh.invite(lab, A))
     found = mesh.status(lab, D)
@@ -62,9 +67,9 @@ def party_off(lab: Lab, report: Report) -> None:
     lab.wait(
         partial(_waits_for, lab, A, B),
         etcdcluster.BOOTSTRAP_SECONDS,
-        "the signer to say that it waits for b",
+        "the signer to report the wait for b",
     )
-    report.note("the signer waits for b and says so")
+    report.note("the signer reports that it is waiting for b")
     lab.start(B)
     parties = (A, B, C)
     etcdcluster.wait_for_voters(lab, parties)
@@ -72,8 +77,10 @@ def party_off(lab: Lab, report: Report) -> None:
 
 
 def signer_gone(lab: Lab, report: Report) -> None:
-    """b invites the third while the signer is off: it joins and is told what is missing. The signer
-    returns and bootstraps."""
+    """b invites c while the signer is offline. The join succeeds, and reports the wait.
+
+    When the signer returns, it starts the cluster.
+    """
     lab.kill(A)
     argv = ["keel", "mesh", "join", "--token-file", "-"]
     token = mesh.invite(lab, B)

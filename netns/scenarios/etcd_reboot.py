@@ -1,5 +1,8 @@
-"""`keel spec apply` enables disabled units, and status knows it at once. Then the leader is
-rebooted: its etcd transfers the leadership before the tunnel stops, and the member comes back."""
+"""Enables disabled units, and reboots the leader.
+
+`keel spec apply` enables the units, and status shows that at once. In the reboot, etcd transfers
+the leadership before the tunnel stops. The member then returns to the cluster.
+"""
 
 from netns import etcdcluster, mesh
 from netns.benches import reboot

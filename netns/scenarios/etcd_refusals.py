@@ -1,6 +1,8 @@
-"""The running etcd refuses strangers: by certificate, by TLS version, by the address they come
-from; and a process on a member that may not read root's files can neither read nor write. keel
-starts none by a unit that somebody changed, and names one that was started without its guard.
+"""etcd rejects strangers, and keel rejects unsafe changes to etcd's unit.
+
+etcd rejects a client by its certificate, its TLS version or its source address. A local process
+that cannot read root's files can neither read nor write keys. keel does not start etcd with a
+changed unit, and warns about an etcd that was started without the guard.
 """
 
 import json
@@ -45,18 +47,18 @@ def strangers(lab: Lab, report: Report) -> None:
 
 
 def nobody(lab: Lab, report: Report) -> None:
-    """A process of another user on a member: no key to read, nothing to be had without one."""
+    """The user nobody on a member cannot read a private key, and has no access without one."""
     etcdcluster.query(lab, C, "put", "secret", "for root alone")
     for path in ("/var/lib/keel/etcd", "/var/lib/keel/mesh", "/etc/etcd/keel"):
         done = lab.exec(C, [*NOBODY, f"ls {path}"], check=False)
-        report.expect(done.returncode != 0, f"c: nobody can't look into {path}")
+        report.expect(done.returncode != 0, f"c: the user nobody cannot list {path}")
     address = mesh.status(lab, C)["self"]["address"]
     for endpoint in (LOCAL, f"https://[{address}]:2379"):
         for words in ("get secret", "put secret stolen"):
             ask = f"etcdctl --endpoints={endpoint} --insecure-skip-tls-verify"
             done = lab.exec(C, [*NOBODY, f"{ask} --command-timeout=2s {words}"], check=False)
             refused = done.returncode != 0 and "root alone" not in done.stdout
-            report.expect(refused, f"c: nobody asks {endpoint} to {words}: refused")
+            report.expect(refused, f"c: {endpoint} rejects `{words}` from the user nobody")
     plain = "curl -s -o /dev/null -w '%{http_code}' -d '{}' http://[::1]:2381/v3/kv/range"
     code = lab.exec(C, [*NOBODY, plain], check=False).stdout
     report.expect(code == "404", f"c: the metrics' port serves no keys: {code}")
@@ -64,42 +66,41 @@ def nobody(lab: Lab, report: Report) -> None:
 
 
 def another_program(lab: Lab, report: Report) -> None:
-    """Somebody's drop-in starts etcd by way of another program: told, and refused at a start."""
-    report.expect(unit_warnings(lab) == [], "b: nothing is said of etcd.service")
+    """A drop-in starts etcd through another program. Status warns, and the guard refuses."""
+    report.expect(unit_warnings(lab) == [], "b: no warning about etcd.service")
     lab.put(B, WRAPPED, "[Service]\nExecStart=\nExecStart=/usr/bin/env /usr/bin/etcd\n")
     lab.exec(B, ["systemctl", "daemon-reload"])
-    report.expect(unit_warnings(lab) == ["etcd-unit-changed"], "b: its unit was changed: told")
+    report.expect(unit_warnings(lab) == ["etcd-unit-changed"], "b: status reports the changed unit")
     started = lab.exec(B, ["systemctl", "restart", "etcd.service"], check=False)
-    report.expect(started.returncode != 0, "b: the guard lets no such start happen")
+    report.expect(started.returncode != 0, "b: the guard refuses the start")
     lab.exec(B, ["systemctl", "reset-failed", "etcd.service"])
     lab.exec(B, ["systemctl", "stop", "etcd.service"])
     tend(lab)
     state = lab.exec(B, ["systemctl", "is-active", "etcd.service"], check=False).stdout.strip()
-    report.expect(state == "inactive", "b: neither does the tend")
+    report.expect(state == "inactive", "b: the tend does not start etcd")
     lab.exec(B, ["rm", WRAPPED])
     lab.exec(B, ["systemctl", "daemon-reload"])
     tend(lab)
     etcdcluster.wait_for_voters(lab, (B,))
-    report.expect(unit_warnings(lab) == [], "b: with Debian's own program it is a voter again")
+    report.expect(unit_warnings(lab) == [], "b is a voter again without the drop-in")
 
 
 def without_its_guard(lab: Lab, report: Report) -> None:
-    """`systemctl revert` and a start: Debian's stray runs until a restart by keel's settings."""
+    """After `systemctl revert`, etcd runs with Debian's settings until the operator restarts it."""
     again = "systemctl revert etcd.service; systemctl restart etcd.service"
-    lab.exec(
-        B, etcdcluster.without_passes("sh", "-euc", again)
-    )  # a tend would install the drop-in again
-    report.expect(unit_warnings(lab) == ["etcd-unguarded"], "b: it runs without its guard: told")
+    # A tend between the two commands would install the drop-in again.
+    lab.exec(B, etcdcluster.without_passes("sh", "-euc", again))
+    report.expect(unit_warnings(lab) == ["etcd-unguarded"], "b: status reports the unguarded etcd")
     output = tend(lab)
-    report.expect("systemctl restart etcd" in output, "b: the tend names the one next command")
-    report.expect(unit_warnings(lab) == ["etcd-unguarded"], "b: and restarts nothing by itself")
+    report.expect("systemctl restart etcd" in output, "b: the tend names the next command")
+    report.expect(unit_warnings(lab) == ["etcd-unguarded"], "b: the tend does not restart etcd")
     lab.exec(B, ["systemctl", "restart", "etcd.service"])
     etcdcluster.wait_for_voters(lab, (B,))
-    report.expect(unit_warnings(lab) == [], "b: it is a voter again, and nothing is said")
+    report.expect(unit_warnings(lab) == [], "b is a voter again, and has no warning about the unit")
 
 
 def tend(lab: Lab) -> str:
-    """Run a tend pass on b, retrying while the timer's holds the lock."""
+    """Run a tend pass on b, and retry while the timer's pass holds the lock."""
     wait = "while keel mesh etcd tend; [ $? = 5 ]; do sleep 1; done"
     done = lab.exec(B, ["sh", "-c", wait], check=False)
     return done.stdout + done.stderr

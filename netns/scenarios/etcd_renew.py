@@ -1,6 +1,8 @@
-"""A cluster is made three weeks ago by keel's clock. The first pass at today's time renews the
-leaves and the CRL, and etcd serves them without a restart and without refusing a connection. A
-member whose etcd reads other files reports that."""
+"""Renews the certificates of a cluster that was created three weeks ago, by keel's clock.
+
+The first pass at the current time renews the certificates and the CRL. etcd uses them without a
+restart, and refuses no connection. A member whose etcd reads other files reports a failure.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ LINK = "5ms,0ms,0%"
 EVERYONE = names(3)
 A, B, C = EVERYONE
 AGO = "-22d"
-"""A leaf is due with ten days of its thirty left, or up to thirty hours later."""
+"""A 30-day certificate is renewed when ten days are left, or up to thirty hours later."""
 HANDSHAKES = (Path(inside.__file__).parent / "handshakes.py").read_text()
 TRUST, STOP = "/etc/etcd/keel/trust.pem", "/run/handshakes-stop"
 CLIENT = "/var/lib/keel/etcd/leaf/1/client.pem"
@@ -33,7 +35,7 @@ PASS_SECONDS = PATIENCE_SECONDS
 
 def run(lab: Lab, report: Report) -> None:
     created_long_ago(lab, report)
-    run_elsewhere(lab)
+    use_other_certificate(lab)
     before = {name: served(lab, name, 2380) for name in EVERYONE}
     crl = crl_number(lab, A)
     pids = {name: main_pid(lab, name) for name in (A, C)}
@@ -44,25 +46,25 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         clock.restore(lab, name)
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
-    report.note("keel's clock is today's")
+    report.note("keel's clock shows the current time")
     for name in (A, C):
         renewed(lab, report, name, before[name])
     not_served(lab, report, before[B])
     lab.wait(lambda: crl_number(lab, C) > crl, PASS_SECONDS, "c to have a newer CRL")
-    report.expect(True, f"the signer signed CRL {crl_number(lab, C)}, and c has it; it was {crl}")
+    report.expect(True, f"the signer signed CRL {crl_number(lab, C)}, and c has it; before: {crl}")
     lab.exec(A, ["touch", STOP])
     document = json.loads(running.communicate(timeout=PATIENCE_SECONDS)[0])
     fine = not document["failures"] and document["made"] > SOME
-    report.expect(fine, f"a's etcd meanwhile: {document}")
+    report.expect(fine, f"handshakes with a's etcd during the renewal: {document}")
     after = {name: main_pid(lab, name) for name in (A, C)}
     report.expect(after == pids, f"no etcd was restarted: {after}")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "renewed")
     etcdcluster.wait_for_write(lab, B, "restarted", "1", PATIENCE_SECONDS)
-    report.expect(True, "b's starts with its new leaf as well")
+    report.expect(True, "b's etcd accepts a write after its restart with the new certificate")
 
 
-def run_elsewhere(lab: Lab) -> None:
-    """b's etcd is made to read a copy of its certificate, by somebody's own drop-in."""
+def use_other_certificate(lab: Lab) -> None:
+    """Install a drop-in that makes b's etcd read a copy of its certificate."""
     lab.exec(B, ["cp", "--preserve=all", "/etc/etcd/keel/member.pem", OTHER])
     files = [f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")]
     lab.put(B, OTHER_ENV, "".join(f"{name}={OTHER}\n" for name in files))
@@ -78,16 +80,16 @@ def restart(lab: Lab) -> None:
 
 
 def not_served(lab: Lab, report: Report, before: tuple[str, str]) -> None:
-    """A leaf that is renewed on disk but not served is a failure until etcd reads keel's files."""
+    """A renewed certificate that etcd does not use is a failure until etcd reads keel's files."""
     shows = partial(after_a_pass, lab, B, lambda: "renewal-not-served" in failures(lab))
     lab.wait(shows, PASS_SECONDS, "b's failure to show")
-    report.expect(served(lab, B, 2380) == before, "b's etcd reads other files: its status says so")
+    report.expect(served(lab, B, 2380) == before, "b reports that etcd uses the old certificate")
     lab.exec(B, ["rm", OTHER_DROP_IN])
     restart(lab)
     renewed(lab, report, B, before)
-    over = partial(after_a_pass, lab, B, lambda: "renewal-not-served" not in failures(lab))
-    lab.wait(over, PASS_SECONDS, "b's failure to be over")
-    report.expect(True, "b's failure is over")
+    cleared = partial(after_a_pass, lab, B, lambda: "renewal-not-served" not in failures(lab))
+    lab.wait(cleared, PASS_SECONDS, "b's failure to clear")
+    report.expect(True, "b's failure is cleared")
 
 
 def failures(lab: Lab) -> list[str]:
@@ -95,7 +97,7 @@ def failures(lab: Lab) -> list[str]:
 
 
 def created_long_ago(lab: Lab, report: Report) -> None:
-    """Bootstrap with keel's clock shifted back; etcd and WireGuard keep the machine's."""
+    """Bootstrap with keel's clock shifted back. etcd and WireGuard keep the machine's clock."""
     for name in EVERYONE:
         clock.older_keel(lab, name)
         clock.shift(lab, name, AGO)
@@ -108,21 +110,23 @@ def created_long_ago(lab: Lab, report: Report) -> None:
 
 
 def renewed(lab: Lab, report: Report, name: Name, before: tuple[str, str]) -> None:
-    """The timer's pass renews the leaf, and etcd serves it."""
+    """The timer's pass renews the certificate, and etcd serves it."""
     another = partial(after_a_pass, lab, name, lambda: served(lab, name, 2380) != before)
-    lab.wait(another, PASS_SECONDS, f"{name}'s etcd to serve a new leaf")
+    lab.wait(another, PASS_SECONDS, f"{name}'s etcd to serve a new certificate")
     peer = served(lab, name, 2380)
     fresh = peer[0] != before[0] and peer[1] != before[1]
-    report.expect(fresh, f"{name}'s etcd serves a leaf with another serial and key: {peer[0]}")
+    report.expect(fresh, f"{name}'s etcd serves a new serial and a new key: {peer[0]}")
     held = mesh.status(lab, name)["etcd"]["certificates"]
     (serial,) = (one["serial"] for one in held if one["kind"] == "member")
     same = int(serial, 16) == int(peer[0], 16)
-    report.expect(same, f"{name}: it is the one that status shows")
+    report.expect(same, f"{name}: status shows the same serial")
 
 
 def after_a_pass(lab: Lab, name: Name, holds: Callable[[], bool]) -> bool:
-    """Check the condition after a pass. The start may join a pass that began too early, so callers
-    poll."""
+    """Check the condition after a pass.
+
+    `systemctl start` may only wait for a pass that began too early, so the callers poll.
+    """
     lab.exec(name, ["systemctl", "start", "keel-mesh-etcd.service"])
     return holds()
 

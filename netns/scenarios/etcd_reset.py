@@ -1,6 +1,7 @@
-"""Two of three machines are destroyed at once under a client that writes, and the third begins the
-cluster again: every acknowledged write is there. Two new machines join, and the old ones, switched
-on again together, are no second cluster.
+"""Two of three machines are destroyed while a client writes, and the third resets the cluster.
+
+The new cluster must have every acknowledged write. Two new machines join. The old machines are then
+switched on together, and must not form a second cluster.
 """
 
 from functools import partial
@@ -17,9 +18,9 @@ MEMBERS = 5
 
 A, B, C, D, E = EVERYONE = names(5)
 FAR = parse_quality("100ms,0ms,0%")
-"""Slow, so that the survivor learns of commits late; lossless, so that it has every entry."""
+"""The delay makes the survivor learn of commits late. Without loss, it still has every entry."""
 BATCH = 100
-"""etcd takes 128 changes in one transaction."""
+"""etcd accepts at most 128 changes in one transaction."""
 KEYS = 20_000
 WRITERS = 10
 ACKED, STOP = "/run/reset-acked", "/run/reset-stop"
@@ -58,7 +59,7 @@ def run(lab: Lab, report: Report) -> None:
     lab.start(B, C)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     new = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "whole")
-    report.expect(new.identity != old.identity, "two new machines and the old ones are in it")
+    report.expect(new.identity != old.identity, "the new and the old machines are in a new cluster")
     for name in (B, C):
         started = lab.journal(name, "-u", "etcd", "-b", "-o", "cat")
         never = new.identity in started and old.identity not in started
@@ -67,7 +68,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def destroyed_under_a_writer(lab: Lab, report: Report) -> set[str]:
-    """Destroy the leader and a follower under load; returns the acknowledged batches."""
+    """Destroy the leader and a follower under load, and return the acknowledged batches."""
     moved = lab.exec(A, ["keel", "mesh", "etcd", "leader", B])
     report.note(moved.stdout.strip())
     for name in (A, B, C):
@@ -99,7 +100,7 @@ def has_acked(lab: Lab, batches: int) -> bool:
 
 
 def judge(lab: Lab, report: Report, name: Name, acked: set[str]) -> None:
-    """Every key of every acknowledged transaction is read there."""
+    """Check that the member has every key of every acknowledged transaction."""
     output = etcdcluster.etcdctl(lab, name, "get", "load-", "--prefix", "--keys-only").stdout
     found = set(output.split())
     lost = [

@@ -1,5 +1,7 @@
-"""Three of five voters die after many small writes. The two survivors compare their logs for a
-reset, and the unit that reads the log stays within its MemoryMax=.
+"""Three of five voters are lost after many small writes.
+
+The two survivors compare their logs for a reset. The unit that reads the log must stay within its
+MemoryMax=.
 """
 
 from __future__ import annotations
@@ -22,13 +24,13 @@ A, B, C, D, E = EVERYONE = names(5)
 WORKER = "keel-passes.service"
 WRITE_SECONDS = 900
 LARGE_WRITES = 60
-"""Of 1.2 MB each, so that etcd begins a second file of its log."""
+"""Each write has 1.2 MB, so that etcd begins a second log file."""
 WRITE = f"""\
 {etcdcluster.ENV}\
 for _ in $(seq {LARGE_WRITES}); do
   head -c 1200000 /dev/zero | tr '\\0' x | etcdctl --command-timeout=60s put large
 done
-# A minute of small writes. Its verdict on this machine's speed does not matter.
+# A minute of small writes. etcdctl's verdict on this machine's speed does not matter.
 etcdctl --command-timeout=60s check perf --load=m || true
 """
 

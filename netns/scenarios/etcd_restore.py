@@ -1,5 +1,7 @@
-"""Restores on a real cluster: the files that people bring, an election with real leases, a value
-that etcd rejects, a kill in the middle, and a quota without room. Every hint is typed.
+"""Restores snapshots in a real cluster, and follows the hint of every refusal.
+
+The cases are several kinds of file, an election with real leases, a value that etcd rejects, an
+interrupted restore, and a quota that is too small.
 """
 
 import json
@@ -46,7 +48,7 @@ etcdctl user grant-role root root
 etcdctl auth enable
 etcdctl --user root:for-the-lab snapshot save users.db
 """
-"""Makes files with an etcd that is not keel's, and kills that etcd."""
+"""Creates snapshots with an etcd that keel does not manage, and then kills that etcd."""
 KILL_IN_THE_MIDDLE = f"""\
 {etcdcluster.ENV}\
 keel mesh etcd restore "$1" &
@@ -91,7 +93,7 @@ def files(lab: Lab, report: Report) -> None:
         report.expect(etcdcluster.get(lab, C, "from") == "foreign", f"restored {' '.join(words)}")
     left = lab.exec(A, ["ls", "-A", SNAPSHOTS]).stdout.split()
     left = [name for name in left if not re.fullmatch(r"\d{8}T.*|.*\.json|restoring", name)]
-    report.expect(not left, f"nothing decrypted or unpacked is left: {left}")
+    report.expect(not left, f"no decrypted or unpacked file is left: {left}")
 
 
 def terminal(lab: Lab, report: Report) -> None:
@@ -116,12 +118,12 @@ def leases(lab: Lab, report: Report) -> None:
     steps = [(step["action"], step["subject"]) for step in plan["steps"]]
     report.expect(steps == [("skip", "2 leased keys")], f"the dry run's steps: {steps}")
     restore(lab, file)
-    report.expect(candidates(lab) == [living], "the living leader still leads, alone")
+    report.expect(candidates(lab) == [living], "the current leader is still the only candidate")
     etcdcluster.query(lab, A, "lease", "revoke", f"{living:x}")
     lab.exec(A, ["systemctl", "stop", "candidate-living"], check=False)
     restore(lab, file, "--leased-keys")
     granted = etcdcluster.query(lab, B, "lease", "timetolive", f"{dead:x}")["granted-ttl"]
-    report.expect((candidates(lab), granted) == ([dead], 20), "on request its 20 s lease is back")
+    report.expect((candidates(lab), granted) == ([dead], 20), "--leased-keys restores the lease")
     etcdcluster.query(lab, A, "lease", "revoke", f"{dead:x}")
 
 
@@ -130,7 +132,7 @@ def campaign(lab: Lab, name: str) -> int:
     known = candidates(lab)
     lab.put(A, "/root/candidate", f"{etcdcluster.ENV}exec etcdctl lock --ttl=20 leader")
     lab.exec(A, ["systemd-run", f"--unit=candidate-{name}", "--collect", "sh", "/root/candidate"])
-    lab.wait(lambda: bool({*candidates(lab)} - {*known}), PATIENCE_SECONDS, f"the {name} one")
+    lab.wait(lambda: bool({*candidates(lab)} - {*known}), PATIENCE_SECONDS, f"candidate-{name}")
     return ({*candidates(lab)} - {*known}).pop()
 
 
@@ -145,10 +147,10 @@ def killed(lab: Lab, report: Report) -> None:
     etcdcluster.query(lab, A, "del", "many-", "--prefix")
     revision = etcdcluster.query(lab, A, "put", "zz-newer", "kept")["header"]["revision"]
     argv = ["sh", "-c", KILL_IN_THE_MIDDLE, "sh", file, str(revision + 1)]
-    said = lab.exec(A, argv).stderr
+    output = lab.exec(A, argv).stderr
     written = count(lab, "many-")
     report.expect(0 < written < MANY, f"killed after {written} of {MANY} keys")
-    named = re.findall(r"The snapshot (\S+) has the data from before the restore", said)
+    named = re.findall(r"The snapshot (\S+) has the data from before the restore", output)
     undo = restore(lab, file)["before"]
     report.expect(count(lab, "many-") == MANY, "a second run completes the restore")
     report.expect(named == [undo], f"both runs name {undo} to undo it")
@@ -158,8 +160,8 @@ def killed(lab: Lab, report: Report) -> None:
 
 
 def large_value(lab: Lab, report: Report) -> None:
-    said = refused(lab, report, "/root/large.db", "writing the key large needs a request of")
-    (setting,) = re.findall(r"Environment=\S+", said)
+    output = refused(lab, report, "/root/large.db", "writing the key large needs a request of")
+    (setting,) = re.findall(r"Environment=\S+", output)
     for name in EVERYONE:
         edit = ["systemctl", "edit", "--stdin", "etcd"]
         lab.exec(name, edit, input=f"[Service]\n{setting}\n")
@@ -176,9 +178,9 @@ def small_quota(lab: Lab, report: Report) -> None:
     etcdcluster.query(lab, A, "del", "bulk-", "--prefix")
     spec = lab.exec(C, ["cat", "/etc/keel/spec.yaml"]).stdout
     set_quota(lab, spec, 64)
-    said = refused(lab, report, file, "on c, but the quota is 64 MB")
+    output = refused(lab, report, file, "on c, but the quota is 64 MB")
     report.expect(not etcdcluster.etcdctl(lab, A, "alarm", "list").stdout, "no alarm is raised")
-    (advised,) = re.findall(r"etcd.quota_mb to (\d+)", said)
+    (advised,) = re.findall(r"etcd.quota_mb to (\d+)", output)
     set_quota(lab, spec, int(advised))
     restore(lab, file)
     report.expect(count(lab, "bulk-") == 350, f"restored with a quota of {advised} MB")

@@ -1,6 +1,8 @@
 """Debian publishes a security revision of etcd: the same upstream version in a newer package.
-Status reports the update, and its hint installs it on one member after the other. That includes a
-member that holds the package, and one whose first attempt ends between apt and the restart."""
+
+Status reports the update, and its hint installs the update on one member at a time. On one member
+the package is held. On another, the first attempt is killed between apt and the restart.
+"""
 
 import json
 import re
@@ -41,7 +43,7 @@ def run(lab: Lab, report: Report) -> None:
     publish(lab, old, new)
     plan = shell(lab, first, f"{UPGRADE} --dry-run").stdout
     report.expect(f"install etcd {new}" in plan, f"the dry run plans to install {new}:\n{plan}")
-    for name in (first, second):  # a member knows its revision from its first pass on
+    for name in (first, second):  # a pass records the member's revision
         lab.exec(name, etcdcluster.TEND, check=False)
     refusal = json.loads(shell(lab, leader, f"{UPGRADE} --json").stdout)
     report.expect(refusal.get("rule") == "upgrade-leader-last", f"the leader is refused: {refusal}")
@@ -108,7 +110,7 @@ def interrupted(lab: Lab, report: Report, name: Name, new: str) -> None:
 
 
 def held(lab: Lab, report: Report, name: Name, new: str) -> None:
-    """docs/install.md has the package held where keel came by pip."""
+    """docs/install.md advises holding the package if keel was installed with pip."""
     before = starts(lab, name)
     lab.exec(name, ["apt-mark", "hold", "etcd-server"])
     done = shell(lab, name, f"{UPGRADE} --json")
@@ -125,7 +127,7 @@ def expect_upgraded(lab: Lab, report: Report, name: Name, new: str, starts_befor
     runs_new = installed(lab, name) == new and program == "/usr/bin/etcd"  # not "... (deleted)"
     report.expect(runs_new, f"{name} runs the program of {new}: {program}")
     report.expect(starts(lab, name) == starts_before + 1, "etcd was restarted once")
-    report.expect(not update_warnings(lab, name), "status reports no update any more")
+    report.expect(not update_warnings(lab, name), "the warning about the update is cleared")
     plan = shell(lab, name, f"{UPGRADE} --dry-run").stdout
     report.expect("There is nothing to do." in plan, "a second run has nothing to do")
 

@@ -1,8 +1,10 @@
-"""etcd's root is replaced over the bad link while a client writes: from the start to the end of the
-old root no acknowledged write is lost, and the longest pause is told beside that of restarts alone.
-The old root's certificates open nothing afterwards. Another one is begun, and taken back: etcd has
-its root again, and so has b, whose etcd was off meanwhile. At last the root is replaced at once, as
-if its key was stolen.
+"""Replaces etcd's root over the bad link while a client writes.
+
+No acknowledged write may be lost. The scenario reports the longest pause in writing, and compares
+it with the pause during plain restarts. Afterwards etcd rejects the old root's certificates.
+
+A second rotation is rolled back while b's etcd is stopped. Finally the root is replaced at once, as
+after a theft of its key.
 """
 
 import json
@@ -39,7 +41,7 @@ def run(lab: Lab, report: Report) -> None:
     found = etcdcluster.rotate(lab, A, "drop-old", "--follow")
     report.expect(found["phase"] == "idle", f"the old root is gone: {found}")
     report.note(
-        f"the rotation took {time.monotonic() - begun:.0f} s without its waits for a person"
+        f"the rotation took {time.monotonic() - begun:.0f} s without waits for the operator"
     )
     report.note(f"longest pause in writing, a whole rotation: {writer.longest_pause():.1f} s")
     writer.judge(report, EVERYONE)
@@ -47,9 +49,9 @@ def run(lab: Lab, report: Report) -> None:
         roots = accepted(lab, name)
         report.expect(roots == [f"{mesh_id(lab)} etcd root g2"], f"{name}'s etcd accepts {roots}")
     lab.wait(partial(reads_with, lab, NEW), PATIENCE_SECONDS, "a read with the new certificate")
-    report.expect(not reads_with(lab, OLD), "a certificate of the old root opens nothing")
+    report.expect(not reads_with(lab, OLD), "etcd rejects a certificate of the old root")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "rotated")
-    taken_back(lab, report)
+    rolled_back(lab, report)
     at_once(lab, report)
 
 
@@ -62,7 +64,7 @@ def at_once(lab: Lab, report: Report) -> None:
     writer = Writer(lab, B)
     argv = ["keel", "mesh", "etcd", "replace-ca-now", "--confirm", A, "--follow", "--json"]
     found = json.loads(lab.exec(A, argv, timeout=RESTART_SECONDS).stdout)
-    report.expect(found["phase"] == "idle", f"a fourth root signs alone: {found}")
+    report.expect(found["phase"] == "idle", f"only the fourth root is left: {found}")
     report.note(
         f"longest pause in writing, the root replaced at once: {writer.longest_pause():.1f} s"
     )
@@ -70,19 +72,21 @@ def at_once(lab: Lab, report: Report) -> None:
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "replaced at once")
 
 
-def taken_back(lab: Lab, report: Report) -> None:
+def rolled_back(lab: Lab, report: Report) -> None:
     writer = Writer(lab, C)
     found = etcdcluster.rotate(lab, A, "start", "--follow")
     report.expect(found["phase"] == "switched", f"a third root signs: {found}")
     lab.exec(B, ["systemctl", "stop", "etcd.service"])
     found = etcdcluster.rotate(lab, A, "rollback")
-    report.expect(found["phase"] == "rolling-back", f"it is taken back: {found}")
+    report.expect(found["phase"] == "rolling-back", f"the rollback has begun: {found}")
     lab.exec(B, ["systemctl", "start", "--no-block", "etcd.service"])
     found = etcdcluster.rotate(lab, A, "--follow")
-    report.expect(found["phase"] == "idle", f"the second signs alone: {found}")
-    report.note(f"longest pause in writing, there and back: {writer.longest_pause():.1f} s")
+    report.expect(found["phase"] == "idle", f"only the second root is left: {found}")
+    report.note(
+        f"longest pause in writing, a rotation and its rollback: {writer.longest_pause():.1f} s"
+    )
     writer.judge(report, EVERYONE)
-    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "taken back")
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "rolled back")
 
 
 ETCDCTL = (

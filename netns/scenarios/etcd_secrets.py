@@ -1,6 +1,7 @@
-"""No private key and no invite's secret stands anywhere but in the few files made for it: not in
-another file, a log, a process's arguments or environment, an output. The finder is tried first on
-secrets that were planted.
+"""Private keys and the secrets of invites appear only in the files that are meant for them.
+
+The scenario searches all other files, the logs, the arguments and environments of processes, and
+the output of commands. It then plants secrets, to show that the search finds them.
 """
 
 import contextlib
@@ -42,7 +43,7 @@ MAY_HOLD = {
     "member leaf's key": (
         "var/lib/keel/etcd/leaf/1/member.pem",
         "etc/etcd/keel/member.pem",
-        "etc/etcd/keel/server.pem",  # until the root has signed one for the client port
+        "etc/etcd/keel/server.pem",  # until the root has signed a server certificate
     ),
     "client leaf's key": ("var/lib/keel/etcd/leaf/1/client.pem",),
 }
@@ -71,13 +72,13 @@ def run(lab: Lab, report: Report) -> None:
     everything = {
         f"{name}'s {what}": raw for name in EVERYONE for what, raw in secrets[name].items()
     }
-    report.expect(len(everything) >= 3 * 5 + 1 + 6, f"{len(everything)} secrets are sought")
+    report.expect(len(everything) >= 3 * 5 + 1 + 6, f"{len(everything)} secrets are searched for")
     places = [(f"the output of {what}", text.encode()) for what, text in outputs.items()]
     places += [(f"processes of {name}", text) for name, text in seen.items()]
     places += list(written(lab))
-    found = [one for one in search(everything, places) if not may_stand(one)]
-    report.expect(not found, f"in {len(places)} places none{': '.join(['', *map(str, found)])}")
-    homes(report, everything, places)
+    found = [one for one in search(everything, places) if not is_in_own_file(one)]
+    report.expect(not found, f"no leak in {len(places)} places{': '.join(['', *map(str, found)])}")
+    expect_own_files(report, everything, places)
     planted(lab, report, secrets[A])
 
 
@@ -118,8 +119,8 @@ def written(lab: Lab) -> Iterator[tuple[str, bytes]]:
         yield f"{name}'s journal", lab.journal(name, "--output", "verbose", "--all").encode()
 
 
-def may_stand(found: Found) -> bool:
-    """Whether it is a file that was made for this secret, on the member whose secret it is."""
+def is_in_own_file(found: Found) -> bool:
+    """Whether the secret was found in its own file, on the member that owns the secret."""
     owner, _, what = found.secret.partition("'s ")
     kept: tuple[str, ...] = MAY_HOLD.get(what, ())
     if what.startswith("invite ") and what.endswith(": secret"):
@@ -127,19 +128,24 @@ def may_stand(found: Found) -> bool:
     return found.where in {f"{owner}:{home}" for home in kept}
 
 
-def homes(report: Report, everything: dict[str, bytes], places: list[tuple[str, bytes]]) -> None:
-    """Each secret is found where it should be: the search does see what is there. What is derived
-    from an invite's secret is never written."""
+def expect_own_files(
+    report: Report, everything: dict[str, bytes], places: list[tuple[str, bytes]]
+) -> None:
+    """Check that the search finds each secret in its own file.
+
+    The keys that are derived from an invite's secret have no file.
+    """
     found = {one.secret for one in search(everything, places)}
     derived = {what for what in everything if what.endswith(("preshared key", "temporary key"))}
     missed = set(everything) - derived - found
     report.expect(
-        not missed, f"each is found in its own file{': but ' if missed else ''}{missed or ''}"
+        not missed,
+        f"each secret is found in its own file{': but ' if missed else ''}{missed or ''}",
     )
 
 
 def planted(lab: Lab, report: Report, secrets: dict[str, bytes]) -> None:
-    """A secret in a log, in an argument list and in a traceback turns the same search red."""
+    """Check that the search finds a secret in a log, in an argument list and in a traceback."""
     what, secret = next((k, v) for k, v in secrets.items() if k.endswith(": secret"))
     lab.exec(A, ["logger", f"redeeming {secret.hex()}"])
     with watching(lab) as seen:

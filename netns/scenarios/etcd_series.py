@@ -1,6 +1,9 @@
-"""A node with Debian 12's etcd 3.4 joins a mesh whose cluster runs 3.5. The signer does not add it
-as a learner, and status names the version to install. With that version the node becomes a voter.
-A voter that lost its data and went back to 3.4 is refused a new place before anything changes."""
+"""A node with Debian 12's etcd 3.4 joins a mesh whose cluster runs 3.5.
+
+The signer does not add the node as a learner, and status names the version to install. With that
+version the node becomes a voter. The voter then loses its data and is downgraded to 3.4. keel
+refuses to replace it, and changes nothing.
+"""
 
 import re
 
@@ -61,14 +64,14 @@ def install_hint(lab: Lab) -> str:
 
 
 def install_older(lab: Lab, name: Name) -> None:
-    """keel-overlay-etcd depends on 3.5; a keel that came by pip has no such dependency."""
+    """keel-overlay-etcd depends on 3.5, but an installation with pip has no such dependency."""
     lab.put_tree(name, image.layer("older") / "repo", "/srv/older")
     script = "SYSTEMD_OFFLINE=1 dpkg --force-depends --force-confold --install /srv/older/*.deb"
     lab.exec(name, ["sh", "-c", script], timeout=repository.APT_SECONDS)
 
 
 def install_named(lab: Lab, name: Name, hint: str) -> None:
-    """Type the hint's apt-get command."""
+    """Run the hint's apt-get command."""
     repository.offer(lab, name)
     (command,) = re.findall(r"`(apt-get install .*?)`", hint)
     lab.exec(name, ["sh", "-c", command], input="y\n", timeout=repository.APT_SECONDS)

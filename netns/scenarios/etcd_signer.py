@@ -1,7 +1,12 @@
-"""The signer's machine is gone: another member signs on from an export, and no etcd restarts. The
-old machine comes back, signs nothing and says so, and is a member like others; then the keys move
-once more, by one command. At last the signer is gone with its keys, and another member makes a new
-root, by what it prints."""
+"""Replaces and moves the signer.
+
+The signer's machine is lost. Another member becomes the signer from an export, and no etcd
+restarts. The old machine returns as an ordinary member, and warns about its copy of the keys. Then
+`signer move` moves the keys back to that machine.
+
+Finally the signer is lost with its keys. Another member creates a new root, with the commands that
+the hint names.
+"""
 
 from __future__ import annotations
 
@@ -39,21 +44,23 @@ def run(lab: Lab, report: Report) -> None:
     output = lab.exec(B, [*SIGNER, "replace", "--from", KEYS, *BY_STDIN], input=WORDS).stdout
     replaced = output == "Made this node the signer instead of a.\n"
     report.expect(replaced, f"a is offline: {output.strip()}")
-    lab.wait(partial(signs, lab, C, B), PATIENCE_SECONDS, "c to obey b")
+    lab.wait(partial(signs, lab, C, B), PATIENCE_SECONDS, "c to accept b as the signer")
     lab.wait(partial(provided, lab, C), PATIENCE_SECONDS, "b to sign for c")
     report.expect(True, "b signs a certificate for a program on c")
     same = {name: main_pid(lab, name) for name in (B, C)} == pids
-    report.expect(same, "and no etcd was restarted")
+    report.expect(same, "no etcd was restarted")
     comes_back(lab, report)
     lost = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
     lab.exec(C, etcdcluster.without_passes("sh", "-euc", lost))
     lab.exec(C, ["keel", "mesh", "etcd", "recover", "--replace"])
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    report.expect(True, "c has a new place in the cluster, by b's word")
+    report.expect(True, "the new signer has replaced c in the cluster")
     output = lab.exec(B, [*SIGNER, "move", A]).stdout
     report.expect(output == "The signer is now a.\n", f"b moves the keys to a: {output.strip()}")
     for name in EVERYONE:
-        lab.wait(partial(signs, lab, name, A), PATIENCE_SECONDS, f"{name} to obey a")
+        lab.wait(
+            partial(signs, lab, name, A), PATIENCE_SECONDS, f"{name} to accept a as the signer"
+        )
     lab.exec(C, [*PROVIDE[:-2], "--revoke"])
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "moved")
     gone_with_its_keys(lab, report)
@@ -62,11 +69,11 @@ def run(lab: Lab, report: Report) -> None:
 def gone_with_its_keys(lab: Lab, report: Report) -> None:
     lab.kill(A)
     output = lab.exec(B, [*SIGNER, "replace"], check=False).stderr
-    report.note(f"a is off, and nobody has its keys: {output.strip()}")
+    report.note(f"a is offline, and its keys are lost: {output.strip()}")
     _, here, _, there, *_ = output.split("`")
     lab.exec(B, ["sh", "-euc", here])
     lab.exec(C, ["sh", "-euc", there])
-    lab.wait(partial(makes_root, lab), PATIENCE_SECONDS, "b to make a root")
+    lab.wait(partial(makes_root, lab), PATIENCE_SECONDS, "b to create a root")
     for step, phase in ((), "switched"), (("drop-old",), "idle"):
         argv = ["keel", "mesh", "etcd", "rotate-ca", *step, "--follow", "--json"]
         found = json.loads(lab.exec(B, argv, timeout=PHASE_SECONDS).stdout)
@@ -81,15 +88,15 @@ def makes_root(lab: Lab) -> bool:
 
 def comes_back(lab: Lab, report: Report) -> None:
     lab.start(A)
-    lab.wait(partial(warned, lab), PATIENCE_SECONDS, "a to say that b signs")
+    lab.wait(partial(warned, lab), PATIENCE_SECONDS, "a to warn that b is the signer")
     etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.exec(A, [*SIGNER, "move", B])
     left = lab.exec(A, ["ls", "/var/lib/keel/etcd"]).stdout.split()
-    report.expect("roots" not in left, "a is back, signs nothing, and its copy is destroyed")
+    report.expect("roots" not in left, "a is back, and its copy of the root key is destroyed")
 
 
 def signs(lab: Lab, name: Name, whom: Name) -> bool:
-    """Whether this node obeys that signer, and hears it."""
+    """Whether the member accepts `whom` as the signer, and that signer responds."""
     found: dict[str, Any] = json.loads(lab.exec(name, [*SIGNER, "--json"]).stdout)
     return (found["signer"], found["answers"]) == (whom, True)
 

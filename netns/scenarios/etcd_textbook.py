@@ -1,5 +1,7 @@
-"""etcd's textbook restore, `etcdutl snapshot restore` into the data directory, on one member and
-then on all. The guard starts no second cluster, and each way out that the hint names is typed.
+"""Restores a snapshot as etcd's manual describes, first on one member and then on all.
+
+`etcdutl snapshot restore` replaces the data directory. The guard must not start a second cluster.
+The scenario follows each remedy that the hint names.
 """
 
 from functools import partial
@@ -79,11 +81,11 @@ def cluster_is_reset(lab: Lab, report: Report) -> None:
     lab.put(A, "/var/lib/keel/etcd/reset.json", "{")
     lab.exec(A, etcdcluster.TEND, check=False)
     codes = {one["code"] for one in mesh.status(lab, A)["warnings"]}
-    report.expect("state-damaged" in codes, "a damaged reset.json is set aside")
+    report.expect("state-damaged" in codes, "a damaged reset.json is moved aside")
     report.note(lab.exec(A, ["keel", "mesh", "etcd", "reset"]).stdout.strip())
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "whole")
-    report.expect(etcdcluster.get(lab, C, "key") == "in the snapshot", "it has the restored data")
+    report.expect(etcdcluster.get(lab, C, "key") == "in the snapshot", "c has the restored data")
 
 
 def expect_refusal(lab: Lab, report: Report, name: Name, cause: str) -> None:
