@@ -63,7 +63,7 @@ def run(lab: Lab, report: Report) -> None:
         paths(lab, report)
         forged(lab, report)
         tried = silent.result()
-    causes = ("UDP port", "wrong secret", "not running there")
+    causes = ("UDP port", "wrong token", "check that keel is running")
     explained = all(cause in str(tried.document.get("remedy")) for cause in causes)
     met = (tried.exit, tried.rule) == (INCOMPLETE, "no-answer") and explained
     report.expect(met, f"a wrong secret: {tried}")
@@ -81,7 +81,7 @@ def firewall(lab: Lab, report: Report) -> None:
     lab.exec(A, ["sh", "-euc", f"{install}; ufw --force enable; {port}"])
     token = mesh.invite(lab, A)
     tried = mesh.try_join(lab, B, token)
-    named = "a firewall there drops" in str(tried.document.get("remedy"))
+    named = "a firewall on the inviter probably drops" in str(tried.document.get("remedy"))
     report.expect(tried.exit == INCOMPLETE and named, f"behind ufw the cause is named: {tried}")
     lab.exec(A, ["sh", "-euc", "; ".join(others)])
     joined = mesh.try_join(lab, B, token)

@@ -37,7 +37,7 @@ def many_invites(lab: Lab, report: Report) -> list[str]:
     tokens = lab.exec(A, ["sh", "-c", script]).stdout.split()
     report.expect(len(set(tokens)) == OPEN, f"{OPEN} invites are open")
     more = lab.exec(A, ["keel", "mesh", "invite"], check=False)
-    explained = "16 invites are open already" in more.stderr and not more.stdout
+    explained = f"already has {OPEN} open invites" in more.stderr and not more.stdout
     report.expect(more.returncode == REFUSED and explained, f"no more: {more.stderr.splitlines()}")
     return tokens
 

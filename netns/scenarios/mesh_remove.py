@@ -104,9 +104,8 @@ def confirmed_by_members(lab: Lab, report: Report) -> None:
     """b changes its port and endpoint, and the members' answers confirm the change."""
     edit(lab, B, "port", WIREGUARD_PORT, MOVED)
     edit(lab, B, "endpoints", WIREGUARD_PORT, MOVED)
-    done = lab.exec(B, ["keel", "spec", "apply"])
-    output = done.stdout.splitlines()
-    report.expect(len(output) == 2 and not window(lab, B), f"b: confirmed by a: {output}")
+    changed = json.loads(lab.exec(B, ["keel", "spec", "apply", "--json"]).stdout)["changed"]
+    report.expect(len(changed) == 2 and not window(lab, B), f"a confirmed b's change: {changed}")
     new = f"{node(B).hosts[0]}:{MOVED}"
     took = lab.wait(
         lambda: endpoint_of(lab, A, B) == (new, "static"),
@@ -302,7 +301,7 @@ def window(lab: Lab, name: Name) -> dict[str, Any]:
 
 
 def timer_undid(lab: Lab, name: Name, subject: Name) -> bool:
-    return f"the removal of {subject} undone" in lab.journal(name, "--unit", "keel-window.service")
+    return f"Undid the removal of {subject}." in lab.journal(name, "--unit", "keel-window.service")
 
 
 def records(lab: Lab, name: Name) -> set[str]:

@@ -140,7 +140,8 @@ def remove_a_member(lab: Lab, report: Report) -> None:
     report.expect(not there(lab, A, MASK), "installed again: no mask")
     report.expect(there(lab, A, "/var/lib/keel-etcd/data/member"), "and the data is where it was")
     output = apt(lab, A, "purge", "keel-overlay-etcd", "keel")
-    report.expect("still list this node as a voter" in output, "purge says that others count on it")
+    warned = "does not remove this node from the etcd cluster" in output
+    report.expect(warned, "the purge warns that the node stays in the etcd cluster")
     for kept in ("/var/lib/keel-etcd/data/member", "/var/lib/keel/etcd/cluster.json"):
         report.expect(there(lab, A, kept), f"kept: {kept}")
     for gone in (MASK, f"{MASK}.d", "/etc/etcd/keel", STRAY):

@@ -69,6 +69,7 @@ def run(lab: Lab, report: Report) -> None:
     after = (cluster(lab), timeline(lab))
     report.expect(after == (leader, history), f"it kept its leader: {after}")
     as_another_user(lab, report)
+    exported_credential(lab, report)
     python_example(lab, report)
 
 
@@ -159,8 +160,17 @@ def as_another_user(lab: Lab, report: Report) -> None:
     lab.exec(B, [*COMMAND, "backup", "--revoke"])
     files = lab.exec(B, ["ls", "/etc/keel/credentials"]).stdout.split()
     report.expect(files == ["patroni"], "revoked, its files are gone")
-    made = lab.exec(C, [*COMMAND, "laptop", "--out", "/root/laptop"])
-    report.expect("not tried" not in made.stderr, f"etcd takes one for use elsewhere: {made}")
+
+
+def exported_credential(lab: Lab, report: Report) -> None:
+    """keel tests the files from --out against etcd, and etcdctl can use them."""
+    notes = lab.exec(C, [*COMMAND, "laptop", "--out", "/root/laptop"]).stderr
+    # If keel could not test the files, it says so in a note. There is no other note.
+    report.expect("keel: " not in notes, f"keel tested the exported files: {notes!r}")
+    script = manual("export ETCDCTL_ENDPOINTS")
+    script = script.replace("/etc/keel/credentials/backup", "/root/laptop")
+    read = lab.exec(C, ["sh", "-euc", script]).stdout
+    report.expect(read == "greeting\nhello\n", "etcdctl reads with the exported files")
 
 
 def python_example(lab: Lab, report: Report) -> None:

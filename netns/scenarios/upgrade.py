@@ -1,6 +1,7 @@
 """Packages of a living member: an upgrade restarts neither etcd nor the tunnel, and apply restarts
 etcd once the other voters agree. Then a member gets a newer etcd."""
 
+import json
 import tempfile
 from functools import partial
 from pathlib import Path
@@ -55,7 +56,8 @@ def upgrade(lab: Lab, report: Report) -> None:
     report.expect(pid(lab, A, "etcd") != before["etcd"], "apply restarted etcd")
     waits(lab, report, A, "a voter again")
     status, output = keel(lab, A, "spec", "apply")
-    report.expect("restart" not in output and status == 0, "apply: nothing is due any more")
+    idle = (status, output) == (0, "Nothing to do.\n")
+    report.expect(idle, f"a second apply has nothing to do: {output!r}")
 
 
 def newer_etcd(lab: Lab, report: Report) -> None:
@@ -65,14 +67,17 @@ def newer_etcd(lab: Lab, report: Report) -> None:
     for name in (B, C):
         lab.put_tree(name, packages, "/srv/newer")
         before = starts(lab, name)
-        status, output = keel(lab, name, "mesh", "etcd", "upgrade", *files)
-        if "is the last" not in output:
+        done = lab.exec(name, ["keel", "mesh", "etcd", "upgrade", *files, "--json"], check=False)
+        document = json.loads(done.stdout)
+        if document.get("rule") != "upgrade-leader-last":
             break
-    report.expect(status == 0, output)
+    report.expect(done.returncode == 0, f"{name} upgraded etcd: {document}")
     package = lab.exec(name, ["dpkg-query", "-W", "-f=${Version}", "etcd-server"]).stdout
     program = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]["version"]
-    runs = f"this member runs etcd {package}; next:" in output and package.startswith(f"{program}-")
-    report.expect(runs, f"{package} runs")
+    runs = document["runs_package"] == package and package.startswith(f"{program}-")
+    report.expect(runs, f"{name} runs etcd {package}")
+    others = {A, B, C} - {name}
+    report.expect(set(document["next"]) == others, "keel names the members to upgrade next")
     report.expect(starts(lab, name) == before + 1, "apt did not restart it, and keel did once")
     report.expect(etcdcluster.get(lab, name, "before") == "kept", "and it serves")
 
@@ -82,7 +87,7 @@ def starts(lab: Lab, name: Name) -> int:
 
 
 def restarts(lab: Lab, name: Name) -> bool:
-    return "restart etcd.service" in keel(lab, name, "spec", "apply")[1]
+    return "- restart etcd with the new settings\n" in keel(lab, name, "spec", "apply")[1]
 
 
 def waits(lab: Lab, report: Report, name: Name, what: str) -> None:
