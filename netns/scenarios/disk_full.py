@@ -1,7 +1,7 @@
-"""Full and damaged disks. With /var/lib/keel full, a join, a sync and a bootstrap each report it
-and stop without loss, and succeed when run again. Emptied files are recovered. A full etcd disk and
-a database at its quota show in status, and the runbook fixes them. Garbage that one member sends to
-another's channel does no harm."""
+"""Full and damaged disks. If /var/lib/keel is full, a join, a sync and a bootstrap stop without
+loss, and succeed once there is free space. keel repairs emptied files. Status shows a full etcd
+disk and a database at its quota, and the manual's commands fix the quota. Malformed requests from a
+member do not harm the channel."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ STATE = "/var/lib/keel"
 DISK_SIZE = "4m"
 LOST = ("mesh/trust.json", "mesh/genesis", "etcd/cluster.json", "etcd/lived", "etcd/trust.pem")
 ETCD = "/var/lib/keel-etcd"
-ETCD_SIZE = "160m"  # two segments of the log, 64 MiB each, are written in advance
+ETCD_SIZE = "160m"  # etcd preallocates two log segments of 64 MiB each
 FILL = """
 cd "$1"
 while
     dd if=/dev/zero bs=4k >>filler || true
     echo room >room
-do rm room; done 2>/dev/null  # a pass may have given some back meanwhile
+do rm room; done 2>/dev/null  # repeat, because a pass may have freed some space
 rm -f room
 """
 DONE, REFUSED, INCOMPLETE = 0, 3, 4
@@ -40,7 +40,7 @@ VALUE = "x" * 300_000
 VALUES = 12
 QUOTA = f"[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={4 << 20}\n"
 SMALL = "/etc/systemd/system/etcd.service.d/override.conf"
-"""As `systemctl edit etcd` writes it."""
+"""The drop-in that `systemctl edit etcd` creates."""
 RUNBOOK = Path(__file__).parents[2] / "docs/trouble.md"
 
 
@@ -61,32 +61,32 @@ def run(lab: Lab, report: Report) -> None:
     files_lost(lab, report)
     etcd_without_room(lab, report)
     quota_reached(lab, report)
-    thrown_at(lab, report)
+    malformed_requests(lab, report)
 
 
 def joiner_without_room(lab: Lab, report: Report, token: str) -> None:
     fill(lab, C)
     tried = mesh.try_join(lab, C, token)
-    says_so(report, "c cannot join", tried.exit, tried.document)
+    expect_disk_full(report, "c cannot join", tried.exit, tried.document)
     empty = ["find", STATE, "-type", "f", "-size", "0", "-o", "-name", "*.keel-tmp"]
-    report.expect(not lab.exec(C, empty).stdout, "and leaves nothing half written")
+    report.expect(not lab.exec(C, empty).stdout, "c has no partly written file")
     make_room(lab, C)
 
 
 def inviter_without_room(lab: Lab, report: Report, token: str) -> None:
-    """a is full and cannot store the claim, so the invite stays unused."""
+    """a's disk is full, so a cannot store the claim and the invite stays unused."""
     fill(lab, A)
     tried = mesh.try_join(lab, C, token)
-    report.expect(tried.exit == INCOMPLETE, f"a cannot keep the claim; c is told: {tried}")
+    report.expect(tried.exit == INCOMPLETE, f"a cannot store the claim, and c reports: {tried}")
     states = {one["invite"]: one["state"] for one in mesh.invites(lab, A)}
-    report.expect(states[mesh.invite_of(token)] == "unused", "the invite is unused as before")
+    report.expect(states[mesh.invite_of(token)] == "unused", "the invite is still unused")
     found = mesh.status(lab, A)
-    report.expect(bool(found["members"]), "a's status goes on without room")
+    report.expect(bool(found["members"]), "status works on a with a full disk")
     make_room(lab, A)
 
 
 def bootstrap_without_room(lab: Lab, report: Report, token: str) -> None:
-    """b is full during c's join and the bootstrap: the other two form the cluster and serve."""
+    """b's disk is full during c's join and the bootstrap. a and c form the cluster and serve."""
     fill(lab, B)
     tried = mesh.try_join(lab, C, token)
     report.expect(tried.exit == DONE, f"c joins with the same token: {tried}")
@@ -94,8 +94,8 @@ def bootstrap_without_room(lab: Lab, report: Report, token: str) -> None:
     etcdcluster.wait_for_write(lab, A, "without", "b", PATIENCE_SECONDS)
     report.expect(True, "a and c serve without b")
     done = lab.exec(B, ["keel", "mesh", "sync", "--json"], check=False)
-    says_so(report, "b's sync", done.returncode, json.loads(done.stdout or "{}"))
-    report.expect("sync-failed" in warnings(lab, B), "and b's status says so")
+    expect_disk_full(report, "b's sync", done.returncode, json.loads(done.stdout or "{}"))
+    report.expect("sync-failed" in warnings(lab, B), "b warns about the failed sync")
     before = etcdcluster.cluster(lab, A).identity
     make_room(lab, B)
     lab.exec(A, ["keel", "mesh", "etcd", "tend"], check=False)  # as its timer does
@@ -103,74 +103,79 @@ def bootstrap_without_room(lab: Lab, report: Report, token: str) -> None:
     mesh.wait_until_whole(lab, EVERYONE)
     same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "room").identity == before
     report.expect(
-        same and etcdcluster.get(lab, B, "without") == "b", "with room b is in it as well"
+        same and etcdcluster.get(lab, B, "without") == "b",
+        "with free space, b is in the same cluster",
     )
 
 
 def files_lost(lab: Lab, report: Report) -> None:
-    """b's state files are emptied, as after a power cut on a disk that ignores fsync; b recovers
-    them."""
+    """b's state files are emptied, as by a power cut on a disk that ignores fsync. keel repairs the
+    files."""
     lost = [f"{STATE}/{one}" for one in LOST]
     lab.exec(B, etcdcluster.without_passes("truncate", "-s", "0", *lost))
     lab.exec(B, ["systemctl", "restart", "--no-block", "etcd.service"])
     lab.exec(B, ["keel", "mesh", "sync"])
     lab.exec(B, etcdcluster.TEND, check=False)
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    told = [
+    texts = [
         one["text"] for one in mesh.status(lab, B)["warnings"] if one["code"] == "state-damaged"
     ]
-    named = {path for path in lost if any(path in text for text in told)}
-    report.expect(named == set(lost), f"b has again, and names, {len(named)} files that were lost")
+    named = {path for path in lost if any(path in text for text in texts)}
+    report.expect(named == set(lost), f"b repaired and reports {len(named)} lost files")
     lab.exec(B, ["rm", "-r", f"{STATE}/damaged"])
-    report.expect("state-damaged" not in warnings(lab, B), "until its operator took them away")
+    report.expect("state-damaged" not in warnings(lab, B), "removing the files clears the warning")
 
 
 def etcd_without_room(lab: Lab, report: Report) -> None:
-    """c's file system has no room for etcd's data: its etcd stops, the others serve, and with room
-    it is back by itself."""
+    """The file system of c's etcd is full. That etcd stops while the other members serve. It starts
+    again automatically when there is free space."""
     fill(lab, C, ETCD)
     big_values(lab, A)
-    lab.wait(lambda: stopped(lab, C), PATIENCE_SECONDS, "c's etcd to stop without room")
+    lab.wait(lambda: stopped(lab, C), PATIENCE_SECONDS, "c's etcd to stop on the full disk")
     etcdcluster.wait_for_write(lab, A, "narrow", "c", PATIENCE_SECONDS)
     report.expect(True, "c's etcd has stopped; a and b serve")
     lab.wait(
         lambda: "etcd-down" in warnings(lab, C),
         PATIENCE_SECONDS,
-        "c's status to say that its etcd is down",
+        "c to warn that its etcd is down",
     )
     lab.wait(
         lambda: "etcd-voter-silent" in warnings(lab, A),
         PATIENCE_SECONDS,
-        "a's status to say that c's is silent",
+        "a to warn that c's etcd is not serving",
     )
     make_room(lab, C, ETCD)
     etcdcluster.wait_for_voters(lab, (C,))
-    report.expect(etcdcluster.get(lab, C, "narrow") == "c", "with room it is back, with all of it")
+    report.expect(
+        etcdcluster.get(lab, C, "narrow") == "c", "c serves again and has the missed write"
+    )
 
 
 def quota_reached(lab: Lab, report: Report) -> None:
     """b's database reaches a small quota, and the manual's commands are run verbatim."""
     lab.put(B, SMALL, QUOTA)
-    again(lab, B)
+    restart_etcd(lab, B)
     output = big_values(lab, B)
     report.expect("database space exceeded" in output, "b's database is at its quota")
-    lab.wait(lambda: "etcd-full" in warnings(lab, A), PATIENCE_SECONDS, "a's status to say so")
-    report.expect(not etcdcluster.put(lab, A, "more", "1"), "a says so, and takes no more writes")
+    lab.wait(lambda: "etcd-full" in warnings(lab, A), PATIENCE_SECONDS, "a to warn about the quota")
+    report.expect(
+        not etcdcluster.put(lab, A, "more", "1"), "a shows the warning and rejects writes"
+    )
     report.note(lab.exec(A, ["sh", "-euc", runbook()]).stdout.strip())
     etcdcluster.wait_for_write(lab, A, "more", "1", PATIENCE_SECONDS)
-    report.expect(True, "after the manual's lines it is written again")
+    report.expect(True, "after the manual's commands, etcd accepts writes")
     lab.wait(
-        lambda: set(warnings(lab, A))
-        <= {"snapshot-failed"},  # the lab's disks have no room for one
+        # The small disks have no space for a snapshot.
+        lambda: set(warnings(lab, A)) <= {"snapshot-failed"},
         PATIENCE_SECONDS,
-        "a's status to warn of nothing else",
+        "a's other warnings to clear",
     )
     lab.exec(B, ["rm", SMALL])
-    again(lab, B)
+    restart_etcd(lab, B)
 
 
 def runbook() -> str:
-    """The commands under etcd-full, for the keys of this scenario."""
+    """Return the manual's commands for etcd-full, adapted to the keys of this scenario."""
     about = RUNBOOK.read_text().partition("### etcd-full\n")[2].partition("\n### ")[0]
     lines = about.split("```")[1]
     assert "/what/nobody/needs" in lines
@@ -178,8 +183,8 @@ def runbook() -> str:
 
 
 def big_values(lab: Lab, name: Name) -> str:
-    """Write large values until the quota refuses one; returns its error. Others, as in an
-    election, are tried again."""
+    """Write large values until the quota is reached, and return etcd's error. A write that fails
+    for another reason, such as an election, is retried."""
     errors: list[str] = []
 
     def answered(key: str) -> bool:
@@ -201,7 +206,7 @@ def stopped(lab: Lab, name: Name) -> bool:
     return "active" not in lab.exec(name, argv).stdout.split()
 
 
-def again(lab: Lab, name: Name) -> None:
+def restart_etcd(lab: Lab, name: Name) -> None:
     lab.exec(name, ["systemctl", "daemon-reload"])
     lab.exec(name, ["systemctl", "restart", "etcd.service"])
     etcdcluster.wait_for_voters(lab, (name,))
@@ -211,30 +216,31 @@ def warnings(lab: Lab, name: Name) -> list[str]:
     return [str(one["code"]) for one in mesh.status(lab, name)["warnings"]]
 
 
-def thrown_at(lab: Lab, report: Report) -> None:
+def malformed_requests(lab: Lab, report: Report) -> None:
     """b sends malformed and oversized requests to a's channel."""
     target = mesh.status(lab, A)["self"]["address"]
     before = channel(lab, A)
     done = lab.exec(B, ["python3", "-", target], input=THROW.read_text())
     document: dict[str, str] = json.loads(done.stdout)
-    fine = all(
+    # A refused join has status 200, and the same text for every cause.
+    rejected = all(
         one.startswith("4") or one == "closed" or (what.endswith("/v1/join") and one == "200")
         for what, one in document.items()
-    )  # a join is refused with 200, in the same words whatever was wrong
-    report.expect(fine, f"refused or cut off: {document}")
+    )
+    report.expect(rejected, f"every request was refused or disconnected: {document}")
     report.expect(channel(lab, A) == before, "a's channel is the same process")
     peak = lab.exec(A, ["grep", "VmHWM", f"/proc/{before}/status"]).stdout
     most = int(peak.split()[1]) >> 10
-    report.expect(most < MEMORY_MIB, f"and never had more than {most} MiB")
-    lab.wait(partial(syncs, lab, B), PATIENCE_SECONDS, "b's honest sync")
-    report.note("b's next honest sync is answered")
+    report.expect(most < MEMORY_MIB, f"the channel used at most {most} MiB")
+    lab.wait(partial(syncs, lab, B), PATIENCE_SECONDS, "b's next sync to succeed")
+    report.note("a answers b's next sync")
 
 
-def says_so(report: Report, what: str, status: int, document: dict[str, object]) -> None:
-    told = f"{document.get('summary')}; {document.get('remedy')}"
+def expect_disk_full(report: Report, what: str, status: int, document: dict[str, object]) -> None:
+    text = f"{document.get('summary')}; {document.get('remedy')}"
     report.expect(
-        status == INCOMPLETE and STATE in told and "no space left" in told and "df -h" in told,
-        f"{what}: exit {status}: {told}",
+        status == INCOMPLETE and STATE in text and "no space left" in text and "df -h" in text,
+        f"{what}: exit {status}: {text}",
     )
 
 

@@ -1,4 +1,4 @@
-"""Today's packages run the mesh that the first release left, with etcd's real data."""
+"""The current packages run the mesh that release 0.1 left, with real etcd data."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""A token reaches only the channel's join endpoint, and a wrong token gets no answer. Behind ufw a
-join names the firewall, and the manual's commands open it."""
+"""A token gives access only to the channel's join endpoint, and a wrong token gets no response. If
+ufw blocks a join, the hint names the firewall, and the manual's commands fix the problem."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CHANNEL, SSH, ETCD = 4780, 22, (2379, 2380, 2381)
 DONE, REFUSED, INCOMPLETE = 0, 3, 4
 MANUAL = Path(__file__).parents[2] / "docs" / "install.md"
 INSIDE = Path(inside.__file__).parent
-RAISE = (INSIDE / "invite_tunnel.py").read_text()
+INVITE_TUNNEL = (INSIDE / "invite_tunnel.py").read_text()
 ASK = (INSIDE / "join_requests.py").read_text()
 WRONG_SECRET = (INSIDE / "wrong_token.py").read_text()
 
@@ -58,7 +58,7 @@ def run(lab: Lab, report: Report) -> None:
     capture = lab.capture(B)
     with ThreadPoolExecutor(1) as pool:
         silent = wrong_secret(lab, pool)
-        address = raise_tunnel(lab, report, token)
+        address = bring_up_tunnel(lab, report, token)
         other_ports(lab, report, address)
         paths(lab, report)
         forged(lab, report)
@@ -69,12 +69,12 @@ def run(lab: Lab, report: Report) -> None:
     report.expect(met, f"a wrong secret: {tried}")
     found = underlay.inspect(capture.stop())
     silence = not {"response", "cookie", "data"} & set(found.kinds) and not found.foreign
-    report.expect(silence, f"and nothing at all came back: {found}")
+    report.expect(silence, f"the inviter sent no packet: {found}")
     firewall(lab, report)
 
 
 def firewall(lab: Lab, report: Report) -> None:
-    """a drops what comes in but for WireGuard's port; then the manual's lines for ufw are typed."""
+    """a's firewall allows only WireGuard's port. The manual's other ufw commands fix the join."""
     port, *others = [line for line in MANUAL.read_text().splitlines() if line.startswith("ufw ")]
     lab.put_tree(A, image.layer("ufw") / "repo", "/srv/ufw")
     install = "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/ufw/*.deb; ufw default deny incoming"
@@ -82,24 +82,24 @@ def firewall(lab: Lab, report: Report) -> None:
     token = mesh.invite(lab, A)
     tried = mesh.try_join(lab, B, token)
     named = "a firewall on the inviter probably drops" in str(tried.document.get("remedy"))
-    report.expect(tried.exit == INCOMPLETE and named, f"behind ufw the cause is named: {tried}")
+    report.expect(tried.exit == INCOMPLETE and named, f"the hint names the firewall: {tried}")
     lab.exec(A, ["sh", "-euc", "; ".join(others)])
     joined = mesh.try_join(lab, B, token)
-    report.expect(joined.exit == DONE, f"the same again once {others} was typed: {joined}")
+    report.expect(joined.exit == DONE, f"the join succeeds after {others}: {joined}")
 
 
 def wrong_secret(lab: Lab, pool: ThreadPoolExecutor) -> Future[mesh.Attempt]:
-    """b joins with a token whose secret is wrong, while the rest goes on."""
+    """Start a join on b with a token whose secret is wrong. The join runs in the background."""
     argv = ["python3", "-c", WRONG_SECRET]
     wrong = lab.exec(B, argv, input=f"{mesh.invite(lab, A)}\n").stdout.strip()
     return pool.submit(mesh.try_join, lab, B, wrong)
 
 
-def raise_tunnel(lab: Lab, report: Report, token: str) -> str:
-    """The temporary tunnel from c, by hand; returns the inviter's overlay address. Everything is
-    routed into it, so that the inviter's own firewall has to refuse."""
+def bring_up_tunnel(lab: Lab, report: Report, token: str) -> str:
+    """Bring up the temporary tunnel on c manually, and return the inviter's overlay address. c
+    routes everything into the tunnel, so only the inviter's firewall can block the traffic."""
     lab.put(C, "/root/token", token, mode=0o600)
-    made = lab.exec(C, ["python3", "-c", RAISE])
+    made = lab.exec(C, ["python3", "-c", INVITE_TUNNEL])
     key, endpoint, address = made.stdout.split()
     lab.exec(
         C,
@@ -111,7 +111,7 @@ def raise_tunnel(lab: Lab, report: Report, token: str) -> str:
     underlay = node(A).hosts[1]
     lab.exec(C, ["ip", "-6", "route", "replace", f"{underlay}/128", "dev", "keel0"])
     lab.wait(
-        partial(channel_is_reachable, lab, address), PATIENCE_SECONDS, "the channel to be reached"
+        partial(channel_is_reachable, lab, address), PATIENCE_SECONDS, "the channel to be reachable"
     )
     report.note("c reaches the channel from the temporary address")
     return address
@@ -122,7 +122,7 @@ def channel_is_reachable(lab: Lab, address: str) -> bool:
 
 
 def connects(lab: Lab, address: str, ports: list[int], *, source: str = "c") -> list[int]:
-    """Which of these ports a TCP connection can be made to."""
+    """Return the ports that accept a TCP connection."""
     targets = json.dumps([(address, port) for port in ports])
     name = A if source == "a" else C
     found = json.loads(lab.exec(name, ["python3", "-c", TRY, targets]).stdout)
@@ -130,7 +130,7 @@ def connects(lab: Lab, address: str, ports: list[int], *, source: str = "c") -> 
 
 
 def other_ports(lab: Lab, report: Report, address: str) -> None:
-    """Ports that are open, and a's other address, cannot be reached from the temporary one."""
+    """The temporary address can reach neither a's other open ports nor a's other address."""
     listening = lab.popen(A, ["python3", "-c", LISTENERS])
     assert listening.stdout
     listening.stdout.readline()
@@ -141,13 +141,13 @@ def other_ports(lab: Lab, report: Report, address: str) -> None:
     report.expect(not reached, f"c reaches none of {[SSH, *ETCD]} in three tries: {reached}")
     underlay = node(A).hosts[1]
     reached = connects(lab, underlay, every)
-    report.expect(not reached, f"nor anything at a's other address: {reached}")
+    report.expect(not reached, f"c reaches no port at a's other address: {reached}")
     ping = ["ping", "-c", "5", "-i", "0.2", "-W", "2", address]
-    report.expect(lab.exec(C, ping, check=False).returncode == 1, "nor does a answer its pings")
+    report.expect(lab.exec(C, ping, check=False).returncode == 1, "a does not answer c's pings")
     lab.wait(
-        partial(channel_is_reachable, lab, address), PATIENCE_SECONDS, "the channel to be reached"
+        partial(channel_is_reachable, lab, address), PATIENCE_SECONDS, "the channel to be reachable"
     )
-    report.note("the channel can still be reached")
+    report.note("the channel is still reachable")
     listening.kill()
 
 
@@ -158,16 +158,18 @@ def paths(lab: Lab, report: Report) -> None:
     refused = [status for status, _ in answers]
     fine = len(answers) == len(tried) and all(400 <= status < 500 for status in refused)
     same = len({body for _, body in answers}) == 1
-    report.expect(fine and same, f"{', '.join(tried)}: {refused}, all in the same words")
+    report.expect(fine and same, f"{', '.join(tried)}: {refused}, all with the same text")
 
 
 def forged(lab: Lab, report: Report) -> None:
-    """A request with a wrong MAC is not told why it was refused."""
+    """The refusal of a request with a wrong MAC does not reveal the reason."""
     ((_, output),) = ask(lab, [("/v1/join", "wrong")])
-    report.expect("mac" not in output.lower(), f"a bad MAC: {output}")
+    report.expect(
+        "mac" not in output.lower(), f"the refusal of a wrong MAC gives no reason: {output}"
+    )
 
 
 def ask(lab: Lab, requests: list[tuple[str, str]]) -> list[tuple[int, str]]:
-    """POST each body to its path from c; returns statuses and what was said."""
+    """POST each request from c, and return the status and the body of each response."""
     argv = ["python3", "-c", ASK, json.dumps(requests)]
     return [(status, output) for status, output in json.loads(lab.exec(C, argv).stdout)]

@@ -1,6 +1,6 @@
-"""Wrong clocks. No mesh is created in 2002, and a suspend is not taken for a clock fault. A joiner
-with a wrong clock is shown both times and joins once it is right. A member's offset shows in
-status."""
+"""Wrong clocks. keel creates no mesh in 2002, and does not mistake a suspend for a wrong clock. A
+join with a wrong clock is refused with both times, and succeeds once the clock is correct. Status
+shows a member's clock offset."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ FAMILY = Family.IPV4
 A, B = EVERYONE = names(2)
 DONE, REFUSED = 0, 3
 SLEPT_SECONDS = 600
-FOR_THE_LINK = timedelta(seconds=60)
+LINK_ALLOWANCE = timedelta(seconds=60)
 TIMES = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
 
 
 def run(lab: Lab, report: Report) -> None:
-    of_2002(lab, report)
+    create_in_2002(lab, report)
     mesh.create(lab, A)
     token = mesh.invite(lab, A)
     invite = f"invites/{mesh.invite_of(token)}.json"
@@ -41,34 +41,34 @@ def run(lab: Lab, report: Report) -> None:
         tried = mesh.try_join(lab, B, token, clock=offset)
         refused = (tried.exit, tried.rule) == (REFUSED, "join-clock")
         report.expect(refused, f"b's clock at {offset}: {tried}")
-        report.expect(names_both(tried, apart), "it names both clocks")
-        report.expect(mesh.record(lab, A, invite) == before, "nothing was claimed")
+        report.expect(names_both(tried, apart), "the error shows both clocks")
+        report.expect(mesh.record(lab, A, invite) == before, "the invite is not claimed")
     tried = mesh.try_join(lab, B, token)
     report.expect(tried.exit == DONE, f"the same command with the right clock: {tried}")
     mesh.wait_until_whole(lab, EVERYONE)
     suspended(lab, report)
-    shown(lab, report)
+    offset_in_status(lab, report)
 
 
-def of_2002(lab: Lab, report: Report) -> None:
-    """A clock in 2002, as after a flat battery, cannot create a mesh."""
+def create_in_2002(lab: Lab, report: Report) -> None:
+    """A node whose clock is in 2002, as after a battery failure, cannot create a mesh."""
     create = clock.shifted(["keel", "mesh", "create", "--json"], "@2002-01-01 00:00:00")
     done = lab.exec(A, create, check=False)
-    report.expect(done.returncode == REFUSED, f"no mesh is made in 2002: {done.stdout}")
+    report.expect(done.returncode == REFUSED, f"create is refused in 2002: {done.stdout}")
     left = lab.exec(A, ["find", "/var/lib/keel", "-type", "f"], check=False).stdout
-    report.expect(not left, f"and nothing is left of it: {left}")
+    report.expect(not left, f"the refusal leaves no file: {left}")
 
 
 def suspended(lab: Lab, report: Report) -> None:
     """Simulate a suspend of ten minutes: only the wall clock and the boot time advance."""
     slept = ["unshare", "--map-root-user", "--time", f"--boottime={SLEPT_SECONDS}", "--fork"]
-    look = [*slept, *clock.shifted(["keel", "mesh", "doctor", "--json"], f"+{SLEPT_SECONDS}s")]
+    doctor = [*slept, *clock.shifted(["keel", "mesh", "doctor", "--json"], f"+{SLEPT_SECONDS}s")]
     lab.wait(
-        lambda: knows_other_clocks(lab.exec(A, look).stdout),
+        lambda: knows_other_clocks(lab.exec(A, doctor).stdout),
         PATIENCE_SECONDS,
-        "a to hear of b's clock",
+        "a to compare its clock with b's",
     )
-    found = json.loads(lab.exec(A, look).stdout)["clock"]
+    found = json.loads(lab.exec(A, doctor).stdout)["clock"]
     report.expect(found["right"], f"after a suspend a's clock is right: {found}")
 
 
@@ -77,28 +77,28 @@ def knows_other_clocks(document: str) -> bool:
 
 
 def names_both(tried: mesh.Attempt, apart: timedelta) -> bool:
-    """Whether the first clock is the inviter's and the second one differs by as much."""
+    """Whether the error shows the inviter's time, and then a time that differs by `apart`."""
     clocks = [datetime.fromisoformat(text) for text in TIMES.findall(str(tried))]
     if len(clocks) != 2:
         return False
     inviters, joiners = clocks
-    slack = FOR_THE_LINK + timedelta(seconds=tried.seconds)
+    slack = LINK_ALLOWANCE + timedelta(seconds=tried.seconds)
     right = abs(datetime.now(UTC) - inviters) < slack
     return right and abs(joiners - inviters - apart) < slack
 
 
-def shown(lab: Lab, report: Report) -> None:
-    """The clock of a member that is two minutes ahead is on the other's status."""
+def offset_in_status(lab: Lab, report: Report) -> None:
+    """b's clock is two minutes ahead, and status on a shows the offset."""
     clock.shift(lab, B, "+2m")
     lab.exec(B, ["systemctl", "restart", "keel-channel.service"])
-    lab.wait(lambda: 100 < offset(lab) < 130, PATIENCE_SECONDS, "the clocks' difference to show")
+    lab.wait(lambda: 100 < offset(lab) < 130, PATIENCE_SECONDS, "status to show the offset")
     found = mesh.status(lab, A)
     codes = [warning["code"] for warning in found["warnings"]]
     report.expect("clock-off" in codes, f"a sees b's clock {offset(lab):.0f} s ahead, and warns")
     clock.restore(lab, B)
     lab.exec(B, ["systemctl", "restart", "keel-channel.service"])
     lab.wait(lambda: abs(offset(lab)) < 5, PATIENCE_SECONDS, "the clocks to agree again")
-    report.note("and right again")
+    report.note("the clocks agree again")
 
 
 def offset(lab: Lab) -> float:

@@ -1,4 +1,5 @@
-"""A mesh is made over a bad link that carries nothing but WireGuard, and survives a power cut."""
+"""Three nodes form a mesh over a bad link that carries only WireGuard. The mesh survives a power
+cut."""
 
 from __future__ import annotations
 
@@ -32,19 +33,19 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         listeners(lab, report, name)
         state_on_disk(lab, report, name)
-    obeyed(lab, report)
+    trust_roots(lab, report)
     one_roster(lab, report)
     planted(lab, report)
     power_cut(lab, report)
 
 
 def watched_join(lab: Lab, report: Report) -> None:
-    """c joins, both ends watched."""
+    """c joins while the packets of a and c are captured."""
     captures = [lab.capture(name) for name in (A, C)]
     mesh.join(lab, C, mesh.invite(lab, A))
     report.note("c: joined")
     mesh.wait_until_whole(lab, EVERYONE)
-    report.note("each sees the other two up")
+    report.note("each member sees the other two as up")
     for name, capture in zip((A, C), captures, strict=True):
         found = underlay.inspect(capture.stop())
         enough = found.packets > ENOUGH_PACKETS and {"initiation", "response"} <= set(found.kinds)
@@ -69,7 +70,8 @@ def listeners(lab: Lab, report: Report, name: Name) -> None:
             wrong.append(line)
     fine = wireguard and inside and not wrong
     report.expect(
-        bool(fine), f"{name}: WireGuard's port and {inside} inside, outside {wrong or 'none'}"
+        bool(fine),
+        f"{name}: {inside} listeners in the mesh or on loopback; exposed: {wrong or 'none'}",
     )
 
 
@@ -89,54 +91,55 @@ def state_on_disk(lab: Lab, report: Report, name: Name) -> None:
     places = {f"/var/lib/keel/mesh/{place}" for place in ("signing.key", "genesis", "roster")}
     report.expect(
         not wrong and places <= seen,
-        f"{name}: modes and owners of {len(seen)} files, wrong {wrong or 'none'}",
+        f"{name}: checked the modes and owners of {len(seen)} files; wrong: {wrong or 'none'}",
     )
 
 
-def obeyed(lab: Lab, report: Report) -> None:
-    """A joiner's only trust root is its inviter; the inviter obeys nobody but its own operator."""
+def trust_roots(lab: Lab, report: Report) -> None:
+    """A new member's only trust root is its inviter. The founder has no trust root."""
     for name, origins in ((A, {"none"}), (B, {"joined", "none"}), (C, {"joined", "none"})):
         argv = ["keel", "mesh", "trust", "list", "--json"]
         found = json.loads(lab.exec(name, argv).stdout)["members"]
         roots = {member["name"] for member in found if member["root"] == "joined"}
         met = {member["root"] for member in found} == origins and roots <= {A}
-        report.expect(met, f"{name} obeys {', '.join(roots) or 'nobody else'}")
+        report.expect(met, f"trust roots of {name}: {', '.join(roots) or 'none'}")
 
 
 def one_roster(lab: Lab, report: Report) -> None:
-    """`keel mesh sync` reaches every member now, and then all of them hold the same records."""
+    """`keel mesh sync` reaches every member, and then all members have the same records."""
     for name in EVERYONE:
-        lab.wait(partial(reaches_all, lab, name), PATIENCE_SECONDS, f"{name} to reach the others")
-    report.expect(True, "each exchanges with the other two")
-    seconds = lab.wait(partial(is_one, lab), PATIENCE_SECONDS, "one digest of the roster")
-    report.note(f"one roster on all of them {seconds:.1f} s later")
+        lab.wait(partial(reaches_all, lab, name), PATIENCE_SECONDS, f"{name} to reach all members")
+    report.expect(True, "each member syncs with the other two")
+    seconds = lab.wait(partial(rosters_are_equal, lab), PATIENCE_SECONDS, "the rosters to be equal")
+    report.note(f"all members have the same roster {seconds:.1f} s later")
 
 
 def reaches_all(lab: Lab, name: Name) -> bool:
-    """Whether one sync reaches all others; the link loses packets, and a timer's pass may be at
-    work."""
+    """Whether one sync reaches all other members. A sync may fail because the link loses packets,
+    or because the timer's sync is running."""
     done = lab.exec(name, ["keel", "mesh", "sync", "--json"], check=False)
     reached = json.loads(done.stdout).get("reached", [])
     return {*reached} == {*EVERYONE} - {name}
 
 
-def is_one(lab: Lab) -> bool:
+def rosters_are_equal(lab: Lab) -> bool:
     return len({mesh.status(lab, name)["mesh"]["digest"] for name in EVERYONE}) == 1
 
 
 def planted(lab: Lab, report: Report) -> None:
-    """The same check complains of a plain request, and of datagrams (the link may lose one)."""
+    """The check of the underlay detects a plaintext request and plaintext datagrams. Several
+    datagrams are sent, because the link may lose one."""
     target = node(A).hosts[0]
     underlay.unfence(lab, C)
-    for name, words in (
+    for name, argv in (
         ("request", ["curl", "-s", "-m", "2", f"http://{target}:4780/v1/join"]),
         ("datagram", ["bash", "-c", 5 * f"echo x > /dev/udp/{target}/{WIREGUARD_PORT};"]),
     ):
         capture = lab.capture(A)
-        lab.exec(C, words, check=False)
+        lab.exec(C, argv, check=False)
         lab.wait(partial(has_foreign, capture.path), PATIENCE_SECONDS, f"the planted {name}")
         found = underlay.inspect(capture.stop())
-        report.expect(len(found.foreign) > 0, f"a planted plain {name} is seen: {found}")
+        report.expect(len(found.foreign) > 0, f"the check detects a plaintext {name}: {found}")
     underlay.fence_again(lab, C)
 
 
@@ -144,14 +147,14 @@ def has_foreign(capture: Path) -> bool:
     return bool(underlay.inspect(capture).foreign)
 
 
-def alone(lab: Lab, report: Report) -> None:
-    """a is up without the others, and is booted once more while its etcd waits for a quorum."""
+def boot_alone(lab: Lab, report: Report) -> None:
+    """a boots without the other members, and reboots while its etcd waits for a quorum."""
     lab.start(A)
     for boot in ("booted alone", "rebooted while its etcd waits"):
         lab.wait(
             partial(waits_for_quorum, lab),
             PATIENCE_SECONDS,
-            "a's status to say that there is no quorum",
+            "a to warn that there is no quorum",
         )
         jobs = lab.exec(A, ["systemctl", "list-jobs", "--no-legend", "--plain"]).stdout.splitlines()
         failed = lab.exec(A, ["systemctl", "--failed", "--no-legend", "--plain"]).stdout
@@ -166,23 +169,23 @@ def waits_for_quorum(lab: Lab) -> bool:
 
 
 def power_cut(lab: Lab, report: Report) -> None:
-    """All of them off at once, and on again: mesh and etcd cluster are back without a hand."""
+    """All members lose power at once. After the boot, the mesh and etcd recover automatically."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
     before = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "before")
     addresses = {name: mesh.status(lab, name)["self"]["address"] for name in EVERYONE}
     lab.kill(*EVERYONE)
-    report.note("all without power")
-    alone(lab, report)
+    report.note("all members are off")
+    boot_alone(lab, report)
     lab.start(B, C)
-    report.note("all booted")
+    report.note("all members have booted")
     mesh.wait_until_whole(lab, EVERYONE)
     again = {name: mesh.status(lab, name)["self"]["address"] for name in EVERYONE}
-    report.expect(again == addresses, "each sees the other two up, at the same addresses")
+    report.expect(again == addresses, "all members are up at the same addresses")
     for name in EVERYONE:
         tables = lab.exec(name, ["nft", "list", "tables"]).stdout.split("\n")
         both = {"table inet keel", "table inet underlay"} <= set(tables)
-        report.expect(both, f"{name}: fence and keel's own rules stand")
+        report.expect(both, f"{name} has the lab's and keel's nftables rules")
     etcdcluster.wait_for_voters(lab, EVERYONE)
     after = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after")
     kept = after == before and etcdcluster.get(lab, C, "before") == f"by {A}"
-    report.expect(kept, "the same cluster, with what was written before")
+    report.expect(kept, "the cluster is the same, and has its data")

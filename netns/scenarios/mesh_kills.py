@@ -1,6 +1,5 @@
-"""Power cuts, kills and lost answers at the worst moments of a join: the same command goes on, with
-the same address and the same invite.
-"""
+"""A join is interrupted at its worst moments by power cuts, kills and lost responses. The same
+command then completes the join, with the same address and the same invite."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ MODE = Mode.CLOUD
 A, B, C, D = EVERYONE = names(4)
 DONE = 0
 POLL_SECONDS = 0.005
-SLOW = Quality(delay_ms=600)  # each direction, so that no answer overtakes the power cut
+SLOW = Quality(delay_ms=600)  # in each direction, so that the power cut precedes the response
 PENDING = "pending-join/*/join.json"
 
 
@@ -35,11 +34,11 @@ def run(lab: Lab, report: Report) -> None:
         inviter(lab, report, pool)
         answer(lab, report, pool)
     mesh.wait_until_whole(lab, EVERYONE)
-    report.note("each sees the other three up")
+    report.note("each member sees the other three as up")
 
 
 class Join:
-    """One node's join with one invite: started again and again, always the same command."""
+    """One node's join with one invite. Every attempt runs the same command."""
 
     def __init__(self, lab: Lab, pool: ThreadPoolExecutor, name: Name) -> None:
         self.lab, self.pool, self.name = lab, pool, name
@@ -49,29 +48,29 @@ class Join:
         return self.pool.submit(mesh.try_join, self.lab, self.name, self.token)
 
     def invite(self) -> dict[str, Any]:
-        """The invite's record at the inviter."""
+        """Return the invite's record on the inviter."""
         return mesh.record(self.lab, A, f"invites/{mesh.invite_of(self.token)}.json")
 
     def pending(self) -> dict[str, Any]:
-        """The pending join's record at the joiner; empty when there is none."""
+        """Return the pending join's record on the new node, or {} if there is none."""
         return mesh.record(self.lab, self.name, PENDING)
 
     def is_claimed(self) -> bool:
         return bool(self.invite().get("claim"))
 
     def reach(self, point: Callable[[], bool], what: str, *, cut: Name | None = None) -> None:
-        """Wait for a point, close enough to act on it; `cut` loses its power at that moment."""
+        """Poll rapidly until the join reaches a point. Then cut the power of `cut`, if given."""
         machine = self.lab.machine(cut) if cut else None
         deadline = time.monotonic() + PATIENCE_SECONDS
         while not point():
             if time.monotonic() > deadline:
-                raise TimeoutError(f"{self.name} did not come to {what}")
+                raise TimeoutError(f"{self.name} did not reach this point: {what}")
             time.sleep(POLL_SECONDS)
         if machine:
             machine.cut_power()
 
     def finish(self, report: Report) -> None:
-        """Run it until it is done, three times at most; then the claim and the node agree."""
+        """Run the join until it succeeds, at most three times. Check the result on both nodes."""
         for _ in range(3):
             tried = self.start().result()
             report.note(f"{self.name}: the same command: {tried}")
@@ -80,17 +79,17 @@ class Join:
         claim = self.invite()["claim"]
         report.expect(tried.exit == DONE, f"{self.name} joined with the same command")
         same = tried.document["address"] == claim["address"] and claim["name"] == self.name
-        report.expect(same, f"at the address that was claimed, {claim['address']}")
-        report.expect(self.invite()["phase"] == "spent", "and its invite is spent")
-        report.expect(not self.pending(), "nothing of it is pending any more")
+        report.expect(same, f"the node has the claimed address {claim['address']}")
+        report.expect(self.invite()["phase"] == "spent", "the invite is spent")
+        report.expect(not self.pending(), "no pending join is left")
 
 
 def joiner(lab: Lab, report: Report, pool: ThreadPoolExecutor) -> None:
-    """b loses its power before it has the answer, before its confirmation, and after it."""
+    """b loses power before the response, before the confirmation, and after the confirmation."""
     lab.set_link(B, SLOW)
     join = Join(lab, pool, B)
     points: dict[str, tuple[Callable[[], bool], Callable[[], bool]]] = {
-        "claimed, before the answer came": (
+        "claimed, before the response": (
             join.is_claimed,
             lambda: not join.pending().get("admitted"),
         ),
@@ -98,7 +97,7 @@ def joiner(lab: Lab, report: Report, pool: ThreadPoolExecutor) -> None:
             lambda: bool(join.pending().get("admitted")),
             lambda: join.invite().get("phase") == "claimed",
         ),
-        "confirmed, before it heard so": (
+        "confirmed, before the acknowledgment": (
             lambda: join.invite().get("phase") == "spent",
             lambda: bool(join.pending()),
         ),
@@ -114,7 +113,7 @@ def joiner(lab: Lab, report: Report, pool: ThreadPoolExecutor) -> None:
 
 
 def inviter(lab: Lab, report: Report, pool: ThreadPoolExecutor) -> None:
-    """a loses its power right after the claim, before its answer is heard."""
+    """a loses power right after the claim, before its response arrives."""
     lab.set_link(C, SLOW)
     join = Join(lab, pool, C)
     running = join.start()
@@ -127,7 +126,7 @@ def inviter(lab: Lab, report: Report, pool: ThreadPoolExecutor) -> None:
 
 
 def answer(lab: Lab, report: Report, pool: ThreadPoolExecutor) -> None:
-    """d's command is killed with SIGKILL; then the answer is lost on a cut link."""
+    """d's command is killed with SIGKILL. In the next attempt, a cut link loses the response."""
     lab.set_link(D, SLOW)
     join = Join(lab, pool, D)
     running = join.start()

@@ -1,7 +1,6 @@
-"""A member is removed, and changes that nobody confirms are undone: after a cut SSH session, a kill
-and a reboot alike. Port, endpoint and MTU change by `keel spec apply`: confirmed by the members, by
-the operator in a new SSH session, undone behind a firewall that knows only the old port.
-"""
+"""A member is removed. An unconfirmed removal is undone after a cut SSH session, a kill or a
+reboot. `keel spec apply` changes the port, the endpoint and the MTU. The members confirm one
+change, the operator confirms another, and the timer undoes a change that the firewall blocks."""
 
 from __future__ import annotations
 
@@ -26,16 +25,16 @@ JOINED = True
 
 A, B, C, D = EVERYONE = names(4)
 REFUSED, INCOMPLETE = 3, 4
-GONE_SECONDS = 15.0  # within which a peer is gone; no guard against waiting
+GONE_SECONDS = 15.0  # a requirement: the peer is removed within this time
 SHORT_SECONDS, LONGER_SECONDS = 40, 90
-"""The confirmation timeouts on two appliances, set by a drop-in; the third keeps keel's own. The
-checks during the longer one took 22 s on a busy machine."""
+"""The confirmation timeouts that a drop-in sets on b and c. a keeps keel's default. The checks
+during the longer timeout take about 22 s on a busy machine."""
 SHORT = "/etc/systemd/system/keel-window.timer.d/short.conf"
 POLL_SECONDS = 0.005
-LATE_SECONDS = 15.0  # between the timer's arming and the record's, on a busy machine
-AWHILE_SECONDS = 4.0
+LATE_SECONDS = 15.0  # between starting the timer and writing the record, on a busy machine
+PAUSE_SECONDS = 4.0
 MOVED, SHUT = 51999, 52000
-"""Ports: one that is changed to, one that the firewall drops."""
+"""b's new port, and a port that c's firewall blocks."""
 LARGER_MTU = 1400
 SHUT_RULES = f"""\
 table inet shut {{
@@ -62,18 +61,18 @@ def run(lab: Lab, report: Report) -> None:
         lab.wait(
             partial(timer_undid, lab, name, subject),
             PATIENCE_SECONDS,
-            f"{name}'s timer to have done it",
+            f"{name}'s timer to log the undo",
         )
         seconds = time.monotonic() - begun
-        report.note(f"{name}: undone by its timer, seen {seconds:.0f} s after it was armed")
+        report.note(f"{name}: the timer undid the change within {seconds:.0f} s")
     mesh.wait_until_whole(lab, (A, B, C))
-    left = [name for name in (A, B, C) if window(lab, name)]
-    report.expect(not left, "no window is left, and the three see each other up")
-    lab.exec(B, ["keel", "mesh", "sync"])  # it was alone: it signs nothing until heard
+    left = [name for name in (A, B, C) if pending_change(lab, name)]
+    report.expect(not left, "no change is pending, and all three members are up")
+    lab.exec(B, ["keel", "mesh", "sync"])  # b was cut off, and signs nothing until it has synced
     end_sessions(lab, B)
     lengthen(lab, B)
     shorten(lab, C, SHORT_SECONDS)
-    begun, command = port_that_is_shut(lab, C)
+    begun, command = apply_blocked_port(lab, C)
     confirmed_by_members(lab, report)
     confirmed_by_the_operator(lab, report)
     undone(lab, report, begun, command)
@@ -81,8 +80,8 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def end_sessions(lab: Lab, name: Name) -> None:
-    """End SSH sessions whose path was cut: they linger, and keel would wait for their
-    confirmation."""
+    """End the SSH sessions whose path was cut. While they linger, only the operator can confirm a
+    change."""
     lab.exec(name, ["pkill", "-x", "sshd-session"], check=False)
     lab.wait(
         lambda: not lab.exec(name, ["pgrep", "-x", "sshd-session"], check=False).stdout,
@@ -91,21 +90,23 @@ def end_sessions(lab: Lab, name: Name) -> None:
     )
 
 
-def port_that_is_shut(lab: Lab, name: Name) -> tuple[float, subprocess.Popen[str]]:
-    """It applies a port that its own firewall drops: nobody answers, and its timer will undo it."""
+def apply_blocked_port(lab: Lab, name: Name) -> tuple[float, subprocess.Popen[str]]:
+    """Apply a port that the node's firewall blocks. No member responds, so the timer undoes it."""
     lab.exec(name, ["nft", "-f", "-"], input=SHUT_RULES)
     edit(lab, name, "port", WIREGUARD_PORT, SHUT)
     command = lab.popen(name, ["keel", "spec", "apply", "--json"])
-    reach(lab, name)
+    wait_for_pending(lab, name)
     return time.monotonic(), command
 
 
 def confirmed_by_members(lab: Lab, report: Report) -> None:
-    """b changes its port and endpoint, and the members' answers confirm the change."""
+    """b changes its port and endpoint. The members' responses confirm the change."""
     edit(lab, B, "port", WIREGUARD_PORT, MOVED)
     edit(lab, B, "endpoints", WIREGUARD_PORT, MOVED)
     changed = json.loads(lab.exec(B, ["keel", "spec", "apply", "--json"]).stdout)["changed"]
-    report.expect(len(changed) == 2 and not window(lab, B), f"a confirmed b's change: {changed}")
+    report.expect(
+        len(changed) == 2 and not pending_change(lab, B), f"a confirmed b's change: {changed}"
+    )
     new = f"{node(B).hosts[0]}:{MOVED}"
     took = lab.wait(
         lambda: endpoint_of(lab, A, B) == (new, "static"),
@@ -116,7 +117,7 @@ def confirmed_by_members(lab: Lab, report: Report) -> None:
     timer = lab.exec(B, ["systemctl", "is-active", "keel-window.timer"], check=False).stdout
     report.expect(timer == "inactive\n", "b's timer is gone")
     same = lab.exec(B, ["keel", "diff"], check=False)
-    report.expect(same.returncode == 0, "and b differs from its spec in nothing")
+    report.expect(same.returncode == 0, "b matches its spec")
 
 
 def confirmed_by_the_operator(lab: Lab, report: Report) -> None:
@@ -126,16 +127,16 @@ def confirmed_by_the_operator(lab: Lab, report: Report) -> None:
     done = lab.exec(A, [*there, "keel", "spec", "apply"], check=False)
     asked = done.returncode == INCOMPLETE and "keel network confirm" in done.stderr
     report.expect(asked, f"b's MTU over SSH: exit {done.returncode}: {done.stderr.splitlines()}")
-    report.expect(mtu_of(lab, B) == LARGER_MTU, f"b's MTU is {LARGER_MTU} for now")
+    report.expect(mtu_of(lab, B) == LARGER_MTU, f"b's MTU is {LARGER_MTU} until the timeout")
     lab.exec(A, [*there, "keel", "network", "confirm"])
-    report.expect(not window(lab, B), "confirmed in a session opened after it: no window is left")
+    report.expect(not pending_change(lab, B), "a new SSH session confirmed the change")
     again = lab.exec(A, [*there, "keel", "network", "undo"], check=False)
     kept = (again.returncode, mtu_of(lab, B)) == (0, LARGER_MTU)
-    report.expect(kept, f"and there is nothing to undo: {again.stdout.strip()}")
+    report.expect(kept, f"there is nothing to undo: {again.stdout.strip()}")
     edit(lab, B, "mtu", LARGER_MTU, 1280)
     lab.exec(A, [*there, "keel", "spec", "apply"], check=False)
     lab.exec(A, [*there, "keel", "network", "undo"])
-    report.expect(mtu_of(lab, B) == LARGER_MTU, "applied and taken back by `keel network undo`")
+    report.expect(mtu_of(lab, B) == LARGER_MTU, "`keel network undo` restored the MTU")
 
 
 def undone(lab: Lab, report: Report, begun: float, command: subprocess.Popen[str]) -> None:
@@ -145,7 +146,7 @@ def undone(lab: Lab, report: Report, begun: float, command: subprocess.Popen[str
     rule = document.get("rule")
     report.expect(
         command.returncode == REFUSED and rule in ("window-unconfirmed", "window-none"),
-        f"c: {document.get('summary')}, {time.monotonic() - begun:.0f} s after it was armed",
+        f"c: {document.get('summary')}, {time.monotonic() - begun:.0f} s after the change",
     )
     port = lab.exec(C, ["wg", "show", "keel0", "listen-port"]).stdout.strip()
     report.expect(port == str(WIREGUARD_PORT), f"c listens on {port} as before")
@@ -169,35 +170,31 @@ def mtu_of(lab: Lab, name: Name) -> int:
 
 
 def removed(lab: Lab, report: Report, key: str) -> None:
-    """a removes d while c is off: b drops d at once, and c after its boot."""
+    """a removes d while c is off. b drops d at once, and c drops d after its boot."""
     lab.kill(C)
     lab.wait(lambda: D in seen(lab, A), PATIENCE_SECONDS, "a to see d")
     command = lab.popen(A, ["keel", "mesh", "remove", D, "--json"])
-    reach(lab, A)
+    wait_for_pending(lab, A)
     begun = time.monotonic()
     for name in (A, B):
         lab.wait(partial(has_no_peer, lab, name, key), PATIENCE_SECONDS, f"{name} to drop d's peer")
         took = time.monotonic() - begun
-        report.expect(
-            took <= GONE_SECONDS, f"{name} has no such peer {took:.1f} s after the change"
-        )
+        report.expect(took <= GONE_SECONDS, f"{name} removed d's peer within {took:.1f} s")
     done = json.loads(command.communicate(timeout=PATIENCE_SECONDS)[0])
-    told = (done["mesh_wide"], done["told"], done["not_told"]) == (True, [B], [C])
-    report.expect(told, f"a removed d for all, told {done['told']}, not {done['not_told']}")
+    sent = (done["mesh_wide"], done["told"], done["not_told"]) == (True, [B], [C])
+    report.expect(sent, f"a removed d, notified {done['told']}, and missed {done['not_told']}")
     lab.start(C)
-    took = lab.wait(partial(has_no_peer, lab, C, key), PATIENCE_SECONDS, "c to learn it")
-    report.expect(
-        D not in seen(lab, C), f"c, which was off, learned it {took:.0f} s after its boot"
-    )
+    took = lab.wait(partial(has_no_peer, lab, C, key), PATIENCE_SECONDS, "c to drop d's peer")
+    report.expect(D not in seen(lab, C), f"c learned of the removal {took:.0f} s after its boot")
     log = json.loads(lab.exec(A, ["keel", "mesh", "log", "--json"]).stdout)["events"]
     output = [one["text"] for one in log if one["command"] == f"keel mesh remove {D}"]
     report.expect(
-        output == [f"{D} was removed", "done"], f"a's log has record and command: {output}"
+        output == [f"{D} was removed", "done"], f"a's log has the removal and the command: {output}"
     )
 
 
 def cut_ssh(lab: Lab, report: Report, keys: dict[Name, str]) -> tuple[Name, Name, float]:
-    """An operator on a, over SSH on b, has b drop a's peer: the session is dead, b is not lost."""
+    """An operator logs in from a to b, and removes a. That cuts the SSH session."""
     shorten(lab, B, SHORT_SECONDS)
     address = mesh.status(lab, B)["self"]["address"]
     lab.exec(A, ["bash", "-c", f"mkdir -p /root/.ssh && ssh-keygen -q -t ed25519 -N '' -f {KEY}"])
@@ -206,10 +203,10 @@ def cut_ssh(lab: Lab, report: Report, keys: dict[Name, str]) -> tuple[Name, Name
     whole = partial(ssh_works, lab, address)
     lab.wait(whole, PATIENCE_SECONDS, "a to have an SSH session on b")
     session = lab.popen(A, [*SSH, f"root@{address}", "keel", "mesh", "remove", A])
-    reach(lab, B)
+    wait_for_pending(lab, B)
     begun = time.monotonic()
-    found = window(lab, B)
-    report.expect(bool(found["why"]), f"b: only the operator: {found['why']}")
+    found = pending_change(lab, B)
+    report.expect(bool(found["why"]), f"only the operator can confirm on b: {found['why']}")
     lab.wait(partial(has_no_peer, lab, B, keys[A]), PATIENCE_SECONDS, "b to drop a's peer")
     report.expect(not ssh_works(lab, address, 3), "the SSH session's path is cut")
     session.kill()
@@ -217,70 +214,72 @@ def cut_ssh(lab: Lab, report: Report, keys: dict[Name, str]) -> tuple[Name, Name
 
 
 def killed(lab: Lab, report: Report, keys: dict[Name, str]) -> tuple[Name, Name, float]:
-    """c's command is killed with SIGKILL while it waits for the others' answers."""
+    """c's command is killed with SIGKILL while it waits for the other members to respond."""
     shorten(lab, C, LONGER_SECONDS)
     begun = armed_and_cut(lab, C, B)
     lab.wait(partial(has_no_peer, lab, C, keys[B]), PATIENCE_SECONDS, "c to drop b's peer")
     lab.exec(C, ["pkill", "-KILL", "-f", "keel mesh remove"])
     lab.heal(C)
-    report.expect(has_no_peer(lab, C, keys[B]), "c's command is dead, b's peer is gone as armed")
+    report.expect(
+        has_no_peer(lab, C, keys[B]), "c's command was killed, and b's peer is still removed"
+    )
     for argv in (["mesh", "invite"], ["mesh", "remove", A], ["mesh", "leave", "--yes"]):
         done = lab.exec(C, ["keel", *argv, "--json"], check=False)
         rule = json.loads(done.stdout).get("rule")
         refused = (done.returncode, rule) == (3, "window-open")
         report.expect(refused, f"c: keel {' '.join(argv)} is refused: {rule}")
     shown = mesh.status(lab, C)["window"] or {}
-    report.expect(shown.get("member") == B, f"c's status shows it: {shown}")
+    report.expect(shown.get("member") == B, f"c's status shows the pending change: {shown}")
     return C, B, begun
 
 
 def due(lab: Lab) -> float:
-    """When a's undo timer fires, as a Unix time."""
+    """Return the Unix time at which a's undo timer fires."""
     argv = ["systemctl", "list-timers", "--output=json", "keel-window.timer"]
     (timer,) = json.loads(lab.exec(A, argv).stdout)
     return float(timer["next"]) / 1e6
 
 
 def rebooted(lab: Lab, report: Report, keys: dict[Name, str]) -> None:
-    """a loses its power while it waits; its next boot raises c's peer as if nothing had been."""
+    """a loses power while a removal is pending. The next boot restores c's peer."""
     before = records(lab, A)
     armed_and_cut(lab, A, C)
     armed = due(lab)
-    time.sleep(AWHILE_SECONDS)
-    lab.exec(A, ["systemctl", "daemon-reload"])  # as a package would
-    late = due(lab) - datetime.fromisoformat(window(lab, A)["ends"]).timestamp()
-    put_off = due(lab) - armed
+    time.sleep(PAUSE_SECONDS)
+    lab.exec(A, ["systemctl", "daemon-reload"])  # as a package's installation does
+    late = due(lab) - datetime.fromisoformat(pending_change(lab, A)["ends"]).timestamp()
+    delay = due(lab) - armed
     argv = ["systemctl", "show", "keel-window.timer", "--property=AccuracyUSec"]
     exact = abs(late) < LATE_SECONDS and "=1s" in lab.exec(A, argv).stdout
-    report.expect(exact, f"a: the timer that keel armed runs {late:+.1f} s after the window's end")
-    kept = abs(put_off) < AWHILE_SECONDS / 2
-    report.expect(kept, f"a daemon-reload put it off by {put_off:+.1f} s")
+    report.expect(exact, f"a's timer fires {late:+.1f} s after the recorded deadline")
+    kept = abs(delay) < PAUSE_SECONDS / 2
+    report.expect(kept, f"a daemon-reload delayed the timer by {delay:+.1f} s")
     lab.kill(A)
-    report.expect(bool(window(lab, A)), "a's power is cut while its window is armed")
+    report.expect(bool(pending_change(lab, A)), "a loses power while the change is pending")
     lab.start(A)
     lab.heal(A)
     took = lab.wait(
         partial(has_peer, lab, A, keys[C]), PATIENCE_SECONDS, "a to have c's peer again"
     )
-    same = records(lab, A) == before and not window(lab, A)
-    report.expect(same, f"a: undone {took:.0f} s after its boot, and nothing was signed")
+    same = records(lab, A) == before and not pending_change(lab, A)
+    report.expect(same, f"a undid the change {took:.0f} s after its boot, and signed nothing")
 
 
 def armed_and_cut(lab: Lab, name: Name, subject: Name) -> float:
-    """Start `keel mesh remove` and cut the node off once the change is pending; returns that
-    time."""
+    """Start `keel mesh remove`, and cut the node off once the change is pending. Return the time of
+    the cut."""
     lab.popen(name, ["keel", "mesh", "remove", subject])
-    reach(lab, name)
+    wait_for_pending(lab, name)
     lab.cut(name)
     return time.monotonic()
 
 
-def reach(lab: Lab, name: Name) -> None:
+def wait_for_pending(lab: Lab, name: Name) -> None:
     """Wait for a pending change, polling fast enough to act on it."""
     deadline = time.monotonic() + PATIENCE_SECONDS
-    while not window(lab, name):
+    while not pending_change(lab, name):
         if time.monotonic() > deadline:
-            raise TimeoutError(f"{name} armed no window")
+            raise TimeoutError(f"{name} has no pending change")
         time.sleep(POLL_SECONDS)
 
 
@@ -291,12 +290,12 @@ def shorten(lab: Lab, name: Name, seconds: int) -> None:
 
 
 def lengthen(lab: Lab, name: Name) -> None:
-    """Restore keel's own timeout, so that even a busy machine confirms in time."""
+    """Restore keel's default timeout, so that even a busy machine confirms in time."""
     lab.exec(name, ["rm", SHORT])
     lab.exec(name, ["systemctl", "daemon-reload"])
 
 
-def window(lab: Lab, name: Name) -> dict[str, Any]:
+def pending_change(lab: Lab, name: Name) -> dict[str, Any]:
     return mesh.record(lab, name, "window.json")
 
 
@@ -305,7 +304,7 @@ def timer_undid(lab: Lab, name: Name, subject: Name) -> bool:
 
 
 def records(lab: Lab, name: Name) -> set[str]:
-    """The names of the roster's records, but self records, which are made again now and then."""
+    """Return the names of the roster's records, except the self records, which are renewed."""
     place = lab.machine(name).disk / "root" / mesh.STATE / "roster"
     return {path.name for path in place.iterdir() if b"keel.self" not in path.read_bytes()}
 
@@ -323,7 +322,7 @@ def has_peer(lab: Lab, name: Name, key: str) -> bool:
 
 
 def has_no_peer(lab: Lab, name: Name, key: str) -> bool:
-    """The interface is there, and the peer is not."""
+    """Whether the interface exists and does not have the peer."""
     done = lab.exec(name, ["wg", "show", "keel0", "peers"], check=False)
     return done.returncode == 0 and key not in done.stdout
 

@@ -1,7 +1,6 @@
-"""The mesh that the previous release left gets today's packages one member after the other, while
-a client writes. In between its members are of two releases: they exchange rosters, tend their
-cluster and let new nodes in, each through one of the other release. Nothing acknowledged is lost.
-"""
+"""A mesh of the previous release is upgraded member by member while a client writes. During the
+upgrade, members of both releases exchange rosters and maintain the cluster. A new node of each
+release joins through a member of the other release. No acknowledged write is lost."""
 
 from __future__ import annotations
 
@@ -36,19 +35,19 @@ def run(lab: Lab, report: Report) -> None:
     writer = Writer(lab, B)
     upgrade(lab, report, C, D)
     with ThreadPoolExecutor() as pool:
-        for begun in [pool.submit(let_in, lab, report, *who) for who in ((D, A), (E, C))]:
+        for begun in [pool.submit(join_through, lab, report, *who) for who in ((D, A), (E, C))]:
             begun.result()
-    judge(lab, report)
+    expect_healthy(lab, report)
     upgrade(lab, report, A)
     upgrade(lab, report, B, E)
-    judge(lab, report)
+    expect_healthy(lab, report)
     for name in EVERYONE:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, EVERYONE)
 
 
 def upgrade(lab: Lab, report: Report, *which: Name) -> None:
-    """As docs/install.md says; neither etcd nor the tunnel is restarted."""
+    """Upgrade as docs/install.md describes. Neither etcd nor the tunnel may restart."""
     debs = build.packages()
     assert debs
 
@@ -58,22 +57,22 @@ def upgrade(lab: Lab, report: Report, *which: Name) -> None:
         apt(lab, name, "install", *(f"/srv/keel/{deb.name}" for deb in debs.glob("*.deb")))
         lab.exec(name, ["sh", "-euc", INSTALLED])
         after = {unit: pid(lab, name, unit) for unit in LASTING}
-        report.expect(after == before, f"{name} has today's packages, and its etcd ran on")
+        report.expect(after == before, f"{name} was upgraded without a restart of etcd")
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(install, which))
 
 
-def let_in(lab: Lab, report: Report, name: Name, through: Name) -> None:
+def join_through(lab: Lab, report: Report, name: Name, through: Name) -> None:
     mesh.join(lab, name, mesh.invite(lab, through))
     etcdcluster.wait_for_voters(lab, (name,))
     report.note(f"{name} joined through {through}, of the other release, and is a voter")
 
 
-def judge(lab: Lab, report: Report) -> None:
-    """Wait until they are one mesh and one cluster to each of them, with nothing to warn of."""
-    took = lab.wait(partial(all_is_well, lab), PATIENCE_SECONDS, "nothing to be warned of")
-    report.note(f"on each: one roster, all up, all voters, no warning, after {took:.0f} s")
+def expect_healthy(lab: Lab, report: Report) -> None:
+    """Wait until every member sees the same mesh, is a voter, and has no warning."""
+    took = lab.wait(partial(all_is_well, lab), PATIENCE_SECONDS, "all members to be healthy")
+    report.note(f"all members are voters with the same roster and no warning after {took:.0f} s")
 
 
 def all_is_well(lab: Lab) -> bool:
@@ -86,7 +85,7 @@ def all_is_well(lab: Lab) -> bool:
 
 
 def run_passes(lab: Lab, name: Name) -> None:
-    """Wait until a pass of each timer's kind ends well; one that runs already is in the way."""
+    """Retry a sync and a tend until each succeeds. A timer's pass may hold the lock."""
     for argv in PASSES:
         lab.wait(partial(succeeds, lab, name, argv), PATIENCE_SECONDS, f"{argv[-1]} on {name}")
 

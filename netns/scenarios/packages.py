@@ -1,5 +1,5 @@
-"""The packages on booted servers: installed, upgraded, removed, purged and installed again; and the
-member that etcd-server starts by itself is stopped only where it holds nothing."""
+"""The packages are installed, upgraded, removed, purged and reinstalled on running servers. The
+default member that etcd-server starts is stopped only if no key was ever written to it."""
 
 import json
 import re
@@ -50,21 +50,22 @@ def run(lab: Lab, report: Report) -> None:
 
 def empty_stray(lab: Lab, report: Report) -> None:
     install(lab, A, "etcd-server", "etcd-client")
-    report.expect(active(lab, A, "etcd"), "etcd-server started a member by itself")
+    report.expect(active(lab, A, "etcd"), "etcd-server started its default member")
     output = apt(lab, A, "install", "keel-overlay-etcd")
-    report.expect("stopped the empty member" in output, "the package says that it stopped it")
-    report.expect(not active(lab, A, "etcd"), "it is stopped")
+    report.expect("stopped the empty member" in output, "the package reports the stop")
+    report.expect(not active(lab, A, "etcd"), "the default member is stopped")
     marker = json.loads(lab.exec(A, ["cat", STRAY]).stdout)
     report.expect(
-        marker["path"] == "/var/lib/etcd/default" and int(marker["member"]) > 0, f"marked: {marker}"
+        marker["path"] == "/var/lib/etcd/default" and int(marker["member"]) > 0,
+        f"the default member is marked: {marker}",
     )
     lab.reboot(A)
-    report.expect(not active(lab, A, "etcd"), "it is not started at boot")
+    report.expect(not active(lab, A, "etcd"), "the default member does not start at boot")
     asked = ["systemctl", "is-system-running", "--wait"]
     verdict = lab.exec(A, asked, check=False).stdout.strip()
-    report.expect(verdict == "running", "and no unit failed")
+    report.expect(verdict == "running", "no unit failed")
     output = apt(lab, A, "install", "--reinstall", "keel-overlay-etcd")
-    report.expect("member" not in output, "a second installation has nothing to say")
+    report.expect("member" not in output, "a reinstallation does not mention the member")
 
 
 def written_stray(lab: Lab, report: Report) -> None:
@@ -73,25 +74,27 @@ def written_stray(lab: Lab, report: Report) -> None:
     lab.exec(B, ["etcdctl", "del", "theirs"])
     output = apt(lab, B, "install", "keel-overlay-etcd")
     report.expect(
-        "/var/lib/etcd/default: keys were written" in output, "a member that was used is named"
+        "/var/lib/etcd/default: keys were written" in output, "the package reports a used member"
     )
-    report.expect(active(lab, B, "etcd"), "and goes on running, though its keys are gone again")
-    report.expect(not there(lab, B, STRAY), "unmarked")
+    report.expect(active(lab, B, "etcd"), "the used member keeps running, although it has no keys")
+    report.expect(not there(lab, B, STRAY), "the used member is not marked")
 
 
 def at_once(lab: Lab, report: Report) -> None:
     apt(lab, C, "install", "keel-overlay-etcd")
-    report.expect(not active(lab, C, "etcd"), "installed at once: no member runs")
+    report.expect(
+        not active(lab, C, "etcd"), "after installing all packages at once, no member runs"
+    )
     marked, data = there(lab, C, STRAY), there(lab, C, "/var/lib/etcd/default/member")
-    report.expect(marked or not data, "and none is left unmarked")
+    report.expect(marked or not data, "no unmarked member is left")
     lab.exec(C, ["keel", "spec", "check"])
-    report.expect(there(lab, C, "/etc/keel/spec.yaml"), "a valid spec is there to be filled in")
+    report.expect(there(lab, C, "/etc/keel/spec.yaml"), "a valid spec is installed")
     for path in SHIPPED:
         report.expect(there(lab, C, path), f"shipped: {path}")
 
 
 def keep_etcd_back(lab: Lab, report: Report) -> None:
-    """apt's plans on a server that is offered etcd 3.6 as well."""
+    """apt does not upgrade to etcd 3.6 unless keel's apt preferences are ignored."""
     shown = lab.exec(A, ["dpkg-query", "-s", "etcd-server", "etcd-client"]).stdout
     offer = f"Version: {NEWER}\nFilename: ./none.deb\nSize: 1\nSHA256: {'0' * 64}"
     newer = re.sub("(?m)^Status:.*\n", "", re.sub("(?m)^Version:.*", offer, shown))
@@ -101,7 +104,7 @@ def keep_etcd_back(lab: Lab, report: Report) -> None:
     for options, taken in (([], False), (["-o", "Dir::Etc::preferencesparts=/none"], True)):
         plan = lab.exec(A, ["apt-get", "-s", *options, "full-upgrade"]).stdout
         found = NEWER in plan
-        report.expect(found is taken and "Remv" not in plan, f"apt would take {NEWER}: {found}")
+        report.expect(found is taken and "Remv" not in plan, f"apt would install {NEWER}: {found}")
     lab.exec(A, ["rm", "/etc/apt/sources.list.d/newer.list"])
     lab.exec(A, ["apt-get", "update", "-q"])
 
@@ -111,7 +114,7 @@ def held_from_unattended(lab: Lab, name: Name) -> bool:
 
 
 def upgrade(lab: Lab, report: Report) -> None:
-    """To a higher version with another drop-in for etcd; with a tunnel and an etcd running."""
+    """Upgrade to a version with another drop-in for etcd, while a tunnel and etcd are running."""
     pretend_membership(lab, A)
     lab.exec(A, ["systemctl", "start", "etcd", TUNNEL])
     before = {unit: pid(lab, A, unit) for unit in ("etcd", TUNNEL)}
@@ -122,23 +125,25 @@ def upgrade(lab: Lab, report: Report) -> None:
     version = lab.exec(A, ["dpkg-query", "-Wf", "${Version}", "keel"]).stdout
     report.expect(version == HIGHER, f"keel is {version}")
     after = {unit: pid(lab, A, unit) for unit in before}
-    report.expect(0 not in after.values() and after == before, f"neither was restarted: {after}")
+    report.expect(
+        0 not in after.values() and after == before, f"neither unit was restarted: {after}"
+    )
     reload = lab.exec(A, ["systemctl", "show", "-P", "NeedDaemonReload", "etcd"]).stdout.strip()
     report.expect(reload == "no", "systemd has read the new drop-in")
 
 
 def remove_a_member(lab: Lab, report: Report) -> None:
-    report.expect(held_from_unattended(lab, A), "unattended upgrades leave etcd alone")
+    report.expect(held_from_unattended(lab, A), "unattended upgrades skip etcd")
     output = apt(lab, A, "remove", "keel-overlay-etcd")
-    report.expect(not held_from_unattended(lab, A), "removed: they don't any more")
-    report.expect("stopped and masked" in output, "removal says that this was a member")
-    report.expect(not active(lab, A, "etcd"), "its etcd is stopped")
-    report.expect(lab.exec(A, ["readlink", MASK]).stdout.strip() == "/dev/null", "and masked")
+    report.expect(not held_from_unattended(lab, A), "the removal lifts that exception")
+    report.expect("stopped and masked" in output, "the removal reports that it stops etcd")
+    report.expect(not active(lab, A, "etcd"), "etcd is stopped")
+    report.expect(lab.exec(A, ["readlink", MASK]).stdout.strip() == "/dev/null", "etcd is masked")
     apt(lab, A, "install", "--reinstall", "etcd-server")
-    report.expect(not active(lab, A, "etcd"), "an upgrade of etcd-server does not start it")
+    report.expect(not active(lab, A, "etcd"), "an upgrade of etcd-server does not start etcd")
     apt(lab, A, "install", "/srv/keel-overlay-etcd.deb")
-    report.expect(not there(lab, A, MASK), "installed again: no mask")
-    report.expect(there(lab, A, "/var/lib/keel-etcd/data/member"), "and the data is where it was")
+    report.expect(not there(lab, A, MASK), "a reinstallation removes the mask")
+    report.expect(there(lab, A, "/var/lib/keel-etcd/data/member"), "etcd's data is kept")
     output = apt(lab, A, "purge", "keel-overlay-etcd", "keel")
     warned = "does not remove this node from the etcd cluster" in output
     report.expect(warned, "the purge warns that the node stays in the etcd cluster")
@@ -154,13 +159,15 @@ def purge_an_outsider(lab: Lab, report: Report) -> None:
         C, ["find", "/etc", "/usr", "/var", "-iname", "*keel*", "-not", "-path", "/var/log/*"]
     ).stdout.split()
     left = [path for path in found if not path.startswith(("/var/lib/apt/", "/var/cache/"))]
-    report.expect(not left, f"purged from a node in no mesh: nothing is left {left}")
+    report.expect(not left, f"a purge leaves no file on a node without a mesh: {left}")
     apt(lab, C, "install", "keel-overlay-etcd")
-    report.expect(lab.exec(C, ["keel", "--version"]).returncode == 0, "installed again")
+    report.expect(
+        lab.exec(C, ["keel", "--version"]).returncode == 0, "keel works after a reinstallation"
+    )
 
 
 def pretend_membership(lab: Lab, name: Name) -> None:
-    """Make the packages see a member: a certificate, a cluster record, data, a drop-in."""
+    """Create the files by which the packages recognize a member of the etcd cluster."""
     lab.exec(
         name,
         [
@@ -177,7 +184,7 @@ def pretend_membership(lab: Lab, name: Name) -> None:
 
 
 def raised(scratch: Path) -> list[Path]:
-    """The checkout's packages as a higher version, with another drop-in."""
+    """Repack the checkout's packages with a higher version and another drop-in."""
     made = []
     debs = build.packages()
     for package in ("keel", "keel-overlay-etcd"):
@@ -200,7 +207,7 @@ def raised(scratch: Path) -> list[Path]:
 
 
 def apt(lab: Lab, name: Name, verb: str, *packages: str) -> str:
-    """Run apt-get; returns its output and that of the maintainer scripts."""
+    """Run apt-get, and return its output, including that of the maintainer scripts."""
     argv = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", verb, "-q", "-y"]
     done = lab.exec(name, [*argv, "--no-install-recommends", *packages], timeout=APT_SECONDS)
     return done.stdout + done.stderr

@@ -1,7 +1,6 @@
-"""Debian's Patroni with a certificate of keel's, by the lines of the manual: it keeps its leader
-while that is renewed, and while etcd's root is replaced. etcdctl reads as a user that is not root,
-and another user can't. The manual's Python example prints what the manual says.
-"""
+"""Debian's Patroni uses a certificate from keel, as the manual describes. Patroni keeps its leader
+while the certificate is renewed, and while etcd's root is replaced. Only the owner of a certificate
+can use it with etcdctl. The manual's Python example prints what the manual says."""
 
 from __future__ import annotations
 
@@ -23,8 +22,8 @@ IMAGE = "patroni"
 A, B, C = EVERYONE = names(3)
 MANUAL = Path(__file__).parents[2] / "docs/applications.md"
 MADE, FORMED = "-31d", "-20d"
-"""A program's certificate is renewed after 30 days; etcd, which has the machine's clock, takes no
-leaf that is older."""
+"""A program's certificate is renewed after 30 days. The cluster must be younger than that, because
+etcd uses the machine's clock, and a member's certificate expires after 30 days."""
 COMMAND = ["keel", "mesh", "etcd", "credentials"]
 PROVIDE = [*COMMAND, "patroni", "--owner", "postgres", "--run", "systemctl reload patroni"]
 PLACE = "/etc/keel/credentials/patroni"
@@ -59,29 +58,29 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         clock.restore(lab, name)
         lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
-    lab.wait(lambda: after_a_pass(lab) != before, PATIENCE_SECONDS, "its certificate's renewal")
+    lab.wait(lambda: after_a_pass(lab) != before, PATIENCE_SECONDS, "the certificate's renewal")
     lab.wait(lambda: reloads(lab) > reloaded, PATIENCE_SECONDS, "Patroni to reload")
-    report.note(f"renewed after a month, and Patroni was told: {serial(lab)}")
-    for step in ("start", "drop-old"):  # each etcd restarts, so every connection is a new one
+    report.note(f"the certificate was renewed, and Patroni reloaded it: {serial(lab)}")
+    for step in ("start", "drop-old"):  # each etcd restarts, so Patroni must reconnect
         found = etcdcluster.rotate(lab, A, step, "--follow")
-    report.expect(found["phase"] == "idle", f"etcd has another root: {found}")
+    report.expect(found["phase"] == "idle", f"etcd has a new root: {found}")
     lab.wait(partial(streams, lab), PATIENCE_SECONDS, "b to follow a's PostgreSQL again")
     after = (cluster(lab), timeline(lab))
-    report.expect(after == (leader, history), f"it kept its leader: {after}")
+    report.expect(after == (leader, history), f"Patroni kept its leader: {after}")
     as_another_user(lab, report)
     exported_credential(lab, report)
     python_example(lab, report)
 
 
 def manual(begins: str) -> str:
-    """The block of the manual's page that begins so."""
+    """Return the manual's code block that begins with this text."""
     blocks = re.findall(r"^```\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
     (found,) = [one for one in blocks if one.startswith(begins)]
     return str(found)
 
 
 def created_a_month_ago(lab: Lab, report: Report) -> None:
-    """Create a and its program's certificate a month ago; the others join eleven days later."""
+    """Create the mesh and Patroni's certificate on a, a month ago. b and c join 11 days later."""
     for name in EVERYONE:
         clock.older_keel(lab, name)
     clock.shift(lab, A, MADE)
@@ -92,7 +91,7 @@ def created_a_month_ago(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         clock.shift(lab, name, FORMED)
     lab.exec(A, ["systemctl", "restart", "keel-channel.service", "keel-passes.service"])
-    # etcd's clock says that the leaf has ended
+    # By etcd's clock, a's member certificate has expired.
     lab.exec(A, etcdcluster.without_passes("rm", "-r", "/var/lib/keel/etcd/leaf"))
     lab.exec(A, clock.shifted(etcdcluster.TEND, FORMED))
     for name in (B, C):
@@ -115,7 +114,7 @@ def patroni(lab: Lab, name: Name) -> None:
 
 
 def cluster(lab: Lab) -> dict[Name, str]:
-    """Each member's role according to patronictl."""
+    """Return each member's role according to patronictl."""
     argv = ["patronictl", "-c", "/etc/patroni/config.yml", "list", "-f", "json"]
     output = lab.exec(A, argv, check=False).stdout
     return {one["Member"]: one["Role"].lower() for one in json.loads(output or "[]")}
@@ -128,7 +127,7 @@ def streams(lab: Lab) -> bool:
 
 
 def timeline(lab: Lab) -> str:
-    """PostgreSQL's timeline, which grows with each new leader."""
+    """Return PostgreSQL's timeline, which increases with each new leader."""
     query = "select timeline_id from pg_control_checkpoint()"
     argv = ["runuser", "-u", "postgres", "--", "psql", "-Atc", query]
     return lab.exec(A, argv).stdout.strip()
@@ -149,17 +148,17 @@ def after_a_pass(lab: Lab) -> str:
 
 
 def as_another_user(lab: Lab, report: Report) -> None:
-    """etcdctl by the manual's lines; nobody else reads the key."""
+    """Run etcdctl as the manual describes. Only the certificate's owner can read the key."""
     etcdcluster.wait_for_write(lab, A, "greeting", "hello", PATIENCE_SECONDS)
     lab.exec(B, [*COMMAND, "backup", "--owner", "backup"])
     script = manual("export ETCDCTL_ENDPOINTS")
     read = lab.exec(B, ["runuser", "-u", "backup", "--", "sh", "-euc", script]).stdout
     report.expect(read == "greeting\nhello\n", "etcdctl reads as the user `backup`")
     other = lab.exec(B, ["runuser", "-u", "games", "--", "sh", "-euc", script], check=False)
-    report.expect(other.returncode != 0, "and another user can't")
+    report.expect(other.returncode != 0, "another user cannot use the certificate")
     lab.exec(B, [*COMMAND, "backup", "--revoke"])
     files = lab.exec(B, ["ls", "/etc/keel/credentials"]).stdout.split()
-    report.expect(files == ["patroni"], "revoked, its files are gone")
+    report.expect(files == ["patroni"], "the revocation removes the files")
 
 
 def exported_credential(lab: Lab, report: Report) -> None:

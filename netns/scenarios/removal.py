@@ -1,5 +1,5 @@
-"""A running member's packages are removed and reinstalled. Nothing of keel keeps running in
-between, and afterwards it is the same member."""
+"""The packages of a running member are removed and reinstalled. No part of keel runs while they are
+removed. Afterwards the node is the same member as before."""
 
 from netns import build, etcdcluster, mesh, sources
 from netns.lab import Lab
@@ -23,31 +23,33 @@ def run(lab: Lab, report: Report) -> None:
     put(lab, A, "before", "kept")
     for deb in (build.packages() or sources.CHECKOUT).glob("*.deb"):
         lab.put(B, f"/srv/{deb.name.split('_')[0]}.deb", deb.read_bytes())
-    give_up_a_removal(lab, report)
+    aborted_removal(lab, report)
     remove_the_overlay(lab, report)
     remove_all(lab, report)
 
 
-def give_up_a_removal(lab: Lab, report: Report) -> None:
-    """dpkg takes a removal back when a maintainer script fails."""
+def aborted_removal(lab: Lab, report: Report) -> None:
+    """dpkg aborts a removal if a maintainer script fails."""
     for package in ("keel-overlay-etcd", "keel"):
         prerm = f"/var/lib/dpkg/info/{package}.prerm"
         lab.exec(B, ["sed", "-i", "$a exit 1", prerm])
         failed = lab.exec(B, ["dpkg", "--force-depends", "--remove", package], check=False)
         lab.exec(B, ["sed", "-i", "$d", prerm])
         back = failed.returncode != 0 and all(active(lab, B, unit) for unit in RUNS)
-        report.expect(back, f"{package}: a removal that dpkg took back leaves what ran running")
-    waits(lab, report, B, "both removals taken back: b is a voter")
+        report.expect(back, f"{package}: keel's units run after an aborted removal")
+    waits(lab, report, B, "both removals were aborted, and b is a voter")
 
 
 def remove_the_overlay(lab: Lab, report: Report) -> None:
     apt(lab, B, "remove", "keel-overlay-etcd")
-    report.expect(not active(lab, B, "etcd") and there(lab, B, MASK), "b's etcd: stopped, masked")
+    report.expect(
+        not active(lab, B, "etcd") and there(lab, B, MASK), "b's etcd is stopped and masked"
+    )
     put(lab, A, "without", "b")
-    report.expect(etcdcluster.get(lab, C, "without") == "b", "the other two serve")
+    report.expect(etcdcluster.get(lab, C, "without") == "b", "a and c serve")
     apt(lab, B, "install", *DEBS)
-    waits(lab, report, B, "installed again: b is a voter again")
-    report.expect(etcdcluster.get(lab, B, "without") == "b", "and has what it missed")
+    waits(lab, report, B, "the overlay is reinstalled, and b is a voter")
+    report.expect(etcdcluster.get(lab, B, "without") == "b", "b has the write that it missed")
 
 
 def remove_all(lab: Lab, report: Report) -> None:
@@ -61,11 +63,11 @@ def remove_all(lab: Lab, report: Report) -> None:
     links = lab.exec(B, ["ls", "/sys/class/net"]).stdout.split()
     running = lab.exec(B, ["ps", "-e", "-o", "args="]).stdout
     left = "keel0" in links or "keel" in running
-    report.expect(not left, f"no interface and no process of keel's is left: {links}")
-    report.expect(not there(lab, B, TEXTFILE), "and nothing that Prometheus would go on reading")
+    report.expect(not left, f"keel's interface and processes are gone: {links}")
+    report.expect(not there(lab, B, TEXTFILE), "the metrics file is removed")
     apt(lab, B, "install", *DEBS)
-    waits(lab, report, B, "installed again: a member and a voter, by itself")
+    waits(lab, report, B, "keel is reinstalled, and b is a voter")
     mesh.wait_until_whole(lab, (A, B, C))
     enabled = lab.exec(B, ["systemctl", "is-enabled", *RUNS]).stdout.split()
-    report.expect(set(enabled) == {"enabled"}, "and a boot will start it")
-    report.expect(etcdcluster.get(lab, B, "before") == "kept", "with all that was written")
+    report.expect(set(enabled) == {"enabled"}, "keel's units are enabled")
+    report.expect(etcdcluster.get(lab, B, "before") == "kept", "b has its data")

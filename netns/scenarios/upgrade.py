@@ -1,5 +1,5 @@
-"""Packages of a living member: an upgrade restarts neither etcd nor the tunnel, and apply restarts
-etcd once the other voters agree. Then a member gets a newer etcd."""
+"""A running member's packages are upgraded. The upgrade restarts neither etcd nor the tunnel. `keel
+spec apply` restarts etcd once the other voters agree. Then a member gets a newer etcd."""
 
 import json
 import tempfile
@@ -19,7 +19,7 @@ JOINED = True
 
 A, B, C = names(3)
 TUNNEL = "keel-wireguard@keel0.service"
-GOING = (
+TRIGGERS = (
     "keel-mesh-sync.timer",
     "keel-mesh-etcd.timer",
     "keel-channel.socket",
@@ -39,9 +39,9 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def upgrade(lab: Lab, report: Report) -> None:
-    same = partial(differs_in_nothing, lab, A)
-    lab.wait(same, PATIENCE_SECONDS, "a member as joined to differ from its spec in nothing")
-    report.expect(True, "a member as joined differs from its spec in nothing")
+    same = partial(matches_spec, lab, A)
+    lab.wait(same, PATIENCE_SECONDS, "a to match its spec")
+    report.expect(True, "a matches its spec before the upgrade")
     units = [unit for unit in ("etcd", TUNNEL) if active(lab, A, unit)]
     before = {unit: pid(lab, A, unit) for unit in units}
     apt(lab, A, "install", *DEBS)
@@ -49,12 +49,12 @@ def upgrade(lab: Lab, report: Report) -> None:
     report.expect("etcd" in units and after == before, f"nothing was restarted: {after}")
     output = lab.journal(A, "-u", "keel-*", "-o", "cat")
     held = "Stopped keel-mesh-etcd.timer" in output and "a bug in keel" not in output
-    going = [unit for unit in GOING if active(lab, A, unit)]
-    report.expect(held and going == list(GOING), "no pass meanwhile; afterwards they go on")
+    running = [unit for unit in TRIGGERS if active(lab, A, unit)]
+    report.expect(held and running == list(TRIGGERS), "keel's timers paused during the upgrade")
     report.expect(etcdcluster.get(lab, A, "before") == "kept", "the upgraded member serves")
     lab.wait(partial(restarts, lab, A), PATIENCE_SECONDS, "the other voters to agree")
     report.expect(pid(lab, A, "etcd") != before["etcd"], "apply restarted etcd")
-    waits(lab, report, A, "a voter again")
+    waits(lab, report, A, "a is a voter again")
     status, output = keel(lab, A, "spec", "apply")
     idle = (status, output) == (0, "Nothing to do.\n")
     report.expect(idle, f"a second apply has nothing to do: {output!r}")
@@ -78,8 +78,8 @@ def newer_etcd(lab: Lab, report: Report) -> None:
     report.expect(runs, f"{name} runs etcd {package}")
     others = {A, B, C} - {name}
     report.expect(set(document["next"]) == others, "keel names the members to upgrade next")
-    report.expect(starts(lab, name) == before + 1, "apt did not restart it, and keel did once")
-    report.expect(etcdcluster.get(lab, name, "before") == "kept", "and it serves")
+    report.expect(starts(lab, name) == before + 1, "etcd was restarted exactly once")
+    report.expect(etcdcluster.get(lab, name, "before") == "kept", "the new etcd serves")
 
 
 def starts(lab: Lab, name: Name) -> int:
@@ -103,7 +103,7 @@ def is_voter(lab: Lab, name: Name) -> bool:
 ETCDCTL = f'set -- --command-timeout=30s "$@"\n{etcdcluster.ETCDCTL}'
 
 
-def differs_in_nothing(lab: Lab, name: Name) -> bool:
+def matches_spec(lab: Lab, name: Name) -> bool:
     return keel(lab, name, "diff") == (0, "")
 
 
@@ -112,6 +112,6 @@ def put(lab: Lab, name: Name, key: str, value: str) -> None:
 
 
 def keel(lab: Lab, name: Name, *argv: str) -> tuple[int, str]:
-    """Run keel; returns its exit status and output."""
+    """Run keel, and return its exit status and output."""
     done = lab.exec(name, ["keel", *argv], check=False)
     return done.returncode, done.stdout + done.stderr

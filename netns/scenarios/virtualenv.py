@@ -1,5 +1,5 @@
-"""keel from a virtual environment, on servers without its packages: three make a mesh and an etcd
-cluster, which survives a reboot. A leave removes all that keel installed."""
+"""keel runs from a virtual environment, on servers without its packages. Three nodes form a mesh
+and an etcd cluster, which survives a reboot. `keel mesh leave` removes all that keel installed."""
 
 import itertools
 
@@ -38,15 +38,15 @@ def run(lab: Lab, report: Report) -> None:
     lab.reboot(B)
     etcdcluster.wait_for_voters(lab, (B,))
     mesh.wait_until_whole(lab, everyone)
-    report.expect(True, "its state on a data disk, b reboots: a member and a voter by itself")
+    report.expect(True, "with its state on a data disk, b is a voter again after a reboot")
     leave(lab, report)
 
 
 def leave(lab: Lab, report: Report) -> None:
     lab.exec(C, ["keel", "mesh", "leave", "--yes"])
     left = lab.exec(C, INSTALLED).stdout
-    report.expect(left == "", f"c left: nothing that keel installed is there {left}")
+    report.expect(left == "", f"c left, and keel's installed files are removed {left}")
     mesh.wait_until_whole(lab, (A, B))
     mesh.join(lab, C, mesh.invite(lab, A))
     mesh.wait_until_whole(lab, (A, B, C))
-    report.expect(True, "and it joins again")
+    report.expect(True, "c joined again")

@@ -90,7 +90,7 @@ def timers_stopped(lab: Lab, report: Report) -> None:
 
 
 def signer_lost(lab: Lab, report: Report) -> None:
-    """The signer's machine is gone for good and is removed. An export of its keys exists."""
+    """The signer's machine is permanently lost and is removed. An export of its keys exists."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
     export = ["keel", "mesh", "etcd", "signer", "export", EXPORT, "--passphrase-file", "-"]
     lab.exec(A, export, input=f"{PASSPHRASE}\n")

@@ -14,7 +14,7 @@ LONG = True
 
 A, B, C = EVERYONE = names(3)
 AGO = "-25d"
-"""A leaf is valid for 30 days, and status warns in the last 7."""
+"""A member's certificate is valid for 30 days, and status warns in the last 7 days."""
 TIMERS = ["keel-mesh-sync.timer", "keel-mesh-etcd.timer", "keel-mesh-etcd-fast.timer"]
 PASSES = ["keel-mesh-sync.service", "keel-mesh-etcd.service", "keel-mesh-etcd-fast.service"]
 

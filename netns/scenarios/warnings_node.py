@@ -78,7 +78,9 @@ def channel_port_taken(lab: Lab, report: Report) -> None:
         )
         lab.exec(B, ["systemctl", "start", "keel-channel.socket"], check=False)
         warning = hints.expect_raised(lab, report, B, "channel-down")
-        report.expect("python3" in warning.type("ss "), "the hint names the other program")
+        report.expect(
+            "python3" in warning.type("ss "), "the hint's command names the other program"
+        )
         lab.exec(B, ["systemctl", "stop", "other"])
         warning.type("keel mesh sync")
         warning.expect_cleared()
