@@ -7,6 +7,7 @@ own first, so that nothing of it is seen on this machine; needs root.
 from __future__ import annotations
 
 import ctypes
+import io
 import os
 import shutil
 import signal
@@ -21,6 +22,9 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import TypeVar
 
+from msgspec import structs
+
+from keel.entrypoints.composition_root import compose
 from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.ids import cluster_token
@@ -31,6 +35,8 @@ from keel.mesh.etcdpki.bundle import encode_bundle
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdpki.crls import Revoked, new_crl
 from keel.mesh.etcdstate import RecordState
+from keel.paths import Paths
+from keel.ports import Host
 from keel.ports.etcd import EtcdMember
 from keel.system.clock import SystemClock
 from keel.types import LOCALHOST, FormationId
@@ -208,6 +214,12 @@ class Network:
         """The gateway of a member, asked from the hub with a member's certificates."""
         where = LOCALHOST if local else address(at)
         return Patient(where, self.members[of or at].files, SystemClock())
+
+    def host(self, etcd_at: Callable[[IPv6Address], object]) -> Host:
+        """Return the Host of a machine without keel's state, which reaches etcd by `etcd_at`."""
+        paths = Paths(self.scratch / "host")
+        empty = compose(verbose=False, stderr=io.StringIO(), paths=paths)
+        return structs.replace(empty, etcd_at=etcd_at)
 
     def close(self) -> None:
         for member in self.members.values():

@@ -86,10 +86,10 @@ def test_each_cause_of_a_failure_is_named_and_leaves_no_file(
     out.mkdir()
     copy = make_copy(host, tmp_path, make_key(key, kind))
     make_key(other, kind)
-    with pytest.raises(BadSignature, match="not encrypted for the key in"):
+    with pytest.raises(BadSignature, match="cannot be decrypted with the key in"):
         encryption.decrypt(host, copy, other, out / "db")
     other.write_text(key.read_text()[:-40])
-    with pytest.raises(BadValue, match="not a key that age accepts"):
+    with pytest.raises(BadValue, match="is damaged, or is a type of key that age rejects"):
         encryption.decrypt(host, copy, other, out / "db")
     for size in (len(DATA) // 2, 40):
         copy.write_bytes(copy.read_bytes()[:size])

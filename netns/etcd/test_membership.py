@@ -55,7 +55,7 @@ def host(network: Network, *, lost: str = "") -> Host:
         name = "a" if where == LOCALHOST else next(n for n in "abcde" if address(n) == where)
         return Deaf(network.client(name, of="a"), lost)
 
-    return cast(Host, SimpleNamespace(etcd_at=at))
+    return network.host(at)
 
 
 Change = Callable[..., member_list.Members | Waiting]
@@ -94,7 +94,7 @@ def seen(network: Network, names: str) -> ScaleView:
         ClusterMember(
             id=EtcdMemberId(one.id),
             address=one.address or LOCALHOST,
-            name=one.name,
+            name=next(name for name in "abcde" if address(name) == one.address),
             key=KEY if one.learner else None,
             learner=one.learner,
             health=health.get(EtcdMemberId(one.id)),
@@ -133,7 +133,7 @@ def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Netwo
     cluster.members["d"].kill()
     found = decided(cluster)
     assert isinstance(found, Waiting)
-    assert found.why == "its etcd does not answer"
+    assert found.why == "etcd on d does not respond"
     cluster.client("a").promote(learner)
     assert not any(one.learner for one in cluster.client("a").members())
 

@@ -9,7 +9,6 @@ import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address
-from typing import cast
 
 import pytest
 
@@ -76,7 +75,7 @@ class At:
 
     @property
     def host(self) -> Host:
-        return cast(Host, self)
+        return self.network.host(self.etcd_at)
 
 
 def ident(name: str) -> EtcdMemberId:

@@ -97,7 +97,10 @@ def test_keel_reads_from_etcds_files_what_etcd_serves(network: Network, layer: s
     with opened(file) as keys:
         assert (keys.verified, list(keys)) == (True, held)
         assert (keys.lease_seconds(7), keys.lease_seconds(-8)) == (3600, 7200)
-    with pytest.raises(Refused, match="database of a running etcd"), opened(database):
+    with (
+        pytest.raises(Refused, match="locked by another process, such as a running etcd"),
+        opened(database),
+    ):
         pass
     member.kill()
     with opened(database) as keys:
