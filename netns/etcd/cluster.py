@@ -1,7 +1,7 @@
-"""Debian 13's real etcd with keel's own certificates and settings, a network namespace a member.
+"""Runs Debian 13's etcd with keel's certificates and settings, one network namespace per member.
 
-The binary is $KEEL_ETCD, else the appliance image's. The test process goes into a namespace of its
-own first, so that nothing of it is seen on this machine; needs root.
+The binary is $KEEL_ETCD, or the binary of the appliance image. The test process first enters a new
+network namespace, so the tests are not visible on this machine's network. Requires root.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from tests.etcdpki import make as pki
 T = TypeVar("T")
 
 ELECTIONS = range(5)
-"""Attempts at a step that a leader election can spoil."""
+"""The attempts at a step that can fail because of a leader election."""
 
 CLONE_NEWNET = 0x40000000
 FORMATION = FormationId("0123456789abcdef")
@@ -55,11 +55,11 @@ TOKEN = cluster_token(pki.MESH, FORMATION)
 PREFIX = "fd0a:1b2c:3d4e::"
 HUB = IPv6Address(f"{PREFIX}ffff")
 NOW = datetime.now(tz=UTC).replace(microsecond=0) - timedelta(minutes=1)
-"""The one real clock here: the binary's own can't be set."""
+"""These tests use the real time, because etcd's clock cannot be shifted."""
 
 
 def unanswered(error: EtcdError) -> bool:
-    """Nobody listens, TLS was refused, or time ran out."""
+    """Return whether nothing listens, the TLS handshake failed, or the request timed out."""
     answers = ("no leader", "unhealthy cluster", "rpc not supported for learner")
     if error.grpc_code == GrpcCode.UNAVAILABLE:
         return not any(text in error.message for text in answers)
@@ -71,7 +71,7 @@ def address(name: str) -> IPv6Address:
 
 
 def binary() -> Path:
-    """etcd 3.5.16 of Debian 13."""
+    """Return the path of etcd 3.5.16 of Debian 13."""
     given = os.environ.get("KEEL_ETCD")
     if given:
         return Path(given)
@@ -81,7 +81,7 @@ def binary() -> Path:
 
 
 def enter_own_network() -> None:
-    """Leave this machine's network for good; a bridge stands ready for the members."""
+    """Enter a new network namespace permanently, and create a bridge for the members."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNET) != 0:
         raise OSError(ctypes.get_errno(), "unshare: a network namespace needs root")
@@ -99,7 +99,7 @@ def run(*argv: str) -> str:
 
 @dataclass
 class Member:
-    """One etcd in a namespace of its own."""
+    """One etcd in a separate network namespace."""
 
     name: str
     scratch: Path
@@ -128,7 +128,7 @@ class Member:
         return ["nsenter", "-t", str(self.anchor.pid), "-n", "--", *argv]
 
     def start(self, members: str, state: RecordState = RecordState.NEW) -> None:
-        """Start its etcd with keel's environment, paths aside."""
+        """Start etcd with the environment that keel renders. Only the paths differ."""
         env = render_env(
             EtcdSettings(
                 address=self.address,
@@ -139,7 +139,7 @@ class Member:
         ).decode()
         env = env.replace(LAID_DIR, str(self.scratch)).replace(DATA_DIR, str(self.scratch / "data"))
         pairs = dict(line.split("=", 1) for line in env.splitlines() if line and line[0] != "#")
-        pairs["GOMAXPROCS"] = "1"  # a dozen share the cores: none needs a second thread spinning
+        pairs["GOMAXPROCS"] = "1"  # Many etcds share the cores, and idle Go threads spin.
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 self.inside(str(self.program)), env=pairs, stdout=log, stderr=log
@@ -155,31 +155,33 @@ class Member:
         shutil.rmtree(self.scratch / "data")
 
 
-class Patient(GatewayClient):
-    """A client that retries requests which an election spoils, as can happen on a busy machine. A
-    request with an explicit timeout is sent once, since the test is about its answer."""
+class RetryingClient(GatewayClient):
+    """A client that retries requests that fail during an election, as happens on a busy machine.
+
+    A request with an explicit timeout is sent once, because the test checks that response.
+    """
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 0.0) -> None:
-        self._again(partial(super().put, key, value), timeout_seconds)
+        self._retry(partial(super().put, key, value), timeout_seconds)
 
     def get(self, key: bytes, *, timeout_seconds: float = 0.0) -> bytes | None:
-        return self._again(partial(super().get, key), timeout_seconds)
+        return self._retry(partial(super().get, key), timeout_seconds)
 
     def members(self, *, timeout_seconds: float = 0.0) -> tuple[EtcdMember, ...]:
-        return self._again(super().members, timeout_seconds)
+        return self._retry(super().members, timeout_seconds)
 
     @staticmethod
-    def _again(ask: Callable[..., T], timeout_seconds: float) -> T:
+    def _retry(request: Callable[..., T], timeout_seconds: float) -> T:
         if timeout_seconds:
-            return ask(timeout_seconds=timeout_seconds)
+            return request(timeout_seconds=timeout_seconds)
         for _ in ELECTIONS:
             try:
-                return ask()
+                return request()
             except EtcdError as error:
                 if not (unanswered(error) or "no leader" in error.message):
                     raise
                 time.sleep(1)
-        return ask()
+        return request()
 
 
 @dataclass
@@ -191,7 +193,7 @@ class Network:
     members: dict[str, Member] = field(default_factory=dict)
 
     def member(self, name: str) -> Member:
-        """A namespace with the member's /128, joined to the hub, and its installed files."""
+        """Create a member's namespace, connect it to the bridge, and install the member's files."""
         scratch = self.scratch / name
         scratch.mkdir()
         anchor = subprocess.Popen(["unshare", "-n", "sleep", "infinity"])
@@ -211,9 +213,9 @@ class Network:
         return made
 
     def client(self, at: str, *, of: str | None = None, local: bool = False) -> GatewayClient:
-        """The gateway of a member, asked from the hub with a member's certificates."""
+        """Return a client for the member `at`, with the certificates of the member `of`."""
         where = LOCALHOST if local else address(at)
-        return Patient(where, self.members[of or at].files, SystemClock())
+        return RetryingClient(where, self.members[of or at].files, SystemClock())
 
     def host(self, etcd_at: Callable[[IPv6Address], object]) -> Host:
         """Return the Host of a machine without keel's state, which reaches etcd by `etcd_at`."""
@@ -224,7 +226,7 @@ class Network:
     def close(self) -> None:
         for member in self.members.values():
             member.kill()
-            run("ip", "link", "del", f"to-{member.name}")  # the kernel would take its time
+            run("ip", "link", "del", f"to-{member.name}")  # The kernel's cleanup is slow.
             member.anchor.kill()
             member.anchor.wait(SHORT_PATIENCE_SECONDS)
 
@@ -252,7 +254,7 @@ def install(member: Member, root: Authority, *revoked: Revoked, number: int = 1)
 
 
 def until(holds: Callable[[], object], *, seconds: float = PATIENCE_SECONDS) -> None:
-    """Poll until the callable answers true and raises no EtcdError."""
+    """Poll until the callable returns a true value and raises no EtcdError."""
     end = time.monotonic() + seconds
     last: object = None
     while time.monotonic() < end:
@@ -262,13 +264,15 @@ def until(holds: Callable[[], object], *, seconds: float = PATIENCE_SECONDS) -> 
         except EtcdError as error:
             last = error
         time.sleep(0.1)
-    raise AssertionError(f"not within {seconds} s: {last}")
+    raise AssertionError(f"timed out after {seconds} s; last error: {last}")
 
 
 def panics(member: Member, by: GatewayClient, start: Callable[[], None]) -> bool:
-    """Whether the member's etcd panics over a log that is shorter than it had acknowledged. False
-    if the leader changes first: only the old leader remembers the acknowledgement. Only then may
-    the caller retry."""
+    """Return whether the member's etcd panics because acknowledged log entries are missing.
+
+    Only the current leader remembers the acknowledgments. If the leader changes first, the result
+    is False, and only in that case may the caller retry.
+    """
     term = by.status().raft_term
     start()
     process = member.process
@@ -278,7 +282,10 @@ def panics(member: Member, by: GatewayClient, start: Callable[[], None]) -> bool
 
 
 def from_inside(member: Member, act: Callable[[], T]) -> T:
-    """Run in the member's namespace (a thread has one of its own): peers look at the source."""
+    """Call `act` in the member's network namespace, because peers check the source address.
+
+    The call runs in a new thread, so the namespace of the calling thread does not change.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
 
     def there() -> T:

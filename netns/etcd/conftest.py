@@ -1,4 +1,4 @@
-"""Fixtures: a private network, and a cluster of three in it."""
+"""Fixtures for a private network, and for a cluster of three members in that network."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.etcdpki import make as pki
 
 @pytest.fixture(scope="session")
 def _own_network() -> None:
-    image.layer("newer")  # which is made with this machine's network
+    image.layer("newer")  # Building the layer needs this machine's network.
     enter_own_network()
 
 

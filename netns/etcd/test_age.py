@@ -1,4 +1,4 @@
-"""Copies for age and SSH keys, with the real `age`, `age-keygen` and `ssh-keygen`."""
+"""Backup copies that are encrypted for age and SSH keys, tested with the real programs."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def make_copy(host: Host, directory: Path, recipient: str) -> Path:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_copy_opens_without_keel_and_with_keel_however_the_key_was_saved(
+def test_age_and_keel_decrypt_a_copy_and_keel_accepts_any_encoding_of_the_key(
     host: Host, tmp_path: Path, kind: str
 ) -> None:
     key = tmp_path / "key"
@@ -69,7 +69,7 @@ def test_a_copy_opens_without_keel_and_with_keel_however_the_key_was_saved(
         assert stat.S_IMODE(opened.stat().st_mode) == 0o600
 
 
-def test_a_copy_that_somebody_armored_opens(host: Host, tmp_path: Path) -> None:
+def test_an_armored_copy_is_decrypted(host: Host, tmp_path: Path) -> None:
     recipient = make_key(tmp_path / "key", "age")
     make_copy(host, tmp_path, recipient)
     armored = tmp_path / "armored"

@@ -1,4 +1,4 @@
-"""A member whose data was changed on its disk, found by real etcd's own hashes."""
+"""The hashes of real etcd identify a member whose data was changed on disk."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from netns.etcd.test_membership import host
 RIGHT, WRONG = b"the right value", b"a wrong value.."
 
 
-def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_listed(
+def test_a_corrupt_member_is_found_and_the_alarm_stays_until_the_hashes_agree(
     cluster: Network,
 ) -> None:
     cluster.client("a").put(b"key", RIGHT)
@@ -27,7 +27,7 @@ def test_the_member_with_other_data_is_found_and_the_alarm_stays_while_it_is_lis
     voters = {name: address(name) for name in "abc"}
     assert data_hash.find_disagreement(host(cluster), [voters["a"], voters["c"]]) is None
     assert voters["b"] in (data_hash.find_disagreement(host(cluster), voters.values()) or ())
-    cluster.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
+    cluster.client("a").raise_corruption_alarm(NAMELESS)  # etcd 3.5 names no member in the alarm.
     found = member_list.read_list(host(cluster))
     assert isinstance(found, member_list.MemberList)
     assert found.corrupt == {NAMELESS}

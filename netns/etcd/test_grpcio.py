@@ -1,4 +1,4 @@
-"""A client on gRPC's own core, whose TLS is BoringSSL: what `etcd3` and `aetcd` are built on."""
+"""A client that uses gRPC's C core and BoringSSL, as the libraries `etcd3` and `aetcd` do."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from netns.etcd.cluster import Network, address
 from netns.process import PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
-ASK = """
+READ_KEY = """
 import sys
 import grpc
 target, client, trust = sys.argv[1:]
@@ -21,10 +21,10 @@ with grpc.secure_channel(target, credentials) as channel:
     get = channel.unary_unary("/etcdserverpb.KV/Range")
     sys.stdout.buffer.write(get(b"\\x0a\\x03key", timeout=20, wait_for_ready=False))
 """
-"""Asks for the key `key`: field 1 of a RangeRequest. In a process of its own, for its namespace."""
+"""Reads the key `key` (field 1 of a RangeRequest). Runs as a process in the member's namespace."""
 
 
-def test_it_reads_by_every_name_of_the_client_port(cluster: Network) -> None:
+def test_grpcio_connects_by_every_name_in_the_server_certificate(cluster: Network) -> None:
     cluster.client("a").put(b"key", b"of-grpcio")
     a = cluster.members["a"]
     hosts = a.scratch / "hosts"
@@ -33,7 +33,18 @@ def test_it_reads_by_every_name_of_the_client_port(cluster: Network) -> None:
     for where in (f"[{address('a')}]", "[::1]", "localhost", *names):
         words = (f"{where}:2379", str(a.files.client), str(a.files.trust))
         with_names = f'mount --bind {hosts} /etc/hosts && exec "$@"'
-        argv = ["unshare", "-m", "sh", "-c", with_names, "sh", sys.executable, "-c", ASK, *words]
+        argv = [
+            "unshare",
+            "-m",
+            "sh",
+            "-c",
+            with_names,
+            "sh",
+            sys.executable,
+            "-c",
+            READ_KEY,
+            *words,
+        ]
         done = subprocess.run(
             a.inside(*argv),
             capture_output=True,

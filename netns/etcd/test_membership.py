@@ -1,4 +1,4 @@
-"""keel's changes of the member list and its promotion gate against Debian 13's own etcd."""
+"""Changes of the member list and the promotion of learners, against Debian 13's etcd."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from netns.etcd.cluster import ELECTIONS, NOW, TOKEN, Network, address, panics, 
 KEY = SigningKey("dd" * 32)
 
 
-class Deaf:
-    """A gateway whose next answer to a change never arrives; the change is made."""
+class LossyClient:
+    """A client that makes the change named by `lost`, and then reports a timeout."""
 
     def __init__(self, real: GatewayClient, lost: str) -> None:
         self.real = real
@@ -41,19 +41,19 @@ class Deaf:
         if name != self.lost:
             return found
 
-        def unheard(*args: object, **kwargs: object) -> None:
+        def lose_response(*args: object, **kwargs: object) -> None:
             found(*args, **kwargs)
             raise EtcdError(GrpcCode.DEADLINE, "no answer")
 
-        return unheard
+        return lose_response
 
 
 def host(network: Network, *, lost: str = "") -> Host:
-    """The part of a Host that membership changes use: the gateways, a's own as ::1."""
+    """Return the Host of member a, on which ::1 is the etcd of a."""
 
-    def at(where: IPv6Address) -> Deaf:
+    def at(where: IPv6Address) -> LossyClient:
         name = "a" if where == LOCALHOST else next(n for n in "abcde" if address(n) == where)
-        return Deaf(network.client(name, of="a"), lost)
+        return LossyClient(network.client(name, of="a"), lost)
 
     return network.host(at)
 
@@ -62,19 +62,19 @@ Change = Callable[..., member_list.Members | Waiting]
 
 
 def why_not(change: Change, of: Host, whom: int | IPv6Address) -> str:
-    """Why the change is not done yet; empty once it is."""
-    found = change(of, whom, (), "it")
+    """Attempt a change. Return why the change is not done yet, or "" if it is done."""
+    found = change(of, whom, (), "the change")
     return found.why if isinstance(found, Waiting) else ""
 
 
 def add(network: Network, name: str) -> EtcdMemberId:
-    """A new machine, added by keel once every voter has been connected for five seconds."""
+    """Create a new member and add it as a learner."""
     network.member(name)
     return add_again(network, name)
 
 
 def seen(network: Network, names: str) -> ScaleView:
-    """The signer's view: etcd's member list and the health of every etcd that answers."""
+    """Return the signer's view: etcd's member list, and the health of each etcd that responds."""
     found = member_list.read_list(host(network))
     assert isinstance(found, member_list.MemberList)
     health = {}
@@ -113,7 +113,7 @@ def decided(network: Network) -> learner_plan.Change | None:
     return learner_plan.plan_change(seen(network, "abcd"), NOW)
 
 
-def test_a_learner_is_brought_in_by_keels_own_gate(cluster: Network) -> None:
+def test_a_learner_is_promoted_once_it_passes_keels_checks(cluster: Network) -> None:
     learner = add(cluster, "d")
     assert isinstance(decided(cluster), Waiting)
     assert "not caught up" in why_not(member_list.promote, host(cluster), learner)
@@ -138,7 +138,7 @@ def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Netwo
     assert not any(one.learner for one in cluster.client("a").members())
 
 
-def test_while_a_voter_is_down_nobody_is_added_and_it_is_named(cluster: Network) -> None:
+def test_no_learner_is_added_while_a_voter_is_down(cluster: Network) -> None:
     cluster.member("d")
     until(lambda: not why_not(member_list.add, host(cluster), address("d")))
     mine = member_list.by_address(cluster.client("a").members(), address("d"))
@@ -147,10 +147,10 @@ def test_while_a_voter_is_down_nobody_is_added_and_it_is_named(cluster: Network)
     cluster.members["c"].kill()
 
     def refused() -> bool:
-        found = member_list.add(host(cluster), address("d"), (), "it")
+        found = member_list.add(host(cluster), address("d"), (), "the change")
         if isinstance(found, Waiting):
             return "every voter" in found.why
-        added = member_list.by_address(found, address("d"))  # c was seen a moment ago
+        added = member_list.by_address(found, address("d"))  # etcd has not missed c yet.
         assert added is not None
         why_not(member_list.remove, host(cluster), added.id)
         return False
@@ -161,21 +161,23 @@ def test_while_a_voter_is_down_nobody_is_added_and_it_is_named(cluster: Network)
 
 
 @pytest.mark.parametrize("lost", ["add_learner", "promote", "remove"])
-def test_a_change_whose_answer_is_lost_was_made(cluster: Network, lost: str) -> None:
+def test_a_change_whose_response_is_lost_is_reported_as_done(cluster: Network, lost: str) -> None:
     cluster.member("d")
-    deaf = host(cluster, lost=lost)
-    until(lambda: not why_not(member_list.add, deaf, address("d")))
+    lossy = host(cluster, lost=lost)
+    until(lambda: not why_not(member_list.add, lossy, address("d")))
     mine = member_list.by_address(cluster.client("a").members(), address("d"))
     assert mine is not None
     if lost == "promote":
         cluster.members["d"].start("abcd", RecordState.EXISTING)
-        until(lambda: not why_not(member_list.promote, deaf, mine.id))
+        until(lambda: not why_not(member_list.promote, lossy, mine.id))
     if lost == "remove":
-        assert not why_not(member_list.remove, deaf, mine.id)
+        assert not why_not(member_list.remove, lossy, mine.id)
         assert len(cluster.client("a").members()) == 3
 
 
-def test_one_that_never_started_goes_by_id_and_the_next_comes_in(cluster: Network) -> None:
+def test_a_learner_that_never_started_is_removed_and_the_next_node_is_added(
+    cluster: Network,
+) -> None:
     add(cluster, "d")
     late = NOW + timedelta(hours=1)
     found = learner_plan.plan_change(seen(cluster, "abc"), late)
@@ -185,12 +187,12 @@ def test_one_that_never_started_goes_by_id_and_the_next_comes_in(cluster: Networ
     add(cluster, "e")
 
 
-def test_lost_data_comes_back_under_a_new_id(cluster: Network) -> None:
+def test_a_voter_that_lost_its_data_rejoins_with_a_new_id(cluster: Network) -> None:
     cluster.client("a").put(b"early", b"kept")
     cluster.members["b"].kill()
     cluster.members["b"].wipe()
     old = member_id(address("b"), TOKEN)
-    # it may have been the leader: then the others elect one first
+    # If b was the leader, the other members must elect a new leader first.
     until(lambda: not why_not(member_list.remove, host(cluster), old))
     until(lambda: not why_not(member_list.add, host(cluster), address("b")))
     cluster.members["b"].start("abc", RecordState.EXISTING)
@@ -205,10 +207,10 @@ def in_sync(network: Network) -> Callable[[], bool]:
     return lambda: network.client("b").get(b"early") == b"kept"
 
 
-def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
+def test_a_learner_that_lost_its_data_is_detected_and_rejoins_with_a_new_id(
     cluster: Network,
 ) -> None:
-    """etcd itself panics over the empty directory; keel asks the others first."""
+    """etcd would panic with the empty directory, so keel queries the other members first."""
     cluster.client("a").put(b"early", b"kept")
     learner = add(cluster, "d")
     mine = cluster.members["d"]
@@ -241,7 +243,7 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
         if panics(mine, cluster.client("a"), start_without_data):
             break
     else:
-        raise AssertionError("never a panic")
+        raise AssertionError("etcd did not panic in any attempt")
     mine.wipe()
     until(lambda: not why_not(member_list.remove, host(cluster), learner))
     new_id = add_again(cluster, "d")
@@ -254,14 +256,14 @@ def test_a_learner_that_lost_its_data_is_seen_and_comes_back_under_a_new_id(
 
 
 def add_again(network: Network, name: str) -> EtcdMemberId:
-    """Added by keel once every voter has been connected for five seconds."""
+    """Add a learner. etcd accepts it once every voter has been connected for five seconds."""
     until(lambda: not why_not(member_list.add, host(network), address(name)))
     found = member_list.by_address(network.client("a").members(), address(name))
     assert found is not None
     return EtcdMemberId(found.id)
 
 
-def test_the_alarm_of_a_corrupt_member_goes_once_its_id_is_out_of_the_list(
+def test_the_alarm_of_a_corrupt_member_is_disarmed_after_its_removal(
     cluster: Network,
 ) -> None:
     gone = member_id(address("b"), TOKEN)
@@ -273,7 +275,7 @@ def test_the_alarm_of_a_corrupt_member_goes_once_its_id_is_out_of_the_list(
     found = member_list.read_list(host(cluster))
     assert isinstance(found, member_list.MemberList)
     assert found.corrupt == {gone}
-    assert member_list.disarm_gone(host(cluster), found) == ()  # it is a member still
+    assert member_list.disarm_gone(host(cluster), found) == ()  # b is still a member.
     cluster.members["b"].kill()
     until(lambda: not why_not(member_list.remove, host(cluster), gone))
     found = member_list.read_list(host(cluster))

@@ -1,9 +1,10 @@
-"""keel's settings, certificates, computed IDs and client against Debian 13's own etcd."""
+"""keel's settings, certificates, computed IDs and client, against Debian 13's etcd."""
 
 from __future__ import annotations
 
 import re
 import shutil
+import socket
 import ssl
 from collections.abc import Callable
 from dataclasses import replace
@@ -63,7 +64,7 @@ def cause(act: Callable[[], object]) -> Cause:
     return cause_of(error_of(act))
 
 
-def test_every_variable_is_one_that_this_etcd_knows() -> None:
+def test_etcd_knows_every_variable_that_keel_sets() -> None:
     known = run(str(binary()), "--help")
     settings = EtcdSettings(address=ABC[0], members=tuple(ABC), state=RecordState.NEW, token=TOKEN)
     for line in render_env(settings).decode().splitlines()[1:]:
@@ -104,7 +105,7 @@ def test_it_listens_on_its_overlay_address_and_loopback_only(cluster: Network) -
     assert local.cluster_id == bootstrap_cluster_id(ABC, TOKEN)
 
 
-def test_the_peer_port_tells_of_a_leader_before_the_client_port_serves(
+def test_the_peer_port_responds_before_a_leader_exists_and_reports_the_election(
     network: Network,
 ) -> None:
     for name in "abc":
@@ -117,7 +118,7 @@ def test_the_peer_port_tells_of_a_leader_before_the_client_port_serves(
     until(lambda: from_inside(network.members["b"], ask.had_leader))
 
 
-def test_a_leader_is_remembered_by_one_that_starts_again_alone(cluster: Network) -> None:
+def test_a_member_that_restarts_alone_remembers_that_it_had_a_leader(cluster: Network) -> None:
     until(lambda: from_inside(cluster.members["b"], cluster.client("a", of="b").had_leader))
     cluster.client("a").put(b"key", b"value")
     for name in "abc":
@@ -134,7 +135,7 @@ def test_a_leader_is_remembered_by_one_that_starts_again_alone(cluster: Network)
     )
 
 
-def test_without_its_log_etcd_starts_afresh_over_the_rest_and_keel_tells_the_two_apart(
+def test_etcd_starts_as_new_without_its_log_and_keel_detects_the_missing_log(
     cluster: Network, tmp_path: Path
 ) -> None:
     c, paths = cluster.members["c"], Paths(root=tmp_path / "root")
@@ -152,7 +153,7 @@ def test_without_its_log_etcd_starts_afresh_over_the_rest_and_keel_tells_the_two
     until(lambda: b'"starting local member"' in c.log.read_bytes()[before:])
 
 
-def test_the_late_third_is_awaited_and_joins_the_cluster_as_existing(network: Network) -> None:
+def test_a_third_member_that_starts_late_joins_the_existing_cluster(network: Network) -> None:
     record = new_record(
         bootstrap_of_three(),
         mesh=pki.MESH,
@@ -199,7 +200,7 @@ def bootstrap_of_three() -> BootstrapAttempt:
 def test_a_learner_is_added_refused_promoted_and_removed(cluster: Network) -> None:
     d = cluster.member("d")
     client = cluster.client("a")
-    until(lambda: client.add_learner(peer_url(d.address)))  # refused for 5 s after a bootstrap
+    until(lambda: client.add_learner(peer_url(d.address)))  # Refused for 5 s after a bootstrap.
     [added] = [one for one in client.members() if one.learner]
     assert (added.name, added.client_urls) == ("", ())
     assert cause(lambda: client.add_learner(peer_url(address("e")))) is Cause.TOO_MANY_LEARNERS
@@ -242,7 +243,7 @@ def test_without_a_quorum_nothing_is_read_or_written_and_it_says_so(cluster: Net
     assert unanswered(error_of(lambda: client.remove(1, timeout_seconds=4)))
 
 
-# who is refused
+# --- Rejected clients
 
 
 def with_files(
@@ -268,12 +269,10 @@ def test_no_certificate_another_root_and_tls_1_2_are_refused(
             context.load_cert_chain(cluster.members["a"].files.client)
             setattr(context, name, value)
         with pytest.raises(OSError, match=r"(?i)ssl|alert|reset|certificate"):
-            _speak(context)
+            _request_status(context)
 
 
-def _speak(context: ssl.SSLContext) -> bytes:
-    import socket
-
+def _request_status(context: ssl.SSLContext) -> bytes:
     with (
         socket.create_connection(
             (address("b").compressed, 2379), timeout=SHORT_PATIENCE_SECONDS
@@ -286,7 +285,7 @@ def _speak(context: ssl.SSLContext) -> bytes:
         return tls.recv(100)
 
 
-def test_the_peer_port_is_shut_to_keel_s_client_leaf_and_to_another_member_s_address(
+def test_the_peer_port_rejects_client_certificates_and_those_of_another_address(
     cluster: Network, tmp_path: Path
 ) -> None:
     a = cluster.members["a"]
@@ -330,7 +329,7 @@ def test_users_that_somebody_enabled_bar_keel_until_its_line_is_typed(cluster: N
 
 
 def etcdctl(of: Member) -> list[str]:
-    """Run etcdctl with the settings of `keel mesh etcd env`."""
+    """Return an etcdctl command with the settings of `keel mesh etcd env`."""
     files = of.files
     return [
         str(binary().with_name("etcdctl")),
@@ -338,7 +337,7 @@ def etcdctl(of: Member) -> list[str]:
         f"--cacert={files.trust}",
         f"--cert={files.client}",
         f"--key={files.client}",
-        "--dial-timeout=30s",  # includes a login's bcrypt, which is slow on a busy machine
+        "--dial-timeout=30s",  # A login runs bcrypt, which is slow on a busy machine.
         "--command-timeout=30s",
     ]
 
@@ -347,7 +346,7 @@ PROBED = "etcd_network_peer_round_trip_time_seconds_bucket"
 """A metric that appears once etcd has run for half a minute."""
 
 
-def test_the_alerts_and_the_dashboard_ask_for_metrics_that_this_etcd_has(cluster: Network) -> None:
+def test_etcd_has_every_metric_that_the_alerts_and_the_dashboard_use(cluster: Network) -> None:
     output = run(*cluster.members["a"].inside("curl", "-s", "http://[::1]:2381/metrics"))
     for path in (Path(__file__).parents[2] / "debian" / "monitoring").iterdir():
         asked = set(re.findall(r"\betcd_\w+", path.read_text()))

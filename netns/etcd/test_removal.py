@@ -1,6 +1,6 @@
-"""The hazards of removal and revocation, each against Debian 13's own etcd.
+"""The hazards of removal and revocation, against Debian 13's etcd.
 
-What etcd does wrong by itself is shown beside what keel does about it.
+Each test shows what etcd does without protection, and how keel prevents the harm.
 """
 
 from __future__ import annotations
@@ -43,24 +43,24 @@ from netns.process import SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 ID = EtcdMemberId(1)
-HEARS = EtcdHealth(member_id=ID, leader=ID, commit=9, applied=9, learner=False)
+HEALTHY = EtcdHealth(member_id=ID, leader=ID, commit=9, applied=9, learner=False)
 
 
-class Deaf(GatewayClient):
-    """A member whose answer to the next removal is lost on the way."""
+class LossyClient(GatewayClient):
+    """A client that loses the responses to the next `lost` removals."""
 
     lost = 0
 
     def remove(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
         super().remove(member_id, timeout_seconds=timeout_seconds)
-        Deaf.lost -= 1
-        if Deaf.lost >= 0:
+        LossyClient.lost -= 1
+        if LossyClient.lost >= 0:
             raise EtcdError(GrpcCode.DEADLINE, "context deadline exceeded")
 
 
 @dataclass(frozen=True)
 class At:
-    """As much of a Host as a change of the list needs: the gateways, seen from one member."""
+    """The etcd clients of the member `me`."""
 
     network: Network
     me: str
@@ -82,11 +82,11 @@ def ident(name: str) -> EtcdMemberId:
     return EtcdMemberId(member_id(address(name), TOKEN))
 
 
-def taken_out(
+def try_remove(
     network: Network, by: str, name: str, kind: type[GatewayClient] = GatewayClient
 ) -> bool:
-    """One try; with the leader gone the list can't be read before the others elected one."""
-    found = member_list.remove(At(network, by, kind).host, ident(name), (), "it")
+    """Attempt a removal once. After a leader is lost, attempts fail until the next election."""
+    found = member_list.remove(At(network, by, kind).host, ident(name), (), "the removal")
     return not isinstance(found, Waiting)
 
 
@@ -104,13 +104,13 @@ def revocation_of(network: Network, name: str) -> Revoked:
 
 
 def leader(network: Network, *names: str) -> str:
-    """The leader that all these members report; empty while they disagree."""
+    """Return the leader that all these members report, or "" if they disagree."""
     output = {network.client(name).status().leader for name in names}
     return next((name for name in "abcde" if output == {ident(name)}), "")
 
 
-def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
-    at = next(name for name in "abc" if name not in silent)
+def cluster_members(network: Network, *offline: str) -> tuple[ClusterMember, ...]:
+    at = next(name for name in "abc" if name not in offline)
     found = member_list.read_list(At(network, at).host)
     assert isinstance(found, MemberList)
     return tuple(
@@ -119,7 +119,7 @@ def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
             name=name,
             address=address(name),
             learner=one.learner,
-            health=None if name in silent else HEARS,
+            health=None if name in offline else HEALTHY,
         )
         for one in found.members
         for name in "abc"
@@ -127,7 +127,7 @@ def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
     )
 
 
-# --- the CRL
+# --- The CRL
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def seats(network: Network, *silent: str) -> tuple[ClusterMember, ...]:
         pytest.param(b"# a comment\n-----BEGIN X509 CRL-----\n", id="a comment before a PEM"),
     ],
 )
-def test_without_a_crl_every_handshake_is_refused_until_it_is_laid_again(
+def test_every_handshake_is_refused_until_a_damaged_crl_is_installed_again(
     cluster: Network, damage: bytes | None
 ) -> None:
     crl = cluster.members["b"].scratch / "crl.der"
@@ -152,7 +152,7 @@ def test_without_a_crl_every_handshake_is_refused_until_it_is_laid_again(
     until(lambda: cluster.client("b", of="a").status().leader)
 
 
-def test_an_older_crl_lets_a_revoked_member_in_again_so_keel_takes_none(cluster: Network) -> None:
+def test_an_older_crl_readmits_a_revoked_member_and_has_a_lower_number(cluster: Network) -> None:
     entry = revocation_of(cluster, "a")
     older = (cluster.members["b"].scratch / "crl.der").read_bytes()
     install(cluster.members["b"], cluster.root, entry, number=2)
@@ -164,7 +164,7 @@ def test_an_older_crl_lets_a_revoked_member_in_again_so_keel_takes_none(cluster:
     assert read_crl(older, roots).number < newer.number
 
 
-def test_a_stranger_s_crl_revokes_so_keel_lays_only_the_root_s(cluster: Network) -> None:
+def test_etcd_applies_a_crl_of_another_root_and_keel_rejects_that_crl(cluster: Network) -> None:
     stranger = pki.root(generation=2, now=NOW)
     forged = new_crl(stranger, [revocation_of(cluster, "a")], number=9, now=NOW)
     (cluster.members["b"].scratch / "crl.der").write_bytes(forged)
@@ -173,7 +173,7 @@ def test_a_stranger_s_crl_revokes_so_keel_lays_only_the_root_s(cluster: Network)
         read_crl(forged, [cluster.root.certificate])
 
 
-def test_a_truncated_trust_file_starts_with_fewer_roots_so_the_guard_looks_first(
+def test_etcd_starts_with_a_truncated_trust_file_and_keel_rejects_that_file(
     cluster: Network,
 ) -> None:
     other = pki.root(generation=2, now=NOW)
@@ -183,45 +183,45 @@ def test_a_truncated_trust_file_starts_with_fewer_roots_so_the_guard_looks_first
     c.kill()
     (c.scratch / "trust.pem").write_bytes(cut)
     c.start("abc")
-    until(lambda: b"signed by unknown authority" in c.log.read_bytes())  # it runs without g1
+    until(lambda: b"signed by unknown authority" in c.log.read_bytes())  # g1 is not trusted.
     with pytest.raises(PkiRejected):
         parse_bundle(cut)
 
 
-# --- the list
+# --- The member list
 
 
-def test_a_removal_whose_answer_is_lost_is_seen_to_be_done(cluster: Network) -> None:
-    Deaf.lost = 1
-    until(lambda: taken_out(cluster, "a", "c", Deaf))
-    assert Deaf.lost == 0
+def test_a_removal_whose_response_is_lost_is_reported_as_done(cluster: Network) -> None:
+    LossyClient.lost = 1
+    until(lambda: try_remove(cluster, "a", "c", LossyClient))
+    assert LossyClient.lost == 0
     assert {one.id for one in cluster.client("b").members()} == {ident("a"), ident("b")}
 
 
-def test_the_peer_that_would_cost_the_quorum_is_not_taken_out(cluster: Network) -> None:
+def test_a_member_that_the_quorum_needs_is_not_removed(cluster: Network) -> None:
     until(lambda: leader(cluster, "a", "b", "c"))
     cluster.members["b"].kill()
-    until(lambda: leader(cluster, "a", "c") in ("a", "c"))  # it may have been b
-    found = seats(cluster, "b")
+    until(lambda: leader(cluster, "a", "c") in ("a", "c"))  # b may have been the leader.
+    found = cluster_members(cluster, "b")
     assert quorum_policy.impact_of(found, address("c")) is QuorumImpact.NO_QUORUM
     assert quorum_policy.impact_of(found, address("b")) is QuorumImpact.OPEN
-    # and etcd itself, once it has noticed
-    assert not taken_out(cluster, "a", "c")
-    until(lambda: taken_out(cluster, "a", "b"))
+    # etcd also refuses the removal, once it has noticed that b is offline.
+    assert not try_remove(cluster, "a", "c")
+    until(lambda: try_remove(cluster, "a", "b"))
     cluster.client("a").put(b"after", b"1")
 
 
-def test_of_two_voters_one_is_taken_out_while_both_serve_and_never_afterwards(
+def test_one_of_two_voters_can_be_removed_while_both_are_running(
     cluster: Network,
 ) -> None:
-    until(lambda: taken_out(cluster, "a", "c"))
+    until(lambda: try_remove(cluster, "a", "c"))
     until(lambda: leader(cluster, "a", "b") in ("a", "b"))
-    until(lambda: taken_out(cluster, "a", "b"))
+    until(lambda: try_remove(cluster, "a", "b"))
     until(lambda: cluster.client("a").status().leader)
     cluster.client("a").put(b"alone", b"1")
     b = cluster.members["b"]
     assert b.process is not None
-    # a removed member ends well: the unit is not `failed`
+    # A removed member exits with status 0, so its unit is not `failed`.
     assert b.process.wait(SHORT_PATIENCE_SECONDS) == 0
 
 
@@ -238,11 +238,11 @@ def test_a_revoked_leader_leads_on_until_it_is_taken_out_of_the_list(cluster: Ne
             cluster.client(one).put(b"committed", str(number).encode())
         if cluster.client(one).status().raft_term == term:
             break
-        # on a busy machine they elected again by themselves, which says nothing: once more
+        # On a busy machine an unrelated election can happen. That proves nothing, so retry.
         for name in (one, other):
             install(cluster.members[name], cluster.root, number=3 + 2 * elected)
     assert leader(cluster, one, other) == leads
-    until(lambda: taken_out(cluster, one, leads))
+    until(lambda: try_remove(cluster, one, leads))
     until(lambda: leader(cluster, one, other) in (one, other))
     assert cluster.client(other).get(b"committed") == b"19"
     gone = cluster.members[leads]
@@ -250,23 +250,23 @@ def test_a_revoked_leader_leads_on_until_it_is_taken_out_of_the_list(cluster: Ne
     assert gone.process.wait(SHORT_PATIENCE_SECONDS) == 0
 
 
-def test_a_removed_member_that_comes_back_with_its_old_data_ends_at_once(cluster: Network) -> None:
+def test_a_removed_member_that_starts_with_its_old_data_exits(cluster: Network) -> None:
     c = cluster.members["c"]
     c.kill()
-    until(lambda: taken_out(cluster, "a", "c"))
+    until(lambda: try_remove(cluster, "a", "c"))
     c.start("abc")
     assert c.process is not None
     assert c.process.wait(SHORT_PATIENCE_SECONDS) == 0
     assert {one.id for one in cluster.client("b").members()} == {ident("a"), ident("b")}
 
 
-def put_back_an_old_disk(cluster: Network) -> None:
-    """Last week's data for c, which has acknowledged fifty writes since."""
+def restore_old_data(cluster: Network) -> None:
+    """Restore an old copy of c's data, after c has acknowledged fifty more writes."""
     c = cluster.members["c"]
     cluster.client("a").put(b"week", b"last")
     until(lambda: cluster.client("c").get(b"week") == b"last")
     c.kill()
-    until(lambda: leader(cluster, "a", "b") in ("a", "b"))  # c itself may have led, and would again
+    until(lambda: leader(cluster, "a", "b") in ("a", "b"))  # c must not become the leader again.
     shutil.rmtree(c.scratch / "old", ignore_errors=True)
     shutil.copytree(c.scratch / "data", c.scratch / "old")
     c.start("abc")
@@ -280,23 +280,23 @@ def put_back_an_old_disk(cluster: Network) -> None:
 
 
 def test_an_old_disk_makes_etcd_panic_while_the_leader_remembers(cluster: Network) -> None:
-    """Last week's data has the same IDs; the leader knows what this member acknowledged since."""
+    """The old data has the same IDs, but the leader knows what the member acknowledged later."""
     c = cluster.members["c"]
     for _ in ELECTIONS:
-        put_back_an_old_disk(cluster)
+        restore_old_data(cluster)
         if panics(c, cluster.client("a"), lambda: c.start("abc")):
             break
         until(lambda: cluster.client("c").get(b"week") == b"49")
     else:
-        raise AssertionError("never a panic")
+        raise AssertionError("etcd did not panic in any attempt")
     assert b"Was the raft log corrupted, truncated, or lost?" in c.log.read_bytes()
 
 
-def test_an_old_disk_is_taken_without_a_word_by_a_leader_that_never_heard_it(
+def test_a_restarted_leader_accepts_a_member_with_an_old_disk(
     cluster: Network,
 ) -> None:
-    """etcd does not notice the lost acknowledgements, so keel's guard has to."""
-    put_back_an_old_disk(cluster)
+    """etcd does not notice the lost acknowledgments, so keel's guard has to."""
+    restore_old_data(cluster)
     for name in "ab":
         cluster.members[name].kill()
         cluster.members[name].start("abc")

@@ -1,8 +1,10 @@
-"""Files replaced under a real etcd that serves handshakes all the while: none is refused, but for
-one whose two reads of the file, for certificate and for key, lie on both sides of a renewal.
+"""Replaces the CRL and the certificate of a running etcd while clients keep connecting.
 
-Whoever replaces is killed in the middle of it, again and again, by the way keel writes; the leaf is
-renewed in between, with a new key, and etcd shows it without a restart.
+The process that writes a file, with keel's own code, is killed repeatedly in the middle of the
+write. Each new certificate has a new key, and etcd must serve it without a restart.
+
+No handshake may be refused, with one exception. etcd reads the file twice, for the certificate and
+for the key, and a handshake fails if the file is replaced between the two reads.
 """
 
 from __future__ import annotations
@@ -30,14 +32,15 @@ from netns.process import SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 REPLACEMENTS = int(os.environ.get("KEEL_REPLACEMENTS", "20"))
-A_SECOND = 50
+PER_SECOND = 50
 AT_ONCE = 4
-"""Clients that share the pace, so that a slow answer does not lower it."""
-EACH = A_SECOND
-"""Handshakes between two replacements: a second's worth of them, however long they take on a busy
-machine. It is a count, so that no clock decides; the pace that was kept is printed."""
+"""Several clients share the rate, so that one slow response does not lower the rate."""
+EACH = PER_SECOND
+"""The handshakes between two replacements. A count keeps the test independent of the machine's
+speed. The test prints the rate that it reached.
+"""
 KILLED_AFTER = (0.0, 0.001, 0.002, 0.004, 0.008, 0.016)
-"""Seconds into the writing, one after another: between any two of its system calls."""
+"""The delays in seconds before the writer is killed, chosen to hit different system calls."""
 
 WRITER = """
 import sys
@@ -52,10 +55,10 @@ while True:
 
 @dataclass
 class Handshakes:
-    """Fresh connections to one member's client port, each with a request and its answer."""
+    """New connections to one member's client port, each with one request."""
 
     answers: list[str] = field(default_factory=list)
-    """One entry a handshake: the error, or empty on success."""
+    """One entry per handshake: the error, or "" on success."""
 
     @property
     def made(self) -> int:
@@ -89,7 +92,7 @@ def handshakes(member: Member) -> Iterator[Handshakes]:
         due = time.monotonic()
         while not stopped.is_set():
             counted.answers.append(once())
-            due = max(due + AT_ONCE / A_SECOND, time.monotonic() - 1)
+            due = max(due + AT_ONCE / PER_SECOND, time.monotonic() - 1)
             stopped.wait(max(0.0, due - time.monotonic()))
 
     threads = [
@@ -105,7 +108,7 @@ def handshakes(member: Member) -> Iterator[Handshakes]:
 
 
 def replace_with_kill(path: Path, data: bytes, after_seconds: float) -> None:
-    """A process writes the file over and over and is killed; then the next pass writes it."""
+    """Kill a process that writes the file in a loop, then write the file as keel's retry would."""
     wanted = path.with_name("wanted")
     wanted.write_bytes(data)
     writer = subprocess.Popen(
@@ -152,8 +155,8 @@ def test_no_handshake_is_refused_while_crl_and_leaf_are_replaced_with_kills(
                 shown = from_inside(a, cluster.client("a").served)
                 assert set(shown) == {der(credential.leaf)}
     pace = counted.made / (time.monotonic() - begun)
-    print(f"{counted.made} handshakes, {pace:.0f} a second, {REPLACEMENTS} CRLs and")
-    print(f"{-(-REPLACEMENTS // 5)} leaves replaced, {len(counted.refused)} refused")
+    print(f"{counted.made} handshakes, {pace:.0f} per second, {REPLACEMENTS} CRLs and")
+    print(f"{-(-REPLACEMENTS // 5)} certificates replaced, {len(counted.refused)} refused")
     between_reads = a.log.read_text().count("private key does not match public key")
     assert len(counted.refused) == between_reads <= AT_ONCE, counted.refused
     assert a.process is process

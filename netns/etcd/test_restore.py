@@ -31,7 +31,7 @@ def program(layer: str, name: str) -> Path:
 
 
 def start(network: Network, layer: str = "appliance") -> tuple[Member, GatewayClient]:
-    """A cluster of one."""
+    """Start a cluster with one member."""
     member = network.member("a")
     member.program = program(layer, "etcd")
     member.start("a")
@@ -61,7 +61,7 @@ def write(etcd: GatewayClient, keys: Iterable[KeyValue]) -> restore_checks.Deman
 
 
 def history(etcd: GatewayClient) -> list[KeyValue]:
-    """Changes and deletions on both sides of a compaction. Returns the keys that remain."""
+    """Write and delete keys before and after a compaction. Return the keys that remain."""
     dice, held = random.Random(1), dict[bytes, KeyValue]()
     etcd.grant_lease(7, 3600)
     etcd.grant_lease(-8, 7200)
@@ -115,7 +115,7 @@ def test_a_range_with_many_keys_is_halved_and_read_whole(network: Network) -> No
 
 
 @pytest.mark.parametrize("layer", ["appliance", "newer"])
-def test_a_rehearsal_meets_the_limits_of_a_write_and_writes_nothing(
+def test_a_rehearsed_write_has_the_limits_of_a_real_write_and_changes_nothing(
     network: Network, layer: str
 ) -> None:
     _, etcd = start(network, layer)

@@ -44,7 +44,7 @@ def test_every_setting_of_etcd_is_classified(tmp_path: Path) -> None:
         ("--snapshot-count=5", "conflicting environment variable"),
     ],
 )
-def test_etcd_does_not_start_with_a_setting_that_conflicts_with_keel_s(
+def test_etcd_does_not_start_with_a_setting_that_conflicts_with_keels_settings(
     network: Network, tmp_path: Path, flag: str, reason: str
 ) -> None:
     member = network.member("a")

@@ -1,4 +1,4 @@
-"""From Debian 13's etcd to the newest 3.5, one member after the other, under a writer."""
+"""A rolling upgrade from Debian 13's etcd to the newest 3.5, while a client writes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ EVERYONE = "abcde"
 
 @contextmanager
 def writing(network: Network) -> Iterator[list[bytes]]:
-    """Write keys through each member in turn; yields those that etcd acknowledged."""
+    """Write keys through each member in turn. Yield the keys that etcd has acknowledged."""
     acknowledged: list[bytes] = []
     stopped = threading.Event()
 
@@ -37,7 +37,7 @@ def writing(network: Network) -> Iterator[list[bytes]]:
                 client.put(key, b"x", timeout_seconds=5)
                 acknowledged.append(key)
             except EtcdError:
-                pass  # the member that is restarted just now
+                pass  # This member is restarting.
             number += 1
             stopped.wait(0.02)
 
@@ -58,15 +58,15 @@ def databases(network: Network) -> tuple[Database, ...]:
 
 
 def listed_learners(network: Network, name: str) -> int:
-    """The number of learners in a member's database file, which is what etcd 3.6 reads."""
+    """Count the learners in a member's database file, which is what etcd 3.6 reads."""
     client = network.client(name)
-    until(lambda: client.get(b"early"))  # linearizable: it has applied all that is committed
-    client.defragment(timeout_seconds=PATIENCE_SECONDS)  # writes out what etcd still batches
+    until(lambda: client.get(b"early"))  # A linearizable read waits for all committed entries.
+    client.defragment(timeout_seconds=PATIENCE_SECONDS)  # Flushes etcd's batched writes.
     argv = (*upgrade.COUNT_LEARNERS, str(network.members[name].scratch / "data/member/snap/db"))
     return int(subprocess.run(argv, check=False, capture_output=True).stdout)
 
 
-def bring_in(network: Network, names: str) -> None:
+def add_and_promote(network: Network, names: str) -> None:
     """Add the last of these members as a learner and promote it."""
     learner = add(network, names[-1])
     network.members[names[-1]].start(names, RecordState.EXISTING)
@@ -93,21 +93,21 @@ def expect_only_the_corrupt_member_found(network: Network) -> None:
         until(lambda: network.client("b").get(b"value") == new)
 
     rewrite(b"the right value", b"a wrong value..")
-    network.client("a").raise_corruption_alarm(NAMELESS)  # as 3.5 raises it
+    network.client("a").raise_corruption_alarm(NAMELESS)  # etcd 3.5 names no member in the alarm.
     wrong = {network.client("b").status().member_id}
     until(lambda: data_hash.find_differing(host(network)) == wrong)
     rewrite(b"a wrong value..", b"the right value")
     network.client("a").disarm(NAMELESS)
 
 
-def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
+def test_an_upgrade_loses_no_write_and_clears_the_stale_learner_flags(
     cluster: Network, tmp_path: Path
 ) -> None:
     (package,) = (image.layer("newer") / "repo").glob("etcd-server_*.deb")
     subprocess.run(["dpkg-deb", "-x", package, tmp_path / "newer"], check=True)
     cluster.client("a").put(b"early", b"kept")
-    bring_in(cluster, "abcd")
-    bring_in(cluster, EVERYONE)
+    add_and_promote(cluster, "abcd")
+    add_and_promote(cluster, EVERYONE)
     assert listed_learners(cluster, "d") > 0
     with writing(cluster) as acknowledged:
         for one in sorted(databases(cluster), key=lambda each: each.leads):
@@ -122,7 +122,7 @@ def test_nothing_is_lost_and_who_was_a_learner_is_one_no_more(
     until(lambda: len({cluster.client(name).data_hash() for name in EVERYONE}) == 1)
     expect_only_the_corrupt_member_found(cluster)
     upgrade.refuse_series(databases(cluster), "3.6.0")
-    for name in EVERYONE:  # the last one has them until the others have started once more
+    for name in EVERYONE:  # The last member lists learners until the others have restarted.
         cluster.members[name].kill()
         restart(cluster, name)
     for name in EVERYONE:
