@@ -1,1 +1,4 @@
-"""The lab: appliances on one machine, joined by bad links. Start with `netns/lab --help`."""
+"""The lab runs Debian containers on one machine, connected by slow and lossy links.
+
+Each container is called an appliance. Start with `netns/lab --help`.
+"""

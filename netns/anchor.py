@@ -1,9 +1,8 @@
-"""The process that a lab instance lives in: it holds the mount and PID namespaces, and reaps.
-Killing it ends all.
+"""The anchor is the process that holds a lab's mount and PID namespaces, and reaps its children.
 
-As PID 1 of its PID namespace it takes every process of the lab with it; with the last of them go
-the mounts, the network namespaces (named in a /run of their own) and the appliances' disks (a
-tmpfs). Only control groups stay behind, since they belong to the whole machine:
+The anchor is PID 1 of its PID namespace, so killing it kills every process of the lab. The kernel
+then frees the mounts, the network namespaces (named in a private /run) and the appliances' disks (a
+tmpfs). Only the control groups remain, because they belong to the whole machine.
 `sweep_control_groups` removes them.
 """
 
@@ -18,11 +17,11 @@ from pathlib import Path
 
 CLONE_NEWNS = 0x00020000
 CLONE_NEWPID = 0x20000000
-DISKS = Path("/run/lab")  # inside: one directory per appliance
+DISKS = Path("/run/lab")  # In the lab's mount namespace, with one directory per appliance.
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
 
-# $1 is the state directory, which stays visible under the fresh /run (systemd-nspawn refuses a /run
-# on disk, and systemd 257 the old layout of control groups).
+# $1 is the state directory, which stays visible under the new /run. $2 is the lab's control group.
+# systemd-nspawn rejects a /run on disk, and systemd 257 rejects cgroup v1.
 SETUP = """
 set -eu
 mount --make-rprivate /
@@ -37,7 +36,7 @@ mount --no-mtab --move /mnt /sys/fs/cgroup
 mkdir -p "/sys/fs/cgroup/$2"
 """
 
-# Deepest first. The groups are empty once their processes are gone, which may take a moment.
+# Removes the deepest groups first. It retries, because killed processes take a moment to exit.
 SWEEP = """
 set -eu
 mount -t cgroup2 cgroup2 /mnt
@@ -66,19 +65,19 @@ def start(state: Path, group: str) -> int:
         )
     if done.returncode != 0 or not done.stdout:
         raise OSError(
-            f"the lab's namespaces can't be made: {(state / 'anchor.log').read_text().strip()}"
+            f"cannot create the lab's namespaces: {(state / 'anchor.log').read_text().strip()}"
         )
     return int(done.stdout)
 
 
 def cpu_seconds(pid: int, group: str) -> float:
-    """The CPU seconds that a lab's appliances have used, including those now off."""
+    """Return the CPU seconds that a lab's appliances have used, including those that are off."""
     stat = Path(f"/proc/{pid}/root{CONTROL_GROUPS}/{group}/cpu.stat").read_text()
     return int(stat.split()[1]) / 1e6
 
 
 def sweep_control_groups(group: str) -> None:
-    """Kill what is left in a lab's control groups and remove them, if there are any."""
+    """Kill the remaining processes in a lab's control groups, and remove the groups."""
     subprocess.run(
         ["unshare", "--mount", "--propagation", "private", "sh", "-c", SWEEP, "sweep", group],
         check=True,
@@ -86,27 +85,27 @@ def sweep_control_groups(group: str) -> None:
 
 
 def main(state: str, group: str) -> None:
-    """Make the namespaces, print the PID that holds them, and stay."""
+    """Create the namespaces, start the anchor in them, and print its PID."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNS | CLONE_NEWPID) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
-    ready, told = os.pipe()
+    ready, notify = os.pipe()
     child = os.fork()
     if child:
-        os.close(told)
+        os.close(notify)
         if os.read(ready, 1) != b"+":
             raise SystemExit(1)
         sys.stdout.write(f"{child}\n")
         return
     os.setsid()
     subprocess.run(["sh", "-c", SETUP, "anchor", state, group], check=True)
-    os.write(told, b"+")
+    os.write(notify, b"+")
     null = os.open("/dev/null", os.O_RDWR)
     for descriptor in (0, 1, 2):
         os.dup2(null, descriptor)
     os.closerange(3, 64)
     os.chdir("/")
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the children.
     while True:
         signal.pause()
 

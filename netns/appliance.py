@@ -1,8 +1,7 @@
-"""One appliance: a systemd-nspawn machine over an overlay of its own; boots it, cuts its power,
-runs commands in it.
+"""One appliance, which is a systemd-nspawn container with an overlay file system as its disk.
 
-Everything is reached through the anchor: its mount namespace by nsenter, its files through
-/proc/PID/root.
+All access goes through the anchor: nsenter enters its mount namespace, and /proc/PID/root shows its
+files.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from netns.topology import Mode, Name, Node, spec
 WAITS_FOR_OTHERS = "etcd.service"
 PASSES = frozenset(
     f"keel-mesh-{name}.service" for name in ("sync", "etcd", "etcd-fast", "alert")
-)  # which timers start again and again, most of all while etcd waits
+)  # Timers start these services repeatedly, especially while etcd waits for its quorum.
 ENVIRONMENT = (
     "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "HOME=/root",
@@ -42,16 +41,16 @@ mount -t overlay overlay "$disk/root" \
     -o "lowerdir=$2,upperdir=$disk/upper,workdir=$disk/work,index=off,metacopy=off,redirect_dir=off"
 """
 
-# $1 name. Each appliance gets a small TCP hash table of its own, sized by the namespace that makes
-# it (Linux 6.1). Otherwise every read of /proc/net/tcp6 walks this machine's whole table.
+# $1 name. Gives the appliance a small, separate TCP hash table, whose size is set in the parent
+# namespace (Linux 6.1). Otherwise every read of /proc/net/tcp6 walks this machine's whole table.
 ADD_NAMESPACE = """
 size=/proc/sys/net/ipv4/tcp_child_ehash_entries
 [ ! -w $size ] || echo 1024 > $size
 exec ip netns add "$1"
 """
 
-# $1 name, $2 machine name, $3 control group. A given network namespace does not bring CAP_NET_ADMIN
-# along, as a private one does. Leaves systemd-nspawn behind, a child of the anchor.
+# $1 name, $2 machine name, $3 control group. systemd-nspawn keeps running as a child of the anchor.
+# Unlike --private-network, --network-namespace-path does not imply CAP_NET_ADMIN.
 BOOT = """
 set -eu
 group=/sys/fs/cgroup/$3
@@ -68,7 +67,7 @@ setsid systemd-nspawn -q -D "/run/lab/$1/root" --machine="$2" --hostname="$1" --
 
 class NotRunning(Exception):
     def __init__(self, name: Name) -> None:
-        super().__init__(f"appliance {name} is not running\nhint: netns/lab start {name}")
+        super().__init__(f"appliance {name} is not running\nhint: run `netns/lab start {name}`")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +84,7 @@ class Machine:
 
     @property
     def disk(self) -> Path:
-        """Seen from outside: `root` is the tree, `upper` what it changed, `console` the boots."""
+        """The directory with `root` (the tree), `upper` (its changes) and `console` (the log)."""
         return Path(f"/proc/{self.anchor_pid}/root{anchor.DISKS}/{self.name}")
 
     @property
@@ -97,7 +96,7 @@ class Machine:
         return Path(f"/proc/{self.anchor_pid}/root{anchor.CONTROL_GROUPS}/{self._group}")
 
     def create(self, lower: Sequence[Path], mode: Mode) -> None:
-        """Make the disk, with the files that an installer would write."""
+        """Create the disk, with the files that an installer would write."""
         self.mount(lower)
         machine_id = hashlib.sha256(f"{self.instance} {self.name}".encode()).hexdigest()[:32]
         hosts = f"127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 {self.name}\n"
@@ -113,7 +112,7 @@ class Machine:
             target.write_text(text)
 
     def mount(self, lower: Sequence[Path]) -> None:
-        """Mount the disk; an upper directory that is there already is taken as it is."""
+        """Mount the disk. An existing upper directory is kept."""
         self._within("sh", "-c", MOUNT, "mount", self.name, ":".join(map(str, lower)))
 
     def unmount(self) -> None:
@@ -131,21 +130,21 @@ class Machine:
         self._within("unshare", "--net", "sh", "-c", ADD_NAMESPACE, "add", self.name)
 
     def delete_namespace(self) -> None:
-        """Drop the network state, as a power cut does: interfaces, addresses, routes, rules,
-        sysctls."""
+        """Discard interfaces, addresses, routes, rules and sysctls, as a power cut does."""
         if Path(f"/proc/{self.anchor_pid}/root/run/netns/{self.name}").exists():
             self._within("ip", "netns", "delete", self.name)
 
     def boot(self) -> None:
-        """Start systemd; returns at once."""
+        """Start systemd, without waiting for the boot to finish."""
         self._within(
             "sh", "-c", BOOT, "boot", self.name, f"{self.instance}-{self.name}", self._group
         )
 
     def cut_power(self) -> None:
-        """SIGKILL everything in it and wait until it is gone.
+        """Kill all processes of the appliance, and wait until they have exited.
 
-        Its control groups go too: Linux 6.18 kills what is later started into a group once killed.
+        The control groups are removed too. Linux 6.18 kills any process that is later started in a
+        group that was killed once.
         """
         group = self._group_directory
         if not group.exists():
@@ -154,17 +153,19 @@ class Machine:
         deadline = time.monotonic() + SHORT_PATIENCE_SECONDS
         while "populated 1" in (group / "cgroup.events").read_text():
             if time.monotonic() > deadline:
-                raise TimeoutError(f"appliance {self.name} does not die")
+                raise TimeoutError(
+                    f"the processes of appliance {self.name} did not exit after SIGKILL"
+                )
             time.sleep(0.02)
         for directory, _, _ in os.walk(group, topdown=False):
             Path(directory).rmdir()
 
     def freeze(self, *, frozen: bool) -> None:
-        """Stop every process where it stands, or let them go on."""
+        """Suspend or resume all processes of the appliance."""
         (self._group_directory / "cgroup.freeze").write_text("1" if frozen else "0")
 
     def leader(self) -> int | None:
-        """The PID of its systemd, as this machine sees it; None while there is none."""
+        """Return the PID of the appliance's systemd on this machine, or None if it is off."""
         for group in ("payload/init.scope", "payload", "init.scope", ""):
             with contextlib.suppress(OSError):
                 for pid in (self._group_directory / group / "cgroup.procs").read_text().split():
@@ -177,16 +178,19 @@ class Machine:
         return None
 
     def processes_of(self, unit: str) -> list[int]:
-        """The PIDs of a service's processes, as this machine sees them."""
+        """Return the PIDs of a service's processes on this machine."""
         listed = self._group_directory / "payload/system.slice" / unit / "cgroup.procs"
         try:
             return [int(pid) for pid in listed.read_text().split()]
-        except OSError:  # the service does not run
+        except OSError:  # The service is not running.
             return []
 
     def command(self, argv: Sequence[str]) -> list[str]:
-        """The host command that runs `argv` in the appliance, with only its systemd's capabilities:
-        the clock and the kernel modules are shared with the host. Raises NotRunning."""
+        """Return the host command that runs `argv` on the appliance. Raises NotRunning.
+
+        The command has only the capabilities of the appliance's systemd, because the clock and the
+        kernel modules are shared with the host.
+        """
         leader = self.leader()
         if leader is None:
             raise NotRunning(self.name)
@@ -195,11 +199,11 @@ class Machine:
         return [*enter, *bounded, "env", "-i", *ENVIRONMENT, *argv]
 
     def network_command(self, argv: Sequence[str]) -> list[str]:
-        """The host command that runs `argv` with the host's files and the appliance's network."""
+        """Return a command that runs `argv` with the host's files and the appliance's network."""
         return within(self.anchor_pid, ["ip", "netns", "exec", self.name, *argv])
 
     def booted(self) -> bool:
-        """Whether systemd has finished booting, except for an etcd that waits for its quorum."""
+        """Return whether the boot has finished. etcd may still be waiting for its quorum."""
         try:
             command = self.command(["systemctl", "is-system-running"])
         except NotRunning:
@@ -219,14 +223,14 @@ class Machine:
 
 
 def only_waits(jobs: str) -> bool:
-    """Whether etcd is the only running job in `systemctl list-jobs`, apart from timers' passes."""
+    """Return whether etcd is the only running job in `systemctl list-jobs`, apart from PASSES."""
     rows = [line.split() for line in jobs.splitlines()]
     running = {unit for _, unit, _, state in rows if state == "running"}
     return running - PASSES == {WAITS_FOR_OTHERS}
 
 
 def surplus(leader: int) -> str:
-    """The capabilities that this machine has and the process lacks, as setpriv drops them."""
+    """Return setpriv's argument that drops the capabilities which the process `leader` lacks."""
     has, may = (_bounding_set(pid) for pid in ("self", str(leader)))
     extra = has & ~may
     return ",".join(f"-cap_{bit}" for bit in range(extra.bit_length()) if extra >> bit & 1)
@@ -238,10 +242,10 @@ def _bounding_set(pid: str) -> int:
 
 
 def within(anchor_pid: int, argv: Sequence[str]) -> list[str]:
-    """The host command that runs `argv` in the lab's namespaces."""
+    """Return the host command that runs `argv` in the lab's namespaces."""
     return ["nsenter", "-t", str(anchor_pid), "-m", "-p", "--", *argv]
 
 
 def group_of(instance: str) -> str:
-    """The control group that holds all of one lab."""
+    """Return the control group that contains all appliances of a lab."""
     return f"keel-lab.{instance}"

@@ -1,4 +1,4 @@
-"""Makes and finds the link of a running lab, whichever backend it has."""
+"""Creates and finds the link of a running lab, for either backend."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from netns.process import SHORT_PATIENCE_SECONDS, output
 from netns.state import State
 from netns.userspace import UserspaceLink
 
-# $1 checkout, $2 Python, $3 state directory, $4 seed. Leaves a child of the anchor behind.
+# $1 checkout, $2 Python, $3 state directory, $4 seed. The process becomes a child of the anchor.
 CARRY = """
 cd "$1"
 setsid "$2" -m netns.userspace "$3/link.sock" "$4" </dev/null >"$3/link.log" 2>&1 &
@@ -25,14 +25,14 @@ setsid "$2" -m netns.userspace "$3/link.sock" "$4" </dev/null >"$3/link.log" 2>&
 
 
 def link_of(instance: str, current: State) -> Link:
-    """The link of a lab that is up."""
+    """Return the link of a lab that is up."""
     if current.backend == Backend.NETEM:
         return _netem(current)
     return UserspaceLink(state.directory(instance) / "link.sock")
 
 
 def create(instance: str, current: State) -> None:
-    """Start the link of a lab that is coming up; nobody is attached to it yet."""
+    """Start the link of a new lab. No appliance is attached yet."""
     if current.backend == Backend.NETEM:
         _netem(current).create()
         return
@@ -43,7 +43,7 @@ def create(instance: str, current: State) -> None:
     deadline = time.monotonic() + SHORT_PATIENCE_SECONDS
     while not (directory / "link.sock").exists():
         if time.monotonic() > deadline:
-            raise TimeoutError(f"the link does not start: {(directory / 'link.log').read_text()}")
+            raise TimeoutError(f"the link did not start: {(directory / 'link.log').read_text()}")
         time.sleep(0.02)
 
 

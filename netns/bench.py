@@ -1,7 +1,6 @@
-"""`make bench`: keel beside bare etcd in the same run, on the same appliances and links.
+"""`make bench` compares keel with bare etcd in one run, on the same appliances and links.
 
-Prints a table; docs/figures.md has today's figures. `netns/bench bootstrap rejoin` measures only
-those two.
+It prints a table. docs/figures.md has the published figures.
 """
 
 from __future__ import annotations
@@ -46,6 +45,21 @@ class Part(StrEnum):
     KEYS = "keys"
 
 
+PARTS_HELP = f"""\
+parts:
+  certs      CPU time to sign certificates and CRLs, compared with openssl
+  scale      traffic and time in simulated meshes of different sizes
+  bootstrap  time from the third member's join to the first write
+  short      duration of `keel --version` and `keel mesh status`
+  join       duration of a join without etcd
+  learner    time from a learner's start to its promotion
+  weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS_VERSION}
+  writes     latency of writes in a healthy cluster
+  rejoin     recovery after a follower or the leader was disconnected
+  rotation   duration of a rotation of etcd's root certificate
+  reboot     pause in writes while the leader reboots
+  keys       duration of `compare` and of a restore's dry run with many keys
+"""
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
 PAIRED = (Part.WRITES, Part.REJOIN, Part.ROTATION)
 
@@ -60,27 +74,46 @@ class Wanted:
 
 
 def wanted(argv: Sequence[str]) -> Wanted:
-    """Parse the command line; without names, all parts run."""
-    top = argparse.ArgumentParser(prog="netns/bench", description=__doc__.splitlines()[0])
-    top.add_argument("parts", metavar="PART", nargs="*", help=", ".join(Part))
-    top.add_argument("--rounds", type=int, default=ROUNDS, help="of what is done by turns")
-    top.add_argument("--stable", type=float, default=STABLE_SECONDS, help="seconds of writes")
+    """Parse the command line. If no part is named, all parts run."""
+    top = argparse.ArgumentParser(
+        prog="netns/bench",
+        description="Measure keel, and print a table that compares keel with bare etcd (the same\n"
+        "etcd without keel) or with another reference. Requires root.",
+        epilog=PARTS_HELP,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    top.add_argument("parts", metavar="PART", nargs="*", help="run only these parts (default: all)")
+    top.add_argument(
+        "--rounds",
+        type=int,
+        default=ROUNDS,
+        metavar="N",
+        help=f"repeat the parts that have rounds N times (default: {ROUNDS})",
+    )
+    top.add_argument(
+        "--stable",
+        type=float,
+        default=STABLE_SECONDS,
+        metavar="SECONDS",
+        help=f"run the part `writes` for this long (default: {STABLE_SECONDS:g})",
+    )
     found = top.parse_args(argv)
     unknown = sorted(set(found.parts) - set(Part))
     if unknown:
-        top.error(f"no such part: {', '.join(unknown)}; there are {', '.join(Part)}")
+        top.error(f"unknown part: {', '.join(unknown)} (choose from {', '.join(Part)})")
     parts = tuple(part for part in Part if part in found.parts or not found.parts)
     return Wanted(parts=parts, rounds=found.rounds, stable=found.stable)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run it all; 0 when it ran, whatever it measured."""
+    """Run the selected parts. Return 0 if they ran, even if a goal was not met."""
     asked = wanted(sys.argv[1:] if argv is None else argv)
     if os.geteuid() != 0:
-        sys.stderr.write("netns/bench: error: needs root\n")
+        sys.stderr.write("netns/bench: error: the lab requires root\n")
         return 77
     begun = time.monotonic()
-    out(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}: {', '.join(asked.parts)}")
+    out(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
+    out(f"parts: {', '.join(asked.parts)}")
     found: list[Row] = []
     try:
         if Part.CERTS in asked.parts:
@@ -105,7 +138,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     finally:
         out(f"\n{table(found)}\n")
         minutes = (time.monotonic() - begun) / 60
-        out(f"load at the end {os.getloadavg()[0]:.1f}; {minutes:.1f} minutes")
+        out(f"Took {minutes:.1f} minutes. The load at the end was {os.getloadavg()[0]:.1f}.")
     return 0
 
 
@@ -164,18 +197,19 @@ def paired(asked: Wanted) -> list[Row]:
 
 
 def weighed() -> list[Row]:
-    """Compare a mesh of this checkout with one of the previous release."""
+    """Compare a mesh of this checkout with a mesh of the previous release."""
     try:
         sources.require_commit()
     except sources.NoHistory as error:
-        out(f"weight: left out: {error}")
+        out(f"weight: left out: the part {error}")
         return []
-    today, before = Lab(f"{_instance()}-today"), Lab(f"{_instance()}-before")
-    with today, before:
-        for lab, base in ((today, "appliance"), (before, "released")):
+    current = Lab(f"{_instance()}-current")
+    previous = Lab(f"{_instance()}-previous")
+    with current, previous:
+        for lab, base in ((current, "appliance"), (previous, "released")):
             lab.up(members=len(THREE), link=SHORT, base=base)
             mesh.join_all(lab, THREE)
-        return weight.measure(today, before)
+        return weight.measure(current, previous)
 
 
 def rebooted(asked: Wanted) -> Row:
@@ -190,7 +224,7 @@ def rebooted(asked: Wanted) -> Row:
 
 
 def many_keys(asked: Wanted) -> list[Row]:
-    """Time `compare` and a restore's dry run on a fast link, which hides none of their cost."""
+    """Time `compare` and a restore's dry run on a fast link, so that delay hides no cost."""
     with Lab(f"{_instance()}-keys") as lab:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
@@ -213,7 +247,7 @@ def make_ready(side: Side) -> None:
 def describe(lab: Lab) -> None:
     out(f"{lab.describe()}, load {os.getloadavg()[0]:.1f}")
     pings = measure_link(lab, THREE)
-    out(f"link {STANDARD}: {pings}{' VOID' if is_void(pings) else ''}")
+    out(f"link {STANDARD}: {pings}{' (out of range)' if is_void(pings) else ''}")
 
 
 def out(text: str) -> None:

@@ -1,8 +1,7 @@
-"""Builds the packages from the checkout and makes the layer in which they are installed;
-`netns/build` is its command.
+"""`netns/build` builds the checkout's packages, and the image layer in which they are installed.
 
-Both are kept in the cache, the packages under a hash of the sources, the layer under a hash of the
-packages. `netns/`, `tests/` and `.ci/` are no sources: a change of a scenario builds nothing again.
+Both are cached: the packages by a hash of the sources, and the layer by a hash of the packages.
+`netns/`, `tests/` and `.ci/` do not count as sources, so a changed scenario causes no rebuild.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from netns.image import say
 from netns.sandbox import SandboxFailed, run_in_layers
 from netns.sources import CHECKOUT, PREVIOUS_RELEASE, digest
 
-# The copy is writable and the checkout is not touched. Tests have their own ways to run.
+# The build runs in a copy, so the checkout does not change. Other targets run the tests.
 BUILD = """
 mkdir /build
 cp -a /run/source /build/source
@@ -37,7 +36,10 @@ rm -rf /var/log/apt /var/log/dpkg.log /var/lib/apt/lists/*
 
 
 def packages(checkout: Path = CHECKOUT) -> Path | None:
-    """The directory of the checkout's .debs, built if need be; None while there is no debian/."""
+    """Return the directory of the checkout's .debs, building them if needed.
+
+    Returns None if the checkout has no debian/ directory.
+    """
     if not (checkout / "debian" / "control").exists():
         return None
     names = sources.files(checkout)
@@ -51,7 +53,7 @@ def packages(checkout: Path = CHECKOUT) -> Path | None:
 
 
 def released_packages() -> Path:
-    """The directory of the previous release's .debs, built from the history if need be."""
+    """Return the directory of the previous release's .debs, building them from git if needed."""
     recipe = f"{PREVIOUS_RELEASE} {image.RECIPES['build'].key()} {BUILD}"
     key = hashlib.sha256(recipe.encode()).hexdigest()
     target = image.cache() / "packages" / key[:12]
@@ -59,8 +61,10 @@ def released_packages() -> Path:
 
 
 def package_layer(base: str = "appliance") -> Path | None:
-    """The layer over `appliance` with the checkout's packages, if there are any. For the base
-    `released` it has those of the previous release."""
+    """Return the layer above `appliance` with the checkout's packages, or None without packages.
+
+    For the base `released`, the layer has the packages of the previous release.
+    """
     debs = released_packages() if base == "released" else packages()
     if debs is None:
         return None
@@ -73,7 +77,7 @@ def package_layer(base: str = "appliance") -> Path | None:
 
 
 def appliance_layers(base: str, *, packages: bool) -> list[Path]:
-    """The trees of an appliance, topmost first: the packages, if wanted and any, on the base."""
+    """Return the layers of an appliance, topmost first: the packages if wanted, then the base."""
     lower = image.roots("appliance" if base == "released" else base)
     if not packages or base == "bare":
         return lower
@@ -82,7 +86,7 @@ def appliance_layers(base: str, *, packages: bool) -> list[Path]:
 
 
 def installed_version(layers: Sequence[Path], package: str) -> str:
-    """The version of a package in those trees, as dpkg has it; empty when it isn't installed."""
+    """Return dpkg's version of a package in these layers, or "" if it is not installed."""
     status = next(path for layer in layers if (path := layer / "var/lib/dpkg/status").exists())
     for stanza in status.read_text().split("\n\n"):
         fields = dict(
@@ -130,9 +134,9 @@ def _install(debs: Path, lower: Sequence[Path], scratch: Path) -> None:
 
 
 def main() -> int:
-    """Build, print the .debs' names."""
+    """Build the packages, and print their paths."""
     if os.geteuid() != 0:
-        sys.stderr.write("netns/build: error: needs root\n")
+        sys.stderr.write("netns/build: error: the lab requires root\n")
         return 77
     try:
         debs = packages()
@@ -141,7 +145,7 @@ def main() -> int:
         sys.stderr.write(f"netns/build: error: {error}\n")
         return 1
     if debs is None:
-        say("there is no debian/ yet: nothing to build")
+        say("nothing to build: the checkout has no debian/ directory")
         return 0
     sys.stdout.writelines(f"{deb}\n" for deb in sorted(debs.glob("*.deb")))
     return 0

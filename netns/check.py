@@ -1,16 +1,16 @@
-"""Runs the scenarios, each in a lab of its own; `netns/check` is its command.
+"""`netns/check` runs the scenarios, each in a separate lab.
 
-(C1) A scenario counts when it ran and raised nothing. Nothing is run again, but for a link whose
-     measurement before the scenario was void: once.
-(C2) Every name in required.txt has to be there and to pass, and every scenario has to be in it.
-     A whole run has either the long scenarios (--long) or all the others.
-(C3) Some run side by side: mostly they wait for a link's delay or a timer. None knows of another,
-     and a link that suffers by it is found void before it counts.
-(C4) The table comes whatever happens: a scenario whose process dies, or never ends, is one that
-     failed, and the others go on. Why each failed stands below it: of a long run often only the end
-     is kept.
-(C5) Where the sources lack the previous release, a scenario that needs it is left out, and the
-     table says why. With KEEL_LEAVE_NOTHING_OUT set, as in CI, that is a failure.
+Invariants:
+(C1) A scenario passes if it ran and raised nothing. A scenario is never retried. Only the
+     measurement of the link before a scenario is repeated, once, if it is out of range (void).
+(C2) Every name in required.txt must be a scenario that passes, and every scenario must be in
+     required.txt. A full run has either the long scenarios (--long) or all the others.
+(C3) Scenarios run in parallel, because they mostly wait for links and timers. They are independent.
+     If the load distorts the standard link, the measurement before the scenario detects that.
+(C4) A scenario whose process dies or hangs has failed. The other scenarios continue, and the table
+     is still printed. The reasons follow the table, because often only the end of a log is kept.
+(C5) If the sources lack the previous release, a scenario that needs that release is left out, and
+     the table says why. With KEEL_LEAVE_NOTHING_OUT set, as in CI, that is a failure.
 (C6) A scenario also fails if one of keel's units used more memory than its MemoryMax= allows.
 """
 
@@ -46,11 +46,11 @@ from netns.scenario import (
 from netns.topology import names
 
 REQUIRED = Path(__file__).parent / "scenarios" / "required.txt"
-SEEDS = (1, 2)  # of the first and of the second try of a link
-AT_ONCE = 5  # each takes about 0.4 of a core; KEEL_SCENARIOS_AT_ONCE overrides it
-LONGEST_SECONDS = 1500  # no scenario takes half of it, on a busy machine either
+SEEDS = (1, 2)  # For the first and the second measurement of a link.
+AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
+LONGEST_SECONDS = 1500  # More than twice the longest scenario, even on a busy machine.
 WHY_CHARS = 600
-ENDS_SECONDS = 60  # a process that has told its result
+EXIT_SECONDS = 60  # How long a process may take to exit after it has sent its result.
 SPAWN = multiprocessing.get_context("spawn")
 LEFT_OUT = "left-out"
 HEADERS = ("SCENARIO", "SECONDS", "CPU", "RESULT", "LINK", "WIREGUARD", "SEED")
@@ -58,26 +58,26 @@ HEADERS = ("SCENARIO", "SECONDS", "CPU", "RESULT", "LINK", "WIREGUARD", "SEED")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """How one scenario ended."""
+    """The result of one scenario."""
 
     name: str
     seconds: float
-    verdict: str  # "passed" or why not, in a word
-    cpu: float = 0  # seconds of one processor, its appliances' and its own
-    why: str = ""  # its traceback's end, or what became of its process
+    verdict: str  # "passed", or one word for the kind of failure.
+    cpu: float = 0  # The CPU seconds of the scenario's process and of its appliances.
+    why: str = ""  # The exception, or how the scenario's process ended.
     link: str = "-"
     wireguard: str = "-"
     seed: str = "-"
 
 
 def required_names(text: str) -> list[str]:
-    """The names in required.txt: one a line, `#` begins a comment."""
+    """Parse required.txt, which has one name per line. `#` starts a comment."""
     lines = (line.split("#")[0].strip() for line in text.splitlines())
     return [line for line in lines if line]
 
 
 def complete(results: Sequence[Result], required: Iterable[str]) -> list[Result]:
-    """The results, and a failed one for each name that is missing or not required (C2)."""
+    """Add a failed result for each name that is missing or not required (C2)."""
     ran = {result.name for result in results}
     wanted = set(required)
     missing = [Result(name=name, seconds=0, verdict="missing") for name in sorted(wanted - ran)]
@@ -88,12 +88,14 @@ def complete(results: Sequence[Result], required: Iterable[str]) -> list[Result]
 
 
 def without_history(scenarios: Iterable[Scenario], require: Callable[[], None]) -> list[Result]:
-    """A result for each scenario that cannot run because `require` raises NoHistory (C5)."""
+    """Return a result for each scenario that is left out if `require` raises NoHistory (C5)."""
     try:
         require()
     except sources.NoHistory as error:
         return [
-            Result(name=one.name, seconds=0, verdict=LEFT_OUT, why=f"left out: it {error}")
+            Result(
+                name=one.name, seconds=0, verdict=LEFT_OUT, why=f"left out: the scenario {error}"
+            )
             for one in scenarios
             if one.image == "released"
         ]
@@ -106,7 +108,7 @@ def exit_status(results: Iterable[Result], environment: Mapping[str, str]) -> in
 
 
 def table(results: Sequence[Result]) -> str:
-    """The table that ends every run, its last line, and why each failed."""
+    """Format the results as a table, followed by the totals and the reason for each failure."""
     rows = [HEADERS]
     for result in results:
         rows.append(
@@ -134,9 +136,8 @@ def table(results: Sequence[Result]) -> str:
 
 
 def snapshot_name(scenario: Scenario, run: int) -> str:
-    """The joined lab of this run (a process id) that scenarios of one kind begin from."""
-    wanted = scenario
-    kind = (wanted.members, wanted.link, wanted.mode, wanted.family, wanted.image)
+    """Name the snapshot of a joined mesh that similar scenarios share. `run` is a process ID."""
+    kind = (scenario.members, scenario.link, scenario.mode, scenario.family, scenario.image)
     return f"check-{run}-{hashlib.sha256(repr(kind).encode()).hexdigest()[:8]}"
 
 
@@ -151,12 +152,13 @@ def in_order(scenarios: Sequence[Scenario], required: Sequence[str]) -> list[Sce
 
 
 def run_scenario(scenario: Scenario, run: int) -> Result:
-    """Bring a lab up, measure its link, run, take it down."""
+    """Create a lab, measure its link, run the scenario, and remove the lab."""
     report = Report(scenario.name)
-    report.note("-- begins")
+    report.note("-- started")
     begun = time.monotonic()
     lab = Lab(lab_name(scenario, run), backoff=0.2)
-    ran, why = {}, ""
+    ran = {}
+    why = ""
     try:
         with lab:
             seed = _bring_up(lab, scenario, run, report)
@@ -172,7 +174,7 @@ def run_scenario(scenario: Scenario, run: int) -> Result:
     except VoidLink as error:
         verdict, why = "void", str(error)
         report.note(why)
-    except Exception as error:  # noqa: BLE001 - one scenario's end, whatever it is, must not end the others
+    except Exception as error:  # noqa: BLE001 - any exception becomes the scenario's result (C4)
         verdict, why = "failed", reason(error)
         report.note(traceback.format_exc())
     report.note(f"-- {verdict}")
@@ -187,7 +189,7 @@ def run_scenario(scenario: Scenario, run: int) -> Result:
 
 
 def reason(error: Exception) -> str:
-    """The exception and the scenario's line that raised it, truncated."""
+    """Return the exception and the line of the scenario that raised it, truncated."""
     frames = traceback.extract_tb(error.__traceback__)
     inside = [one for one in frames if Path(one.filename).parent.name == "scenarios"] or frames
     place = f"{Path(inside[-1].filename).name}:{inside[-1].lineno}"
@@ -195,7 +197,7 @@ def reason(error: Exception) -> str:
 
 
 Work = Callable[[str, int, Connection], None]
-"""Runs the scenario of a name, and sends its Result."""
+"""Runs the named scenario, and sends its Result."""
 
 
 def run_all(
@@ -236,29 +238,29 @@ def _run_apart(
 
 
 def run_in_child(work: Work, name: str, run: int, seconds: float) -> tuple[Result | None, str]:
-    """Run `work` in a child process; returns its result, or None and how the child ended (C4)."""
-    hear, tell = SPAWN.Pipe(duplex=False)
-    process = SPAWN.Process(target=work, args=(name, run, tell))
+    """Run `work` in a child process. Return its result, or None and how the child ended (C4)."""
+    receiver, sender = SPAWN.Pipe(duplex=False)
+    process = SPAWN.Process(target=work, args=(name, run, sender))
     process.start()
-    tell.close()
+    sender.close()
     try:
-        if hear.poll(seconds):
-            result: Result = hear.recv()
+        if receiver.poll(seconds):
+            result: Result = receiver.recv()
             return result, ""
         process.kill()
-        return None, f"did not end in {seconds:g} s"
+        return None, f"did not finish in {seconds:g} s"
     except EOFError:
         process.join()
-        return None, f"ended with {process.exitcode}"
+        return None, f"exited with status {process.exitcode}"
     finally:
-        hear.close()
-        process.join(ENDS_SECONDS)
+        receiver.close()
+        process.join(EXIT_SECONDS)
         process.kill()
 
 
-def _run_named(name: str, run: int, tell: Connection) -> None:
+def _run_named(name: str, run: int, sender: Connection) -> None:
     (scenario,) = (one for one in discover() if one.name == name)
-    tell.send(run_scenario(scenario, run))
+    sender.send(run_scenario(scenario, run))
 
 
 def _take_down(scenario: Scenario, run: int) -> None:
@@ -266,11 +268,11 @@ def _take_down(scenario: Scenario, run: int) -> None:
 
 
 class VoidLink(Failed):
-    """The link's measurement was out of bounds twice."""
+    """Both measurements of the link were out of range."""
 
 
 def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report) -> int:
-    """Returns the seed of the link that counts. Raises VoidLink."""
+    """Boot the scenario's lab, and return the seed of the accepted link. Raises VoidLink."""
     if not scenario.joined:
         return _measured(lab, scenario, report, partial(_boot, lab, scenario))
     saved = snapshot_name(scenario, run)
@@ -284,8 +286,7 @@ def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report) -> int:
 
 
 def _join(lab: Lab, scenario: Scenario) -> None:
-    """Join all appliances into one mesh over a fast link; other scenarios test joins over the bad
-    one."""
+    """Create the mesh over a fast link. Other scenarios test joins over the bad link."""
     everyone = names(scenario.members)
     for name in everyone:
         lab.set_link(name, SHORT)
@@ -304,8 +305,8 @@ def _measured(lab: Lab, scenario: Scenario, report: Report, start: Callable[[int
         report.note(f"link: {pings}")
         if not is_void(pings):
             return seed
-        report.note("the link is not what was asked for: void")
-    raise VoidLink("two void links")
+        report.note("the link's delay or loss is out of range")
+    raise VoidLink("the link's delay or loss was out of range in both measurements")
 
 
 def _load(lab: Lab, saved: str, seed: int) -> None:
@@ -325,30 +326,39 @@ def _boot(lab: Lab, scenario: Scenario, seed: int) -> None:
 
 
 def build_images(scenarios: Iterable[Scenario]) -> None:
-    """Build the scenarios' images ahead, so that no scenario's time includes a build."""
+    """Build the images in advance, so that no scenario's time includes a build."""
     bases = sorted({"appliance", *(scenario.image for scenario in scenarios)}, reverse=True)
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(layers_of, bases))
 
 
 def _arguments(argv: Sequence[str] | None, known: Sequence[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="netns/check", description="Run the lab's scenarios.")
+    parser = argparse.ArgumentParser(
+        prog="netns/check",
+        description="Run the lab's scenarios, and print a table of the results. Requires root.",
+        epilog="KEEL_SCENARIOS_AT_ONCE sets how many scenarios run in parallel"
+        f" (default: {AT_ONCE}).",
+    )
     parser.add_argument("names", metavar="NAME", nargs="*", help="run only these scenarios")
-    parser.add_argument("--long", action="store_true", help="run those that make check omits")
-    parser.add_argument("--images", action="store_true", help="only build their images")
+    parser.add_argument(
+        "--long", action="store_true", help="run the long scenarios instead of the others"
+    )
+    parser.add_argument(
+        "--images", action="store_true", help="build the scenarios' images, and run nothing"
+    )
     asked = parser.parse_args(argv)
     if unknown := sorted(set(asked.names) - set(known)):
-        parser.error(f"no such scenario: {', '.join(unknown)}; there are: {' '.join(known)}")
+        parser.error(f"unknown scenario: {', '.join(unknown)} (choose from {', '.join(known)})")
     return asked
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run the scenarios that the arguments select; 0 when none failed."""
+    """Run the scenarios that the arguments select. Return 0 if none failed."""
     required = required_names(REQUIRED.read_text())
     scenarios = in_order(discover(), required)
     asked = _arguments(argv, [one.name for one in scenarios])
     if os.geteuid() != 0:
-        sys.stderr.write("netns/check: error: needs root\n")
+        sys.stderr.write("netns/check: error: the lab requires root\n")
         return 77
     if asked.names:
         chosen = [one for one in scenarios if one.name in asked.names]
@@ -370,6 +380,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         took = time.monotonic() - begun
         cpu = sum(result.cpu for result in results)
         sys.stdout.write(
-            f"{at_once} side by side, {took:.0f} seconds in all, {cpu:.0f} of a processor\n"
+            f"Took {took:.0f} s and {cpu:.0f} s of CPU time, with {at_once} at a time.\n"
         )
     return exit_status(results, os.environ)

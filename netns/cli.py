@@ -1,4 +1,4 @@
-"""The verbs of `netns/lab`: parses, calls Lab, turns failures into `lab: error:` lines."""
+"""The command line of `netns/lab`. It calls Lab, and prints failures as `lab: error:` lines."""
 
 from __future__ import annotations
 
@@ -41,103 +41,129 @@ EXPECTED = (
 )
 EPILOG = """\
 examples:
-  netns/lab up --members 3 --link 125ms,12.5ms,1%     three appliances in one mesh, on a bad link
-  netns/lab up --no-join                              only boot them
-  netns/lab exec a -- keel mesh status
-  netns/lab link b --cut                              b's uplink is gone; --heal brings it back
-  netns/lab link b --set 300ms,50ms,5%                each direction to and from b
-  netns/lab kill c; netns/lab start c                 a power cut, and power again
-  netns/lab clone b d; netns/lab start d              d boots from a copy of b's disk
-  netns/lab save formed; netns/lab load formed        all disks, kept and brought back
-  netns/lab down                                      nothing is left
+  netns/lab up --link 125ms,12.5ms,1%     create a mesh of three on a bad link
+  netns/lab up --no-join                  boot three appliances without a mesh
+  netns/lab exec a -- keel mesh status    run a command on a
+  netns/lab link b --cut                  disconnect b (--heal reconnects it)
+  netns/lab link b --set 300ms,50ms,5%    change all links to and from b
+  netns/lab kill c; netns/lab start c     cut c's power, then boot c again
+  netns/lab clone b c; netns/lab start c  boot c from a copy of b's disk
+  netns/lab save one; netns/lab load one  save all disks, then restore them
+  netns/lab down                          remove the lab
 
-KEEL_LAB names the lab (several run side by side), KEEL_CACHE the cache of images,
-KEEL_LINK=netem|userspace insists on a link. Appliances are called a, b, c, ...; their underlay is
-198.51.100.1, .2, .3, ... and 2001:db8:64::1, ::2, ::3, ... The exit code of `exec` is the command's
-own. An appliance that reboots itself stays off until `start`, as after a power cut.
+environment:
+  KEEL_LAB    the lab's name (default: keel); several labs can run in parallel
+  KEEL_CACHE  the directory for images and snapshots (default: /var/cache/keel)
+  KEEL_LINK   the link backend, netem or userspace (default: netem if available)
+
+The appliances are named a, b, c, ... Their addresses on the links are
+198.51.100.1, .2, .3, ... and 2001:db8:64::1, ::2, ::3, ...
+`exec` exits with the status of the command that it ran.
+An appliance that reboots itself stays off until you run `netns/lab start`.
 """
 
 
 def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(
         prog="netns/lab",
-        description="Debian appliances on this machine, joined by bad links. Needs root.",
+        description="Run Debian containers (appliances) on this machine, connected by links with\n"
+        "delay and packet loss. Requires root.",
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    verbs = top.add_subparsers(dest="verb", required=True, metavar="VERB")
+    commands = top.add_subparsers(dest="subcommand", required=True, metavar="COMMAND")
 
-    up = verbs.add_parser(
-        "up", help="boot appliances with the checkout's packages and join them into a mesh"
+    up = commands.add_parser(
+        "up", help="boot appliances with this checkout's packages, and create a mesh"
     )
-    up.add_argument("--members", type=members, default=3, metavar="N", help="how many (3)")
+    up.add_argument(
+        "--members", type=members, default=3, metavar="N", help="boot N appliances (default: 3)"
+    )
     up.add_argument(
         "--link",
         type=quality,
         default=Quality(),
         metavar="DELAYms,JITTERms,LOSS%",
-        help="of each direction (perfect)",
+        help="set the delay, jitter and loss in each direction (default: none)",
     )
-    up.add_argument("--no-join", action="store_true", help="boot only")
+    up.add_argument("--no-join", action="store_true", help="do not create a mesh")
     up.add_argument(
         "--mode",
         type=Mode,
         choices=list(Mode),
         default=Mode.CLOUD_ADVANCED,
-        help="installation.mode (cloud_advanced)",
+        help="set installation.mode in each spec (default: cloud_advanced)",
     )
     up.add_argument(
         "--family",
         type=Family,
         choices=list(Family),
         default=Family.DUAL,
-        help="addresses of the underlay (dual)",
+        help="select the address family of the links (default: dual)",
     )
-    up.add_argument("--seed", type=int, default=1, metavar="N", help="of the links' chance (1)")
+    up.add_argument(
+        "--seed",
+        type=int,
+        default=1,
+        metavar="N",
+        help="seed the random jitter and loss (default: 1)",
+    )
     up.add_argument(
         "--image",
         choices=["appliance", "bare", "test", "released"],
         default="appliance",
-        help="bare: without keel, etcd and what they need; released: with the previous release",
+        help="select the image (default: appliance). bare has neither keel nor etcd, test adds"
+        " pytest, and released has keel's previous release",
     )
 
-    run = verbs.add_parser("exec", help="run a command in an appliance, as root")
+    run = commands.add_parser("exec", help="run a command as root on an appliance")
     _name(run)
     run.add_argument("command", nargs=argparse.REMAINDER, metavar="-- CMD...")
 
-    link = verbs.add_parser("link", help="cut, heal or set all links of an appliance")
+    link = commands.add_parser(
+        "link", help="disconnect, reconnect or change the links of an appliance"
+    )
     _name(link)
     what = link.add_mutually_exclusive_group(required=True)
-    what.add_argument("--cut", action="store_true", help="nothing passes")
-    what.add_argument("--heal", action="store_true", help="undo a cut")
+    what.add_argument("--cut", action="store_true", help="drop all packets")
+    what.add_argument("--heal", action="store_true", help="undo --cut")
     what.add_argument(
-        "--set", type=quality, metavar="DELAYms,JITTERms,LOSS%", help="of each direction"
+        "--set",
+        type=quality,
+        metavar="DELAYms,JITTERms,LOSS%",
+        help="set the delay, jitter and loss in each direction",
     )
 
-    _name(verbs.add_parser("kill", help="cut an appliance's power"))
-    _name(verbs.add_parser("start", help="boot an appliance again, with the disk it had"))
-    clone = verbs.add_parser("clone", help="replace an appliance's disk by a copy of another's")
+    _name(commands.add_parser("kill", help="cut an appliance's power"))
+    _name(commands.add_parser("start", help="boot an appliance that is off"))
+    clone = commands.add_parser("clone", help="copy an appliance's disk to another appliance")
     _name(clone)
-    clone.add_argument("target", metavar="TARGET", help="gets the copy, and is left off")
-    for verb, about in (
-        ("save", "keep all disks, as a power cut of all at once would leave them"),
-        ("load", "replace the lab by a saved one"),
+    clone.add_argument(
+        "target", metavar="TARGET", help="the appliance whose disk is replaced; it is left off"
+    )
+    for subcommand, about in (
+        ("save", "save all disks in a snapshot, as a power cut would leave them"),
+        ("load", "replace the lab with a snapshot, and boot the appliances"),
     ):
-        verbs.add_parser(verb, help=about).add_argument("snapshot", metavar="SNAP")
-    verbs.add_parser("status", help="what runs, on what, and what the links carried")
-    verbs.add_parser("down", help="remove the lab; nothing is left")
+        commands.add_parser(subcommand, help=about).add_argument(
+            "snapshot", metavar="SNAPSHOT", help="the snapshot's name"
+        )
+    commands.add_parser(
+        "status", help="show versions, appliances and the packet counters of the links"
+    )
+    commands.add_parser("down", help="stop all appliances and delete their disks")
     return top
 
 
 def members(text: str) -> int:
     """Parse the number of appliances."""
     if not text.isdecimal() or not 1 <= int(text) <= MAX_MEMBERS:
-        raise argparse.ArgumentTypeError(f"1 to {MAX_MEMBERS}")
+        raise argparse.ArgumentTypeError(f"must be a number from 1 to {MAX_MEMBERS}")
     return int(text)
 
 
 def quality(text: str) -> Quality:
-    """Parse one direction's quality."""
+    """Parse the delay, jitter and loss of one direction."""
     try:
         return parse_quality(text)
     except BadLink as error:
@@ -145,21 +171,21 @@ def quality(text: str) -> Quality:
 
 
 def command_of(words: Sequence[str]) -> list[str]:
-    """The command after `--`."""
+    """Return the command after `--`."""
     return list(words[1:] if words[:1] == ["--"] else words)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one verb; returns the exit code."""
+    """Run one command, and return its exit status."""
     top = parser()
     options = top.parse_args(argv)
-    if options.verb == "exec" and not command_of(options.command):
-        top.error(f"{options.verb}: no command; write it after --")
+    if options.subcommand == "exec" and not command_of(options.command):
+        top.error("exec needs a command after --")
     if os.geteuid() != 0:
-        return _fail("needs root\nhint: run it as root", 77)
+        return _fail("the lab requires root\nhint: run the command again as root", 77)
     try:
         return _run(Lab(), options)
-    except BrokenPipeError:  # whoever read our output has seen enough
+    except BrokenPipeError:  # The reader has closed the pipe.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         return 0
     except EXPECTED as error:
@@ -167,7 +193,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _run(lab: Lab, options: argparse.Namespace) -> int:
-    match options.verb:
+    match options.subcommand:
         case "up":
             _up(lab, options)
         case "exec":
@@ -190,8 +216,8 @@ def _run(lab: Lab, options: argparse.Namespace) -> int:
             _status(lab)
         case "down":
             lab.down()
-        case verb:
-            raise AssertionError(f"the parser accepted the unknown command {verb}")
+        case subcommand:
+            raise AssertionError(f"the parser accepted the unknown command {subcommand}")
     return 0
 
 
@@ -206,7 +232,7 @@ def _link(lab: Lab, options: argparse.Namespace) -> None:
 
 
 def _up(lab: Lab, options: argparse.Namespace) -> None:
-    say(f"booting {options.members} appliances")
+    say(f"booting {', '.join(names(options.members))}")
     lab.up(
         members=options.members,
         link=options.link,
@@ -234,8 +260,8 @@ def _status(lab: Lab) -> None:
         sys.stdout.write(f"{pair[0]} > {pair[1]}  {link}  {carried}\n")
 
 
-def _name(verb: argparse.ArgumentParser) -> None:
-    verb.add_argument("name", metavar="NAME", help="a, b, c, ...")
+def _name(subcommand: argparse.ArgumentParser) -> None:
+    subcommand.add_argument("name", metavar="NAME", help="the appliance: a, b, c, ...")
 
 
 def _fail(text: str, code: int) -> int:

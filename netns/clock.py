@@ -1,4 +1,4 @@
-"""Shifts the clock of keel on one appliance; etcd and wireguard-go keep the machine's."""
+"""Shifts keel's clock on one appliance. etcd and wireguard-go keep the real time."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from netns.lab import Lab
 from netns.topology import Name
 
 LIBRARY = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
-DROP_IN = "/etc/systemd/system/keel-.service.d/clock.conf"  # for every unit that begins with keel-
+DROP_IN = "/etc/systemd/system/keel-.service.d/clock.conf"  # Applies to all keel-* units.
 GUARDS_DROP_IN = "/etc/systemd/system/etcd.service.d/90-clock.conf"
 GUARD = "/usr/libexec/keel/etcd-guard"
 
 
 def environment(offset: str) -> dict[str, str]:
-    """The variables for libfaketime; the monotonic clock is left alone."""
+    """Return the variables for libfaketime. The monotonic clock is not shifted."""
     return {
         "LD_PRELOAD": LIBRARY,
         "FAKETIME": offset,
@@ -31,8 +31,9 @@ def older_keel(lab: Lab, name: Name) -> None:
 
 
 def shift(lab: Lab, name: Name, offset: str) -> None:
-    """Shift keel's units by an offset such as `+10m`, also of an appliance that is off; commands go
-    through `shifted`.
+    """Shift the clock of keel's units by an offset such as `+10m`. The appliance may be off.
+
+    Use `shifted` for commands.
     """
     lines = [f'Environment="{key}={value}"\n' for key, value in environment(offset).items()]
     lab.put(name, DROP_IN, "[Service]\n" + "".join(lines))
@@ -40,14 +41,14 @@ def shift(lab: Lab, name: Name, offset: str) -> None:
 
 
 def shift_guard(lab: Lab, name: Name, offset: str) -> None:
-    """Shift what keel runs before each start of etcd; etcd itself is not moved by libfaketime."""
+    """Shift the clock of etcd's start guard. libfaketime has no effect on etcd itself."""
     argv = " ".join(shifted([GUARD], offset))
     lab.put(name, GUARDS_DROP_IN, f"[Service]\nExecStartPre=\nExecStartPre=+/usr/bin/{argv}\n")
     _reload(lab, name)
 
 
 def _reload(lab: Lab, name: Name) -> None:
-    """An appliance that is off reads it when it boots."""
+    """Reload systemd. An appliance that is off reads the drop-in when it boots."""
     if lab.running(name):
         lab.exec(name, ["systemctl", "daemon-reload"])
 
@@ -59,5 +60,5 @@ def restore(lab: Lab, name: Name) -> None:
 
 
 def shifted(argv: list[str], offset: str) -> list[str]:
-    """A command whose clock is shifted."""
+    """Wrap a command so that its clock is shifted."""
     return ["env", *(f"{key}={value}" for key, value in environment(offset).items()), *argv]

@@ -1,6 +1,6 @@
-"""What keel does, on three real machines over a bad link; `make demo` runs it.
+"""`make demo` shows keel on three appliances that are connected by a bad link.
 
-It prints what an operator would type and what comes back, and leaves the lab up to look around in.
+It prints each command with its output, and leaves the lab running.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ MEMBERS = 3
 
 
 def main() -> int:
-    """Run the demo; 0 when all of it worked."""
+    """Run the demo. Return 0 if every step succeeded."""
     if os.geteuid() != 0:
-        sys.stderr.write("netns/demo: error: needs root\n")
+        sys.stderr.write("netns/demo: error: the lab requires root\n")
         return 77
     try:
         demo(Lab())
@@ -32,10 +32,10 @@ def main() -> int:
 
 
 def demo(lab: Lab) -> None:
-    """Build, boot, join and show the result."""
+    """Build the packages, boot the appliances, and create a mesh."""
     begun = time.monotonic()
     everyone = names(MEMBERS)
-    title(f"{MEMBERS} Debian appliances, each direction between them {STANDARD}")
+    title(f"Booting {MEMBERS} Debian containers: {', '.join(everyone)}")
     build.package_layer()
     lab.down()
     lab.up(members=MEMBERS, link=STANDARD)
@@ -44,18 +44,27 @@ def demo(lab: Lab) -> None:
         for name in everyone:
             show(lab, name, "keel --version")
     target = node(everyone[-1]).hosts[0]
-    title("the link")
-    sys.stdout.write(f"a pings {target}: {ping(lab, everyone[0], target, 50)}\n")
+    title("Measuring the link")
+    sys.stdout.write(
+        f"Each direction has a delay of {STANDARD.delay_ms:g} ms"
+        f" +/- {STANDARD.jitter_ms:g} ms, and loses {STANDARD.loss_percent:g} % of the packets.\n"
+    )
+    pings = ping(lab, everyone[0], target, 50)
+    sys.stdout.write(f"Round trip from {everyone[0]} to {everyone[-1]} (min/avg/max): {pings}\n")
     form(lab, everyone)
-    title(f"done in {time.monotonic() - begun:.0f} s")
-    sys.stdout.write("look around: netns/lab exec a -- bash;  the end: netns/lab down\n")
+    title(f"Finished in {time.monotonic() - begun:.0f} s")
+    sys.stdout.write(
+        "The containers are still running.\n"
+        "To open a shell on a, run `netns/lab exec a -- bash`.\n"
+        "To remove the containers, run `netns/lab down`.\n"
+    )
 
 
 def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
-    """A mesh, and at the third join its etcd cluster."""
+    """Create a mesh. The third member's join starts the etcd cluster."""
     first, *others = everyone
     last = everyone[-1]
-    title("a mesh")
+    title(f"Creating a mesh on {first}, and joining {' and '.join(others)}")
     show(lab, first, "keel mesh create")
     for name in others:
         sys.stdout.write(f"{first}# keel mesh invite\n")
@@ -63,9 +72,10 @@ def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
         sys.stdout.write(f"{token}\n")
         show(lab, name, "keel mesh join --token-file /dev/stdin", token)
     mesh.wait_until_whole(lab, everyone)
-    title("an etcd cluster")
+    title("Waiting for etcd, which keel starts when the third member has joined")
     mesh.wait_for_cluster(lab, everyone)
     show(lab, first, "keel mesh status")
+    title(f"Writing a key on {first}, and reading it on {last}")
     etcdctl = 'eval "$(keel mesh etcd env)"; etcdctl'
     show(lab, first, f"{etcdctl} put greeting 'hello from {first}'")
     show(lab, last, f"{etcdctl} get greeting")

@@ -1,4 +1,4 @@
-"""The etcd cluster as clients see it: through etcdctl in the appliances, independently of keel."""
+"""Queries the etcd cluster with etcdctl on the appliances, independently of keel."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ newest=$(ls -v /var/lib/keel/etcd/leaf/*/client.pem | tail -n 1)
 export ETCDCTL_ENDPOINTS='https://[::1]:2379' ETCDCTL_CACERT=/var/lib/keel/etcd/trust.pem
 export ETCDCTL_CERT="$newest" ETCDCTL_KEY="$newest" GOMAXPROCS=1 GOGC=off
 """
-"""Shell lines that set what `keel mesh etcd env` prints, without a start of keel for each poll."""
+"""Shell lines that set the variables of `keel mesh etcd env`, without starting keel for a poll."""
 ETCDCTL = f'{ENV}exec etcdctl "$@"\n'
 TEND = ["sh", "-c", "while keel mesh etcd tend; s=$?; [ $s = 5 ]; do sleep 1; done; exit $s"]
-"""One whole pass, after a timer's that may be running."""
+"""Runs `keel mesh etcd tend`, and retries while a run by the timer holds the lock."""
 BOOTSTRAP_SECONDS = PATIENCE_SECONDS
 ROTATION_SECONDS = 600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """What one member says of its cluster. Members: (ID, peer URL, learner), in order."""
+    """The cluster as one member reports it. `members` has sorted (ID, peer URL, is learner)."""
 
     identity: str
     members: tuple[tuple[str, str, bool], ...]
@@ -41,7 +41,7 @@ class Cluster:
 def etcdctl(
     lab: Lab, name: Name, *words: str, check: bool = True
 ) -> subprocess.CompletedProcess[str]:
-    """etcdctl on a member, through its own [::1]:2379. Raises ExecFailed if `check`."""
+    """Run etcdctl on a member against [::1]:2379. Raises ExecFailed if `check` is set."""
     argv = ["sh", "-c", ETCDCTL, "etcdctl", "--command-timeout=15s", *words]
     return lab.exec(name, argv, check=check)
 
@@ -55,12 +55,12 @@ def query(lab: Lab, name: Name, *words: str) -> Any:
         replies[:] = [done.stdout.strip()]
         return done.returncode == 0 and replies != [""]
 
-    lab.wait(answers, PATIENCE_SECONDS, f"{name}'s etcd to answer `{' '.join(words)}`")
+    lab.wait(answers, PATIENCE_SECONDS, f"{name}'s etcd to respond to `{' '.join(words)}`")
     return json.loads(replies[0])
 
 
 def cluster(lab: Lab, name: Name) -> Cluster:
-    """The member list, as this member has it."""
+    """Return the member list that this member reports."""
     found = query(lab, name, "member", "list")
     members = (
         (f"{one['ID']:x}", one["peerURLs"][0], one.get("isLearner", False))
@@ -70,7 +70,7 @@ def cluster(lab: Lab, name: Name) -> Cluster:
 
 
 def address(lab: Lab, name: Name) -> str:
-    """The member's overlay address, read from its interface."""
+    """Return the member's overlay address, read from its interface."""
     result = lab.exec(
         name, ["ip", "-j", "-6", "address", "show", "dev", "keel0", "scope", "global"]
     )
@@ -79,23 +79,23 @@ def address(lab: Lab, name: Name) -> str:
 
 
 def put(lab: Lab, name: Name, key: str, value: str) -> bool:
-    """Whether the write was committed."""
+    """Write a key, and return whether etcd acknowledged the write."""
     return etcdctl(lab, name, "put", key, value, check=False).stdout.strip() == "OK"
 
 
 def get(lab: Lab, name: Name, key: str) -> str | None:
-    """A linearizable read; None when there is no such key. It waits for a leader."""
+    """Read a key linearizably, waiting for a leader. Return None if the key does not exist."""
     found = query(lab, name, "get", key).get("kvs", [])
     return base64.b64decode(found[0]["value"]).decode() if found else None
 
 
 def wait_for_write(lab: Lab, name: Name, key: str, value: str, seconds: float) -> float:
-    """Write until it is committed; the seconds it took."""
+    """Retry a write until it is committed, and return the seconds that this took."""
     return lab.wait(lambda: put(lab, name, key, value), seconds, f"a write through {name}")
 
 
 def is_voter(lab: Lab, name: Name) -> bool:
-    """Whether the member's etcd reports that it is a voter and has a leader."""
+    """Return whether the member's etcd reports that it is a voter and has a leader."""
     done = etcdctl(lab, name, "endpoint", "status", "-w", "json", check=False)
     if done.returncode != 0 or not done.stdout.strip():
         return False
@@ -104,14 +104,16 @@ def is_voter(lab: Lab, name: Name) -> bool:
 
 
 def rotate(lab: Lab, signer: Name, *words: str) -> Any:
-    """Run `keel mesh etcd rotate-ca`; returns its JSON document."""
+    """Run `keel mesh etcd rotate-ca`, and return its JSON document."""
     argv = ["keel", "mesh", "etcd", "rotate-ca", *words, "--json"]
     return json.loads(lab.exec(signer, argv, timeout=ROTATION_SECONDS).stdout)
 
 
 def restart_around(lab: Lab, name: Name, script: str) -> None:
-    """Stop a member's etcd, run a script, and start etcd. Tend passes are locked out meanwhile, or
-    they would start etcd too early."""
+    """Stop a member's etcd, run a script, and start etcd.
+
+    The tend lock is held throughout, because the etcd timer would otherwise start etcd too early.
+    """
     steps = f"systemctl stop etcd.service; {script}; systemctl start --no-block etcd.service"
     lab.exec(name, without_passes("sh", "-euc", steps))
 
@@ -122,14 +124,16 @@ def without_passes(*argv: str) -> list[str]:
 
 
 def wait_for_voters(lab: Lab, names: Sequence[Name], seconds: float = BOOTSTRAP_SECONDS) -> None:
-    """Wait until each of them serves as a voter."""
+    """Wait until each of these members is a voter."""
     for name in names:
         lab.wait(partial(is_voter, lab, name), seconds, f"{name} to be a voter")
 
 
 def expect_one_cluster(lab: Lab, report: Report, names: Sequence[Name], key: str) -> Cluster:
-    """Check that all these members report one cluster with exactly them as voters, and that a write
-    through the first is read through the last. Raises Failed."""
+    """Check that these members are the only voters of one cluster. Raises Failed.
+
+    Also check that a write through the first member can be read through the last.
+    """
     with ThreadPoolExecutor(len(names)) as pool:
         seen = dict(zip(names, pool.map(partial(cluster, lab), names), strict=True))
         own = list(pool.map(partial(address, lab), names))
@@ -138,8 +142,8 @@ def expect_one_cluster(lab: Lab, report: Report, names: Sequence[Name], key: str
         raise Failed(f"the members do not agree on one cluster: {seen}")
     wanted = sorted(f"https://[{one}]:2380" for one in own)
     urls = sorted(url for _, url, learner in first.members if not learner)
-    report.expect(urls == wanted, f"one cluster {first.identity}, voters {', '.join(names)}")
+    report.expect(urls == wanted, f"cluster {first.identity} has the voters {', '.join(names)}")
     wait_for_write(lab, names[0], key, f"by {names[0]}", PATIENCE_SECONDS)
     read = get(lab, names[-1], key)
-    report.expect(read == f"by {names[0]}", f"written through {names[0]}, read through {names[-1]}")
+    report.expect(read == f"by {names[0]}", f"{names[-1]} reads the key that {names[0]} wrote")
     return first

@@ -1,4 +1,4 @@
-"""Finds a warning in `keel mesh status --json`, and types the commands of its hint."""
+"""Finds a warning in `keel mesh status --json`, and runs the commands in its hint."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ class Raised:
     hint: str
 
     def command(self, start: str) -> str:
-        """The command of the hint that starts with these words. Raises Failed."""
+        """Return the command in the hint that starts with these words. Raises Failed."""
         for command in re.findall(r"`([^`]+)`", self.hint):
             if command.startswith(start):
                 return str(command)
         raise Failed(f"the hint of {self.code} has no command `{start}`: {self.hint}")
 
     def type(self, start: str, *, on: Name | None = None, answer: str = "") -> str:
-        """Type a command of the hint in a root shell, and return its output. Raises ExecFailed."""
+        """Run a command of the hint on a terminal, and return its output. Raises ExecFailed."""
         command = self.command(start)
         output = on_terminal(self.lab, on or self.name, command, answer=answer)
         self.report.note(f"{on or self.name}# {command}")
@@ -68,15 +68,17 @@ def expect_raised(lab: Lab, report: Report, name: Name, code: str) -> Raised:
     try:
         lab.wait(is_shown, PATIENCE_SECONDS, code)
     except TimeoutError:
-        raise Failed(f"{name} does not show {code}, but {shown}") from None
+        raise Failed(f"{name} does not show {code}. Its warnings are {shown}") from None
     warning = next(warning for warning in shown if warning["code"] == code)
     report.note(f"{name}: {code}: {warning['text']}; hint: {warning['remedy']}")
     return Raised(lab=lab, report=report, name=name, code=code, hint=warning["remedy"])
 
 
 def run_steps(lab: Lab, report: Report, *steps: Step) -> None:
-    """Run every step, so that one run shows all failures. After a failed step the lab boots again
-    from the disks that it had before the first step. Raises Failed at the end."""
+    """Run every step, so that one run shows all failures. Raises Failed at the end.
+
+    After a failed step, the lab boots again from the disks that it had before the first step.
+    """
     failed = []
     lab.save(lab.instance)
     try:

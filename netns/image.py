@@ -1,21 +1,21 @@
-"""The appliance image: layers of Debian 13, kept in a cache outside the checkout, each named by a
-hash of its recipe.
+"""The appliance images, which are layers of Debian 13 in a cache outside the checkout.
 
-    bare        Debian with systemd as PID 1 and what every appliance has
-    appliance   on bare: all that the packages `keel` and `keel-overlay-etcd` depend on, so that
-                installing them needs no network; `repo/` beside it is a local apt repository of
-                just those packages
-    test        on appliance: what runs the unit tests with Debian's own Python
-    build       on appliance: what builds and lints packages
+Each layer is named by a hash of its recipe.
+
+    bare        Debian with systemd as PID 1 and the tools that every appliance has
+    appliance   on bare: the dependencies of `keel` and `keel-overlay-etcd`, so that installing them
+                needs no network; the layer's `repo/` is an apt repository of those dependencies
+    test        on appliance: the tools that run the unit tests with Debian's Python
+    build       on appliance: the tools that build and lint packages
     mail        on appliance: a mail server; a scenario installs it from the layer's `repo/`
     patroni     on appliance: Debian's Patroni and PostgreSQL
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
-    venv        on appliance: what makes virtual environments (netns.wheels)
-    newer       on appliance: nothing more; its `repo/` has the newest etcd 3.5 of the next Debian
-    older       on appliance: nothing more; its `repo/` has etcd 3.4 of Debian 12
+    venv        on appliance: python3-venv (netns.wheels)
+    newer       on appliance: no packages; its `repo/` has the newest etcd 3.5 of the next Debian
+    older       on appliance: no packages; its `repo/` has etcd 3.4 of Debian 12
 
-A layer's `root/` is the whole tree for `bare`, for the others the upper directory of an overlay.
-Debian comes from the mirror that this machine's own apt uses.
+A layer's `root/` is the whole tree for `bare`, and an overlay's upper directory for the others.
+Debian is downloaded from the mirror that apt uses on this machine.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ from pathlib import Path
 from netns.sandbox import SHOWN_LOG, SandboxFailed, run_in_layers
 
 SUITE = "trixie"
-FORMAT = 1  # counts changes of this module that change a layer without changing its recipe
+FORMAT = 1  # Increase this if a change to this module alters layers but not their recipes.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recipe:
-    """What a layer is made of. `setup` is a shell script that runs inside, after the packages."""
+    """The content of a layer. The script `setup` runs in the layer after the installation."""
 
     name: str
     packages: tuple[str, ...]
@@ -49,13 +49,13 @@ class Recipe:
     parent: Recipe | None = None
 
     def key(self) -> str:
-        """A hash of everything that decides the layer's content, but for Debian's own updates."""
+        """Return a hash of everything that determines the content, except Debian's updates."""
         parent = self.parent.key() if self.parent else ""
         facts = [FORMAT, SUITE, self.name, sorted(self.packages), self.setup, parent]
         return hashlib.sha256(json.dumps(facts).encode()).hexdigest()[:12]
 
     def chain(self) -> tuple[Recipe, ...]:
-        """This recipe and its parents, topmost first, as overlayfs wants them."""
+        """Return this recipe and its parents, topmost first, in the order that overlayfs needs."""
         return (self, *(self.parent.chain() if self.parent else ()))
 
 
@@ -66,9 +66,9 @@ BARE = Recipe(
         *("iproute2", "iputils-ping", "nftables", "wireguard-tools", "wireguard-go", "tcpdump"),
         *("openssh-server", "curl", "openssl", "ca-certificates"),
     ),
-    # No network in a lab: what would look for one is masked. The ssh keys are everybody's, which
-    # harms nobody here. Dozens of appliances share this machine's cores, so they skip boot work
-    # that a container has no use for, and Go programs keep no second thread spinning.
+    # A lab has no internet access, so units that need it are masked. All appliances share their SSH
+    # host keys, which is harmless in a lab. Dozens of appliances share this machine's cores, so
+    # they skip boot steps that a container does not need, and Go programs use one thread.
     setup="""
         for unit in apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer \\
                 e2scrub_all.timer fstrim.timer systemd-networkd-wait-online.service \\
@@ -123,7 +123,7 @@ PATRONI = Recipe(
     name="patroni",
     parent=APPLIANCE,
     packages=("patroni", "python3-etcd", "postgresql"),
-    # Its own cluster would have the port, and keeps half of the image.
+    # PostgreSQL's default cluster would occupy the port, and takes up half of the image.
     setup="pg_dropcluster 17 main; rm -rf /usr/share/locale /usr/share/doc",
 )
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
@@ -161,13 +161,13 @@ RECIPES = {one.name: one for one in _ALL}
 class NoMirror(Exception):
     def __str__(self) -> str:
         return (
-            "apt knows no Debian mirror on this machine\n"
-            "hint: run `apt-get update`, or set KEEL_MIRROR to a mirror"
+            "apt's indexes on this machine name no Debian mirror\n"
+            "hint: run `apt-get update`, or set KEEL_MIRROR to the URL of a mirror"
         )
 
 
 def cache() -> Path:
-    """The cache's directory; made when it is not there."""
+    """Return the cache directory, creating it if needed."""
     path = Path(os.environ.get("KEEL_CACHE", "/var/cache/keel"))
     path.mkdir(parents=True, exist_ok=True)
     return path.resolve()
@@ -178,17 +178,17 @@ def say(text: str) -> None:
 
 
 def layer(name: str) -> Path:
-    """The directory of one layer, made first if need be; several processes may call at once."""
+    """Return a layer's directory, building the layer if needed. Safe for concurrent processes."""
     return _ensure(RECIPES[name])
 
 
 def roots(name: str) -> list[Path]:
-    """The trees of a layer and of those below it, topmost first."""
+    """Return the trees of a layer and of the layers below it, topmost first."""
     return [_ensure(recipe) / "root" for recipe in reversed(RECIPES[name].chain())][::-1]
 
 
 def made_once(target: Path, make: Callable[[Path], None]) -> Path:
-    """`target`; if missing, one process makes it in a temporary directory and renames it."""
+    """Return `target`. If it is missing, one process builds it under a temporary name first."""
     if target.exists():
         return target
     target.parent.mkdir(parents=True, exist_ok=True)
@@ -221,7 +221,7 @@ def _lock_of(what: str) -> Path:
 
 
 def parse_index_targets(text: str) -> dict[str, str]:
-    """Archive label -> mirror, from `apt-get indextargets` as `origin|label|uri`; first wins."""
+    """Map each archive label to its first mirror. The lines have the form `origin|label|uri`."""
     mirrors: dict[str, str] = {}
     for line in text.splitlines():
         origin, label, uri = line.split("|")
@@ -231,7 +231,7 @@ def parse_index_targets(text: str) -> dict[str, str]:
 
 
 def sources(mirrors: dict[str, str]) -> str:
-    """sources.list of the image for these mirrors."""
+    """Return the image's sources.list for these mirrors."""
     if "Debian" not in mirrors:
         raise NoMirror
     lines = [f"deb {mirrors['Debian']} {suite} main" for suite in (SUITE, f"{SUITE}-updates")]
@@ -241,7 +241,7 @@ def sources(mirrors: dict[str, str]) -> str:
 
 
 def write_repository(directory: Path) -> None:
-    """Make the .debs in a directory an apt repository (`deb [trusted=yes] file:DIR ./`)."""
+    """Turn a directory of .debs into an apt repository (`deb [trusted=yes] file:DIR ./`)."""
     stanzas = []
     for deb in sorted(directory.glob("*.deb")):
         control = subprocess.run(
@@ -262,7 +262,7 @@ def _ensure(recipe: Recipe) -> Path:
 def _make(recipe: Recipe, scratch: Path) -> None:
     if recipe.parent:
         roots(recipe.parent.name)
-    say(f"making image layer {recipe.name} (once; a minute or two)")
+    say(f"building the image layer {recipe.name}; this takes a minute or two, once")
     if recipe.parent is None:
         _bootstrap(recipe, scratch)
     else:
@@ -296,7 +296,7 @@ def _extend(recipe: Recipe, scratch: Path) -> None:
     run_in_layers(
         roots(recipe.parent.name),
         script,
-        what=f"making image layer {recipe.name}",
+        what=f"building the image layer {recipe.name}",
         upper=scratch / "root",
         network=True,
         log=scratch / "log",

@@ -1,10 +1,12 @@
-"""`netns/imagetest`: runs the unit tests with Debian 13's own Python and packages, checks the line
-coverage of keel/mesh, and runs zlint on every kind of certificate and CRL. Branch coverage doubles
-the time and is left to `make coverage`.
+"""`netns/imagetest` runs the unit tests with Debian 13's Python and packages.
 
-In `make check` they run beside everything else. Those marked `slow` or `fuzz` take mostly the
-CPU that scenarios leave idle. There are no xdist workers: each would collect all tests and make
-every arrangement again."""
+It also checks the line coverage of keel/mesh, and runs zlint on every kind of certificate and CRL.
+Branch coverage doubles the time, and is left to `make coverage`.
+
+`make check` runs these tests in parallel with everything else. The tests marked `slow` or `fuzz`
+have a low priority, and use the CPU time that the scenarios leave. xdist is not used, because each
+worker would collect all tests and repeat every setup.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ cd /tmp/source
 python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 setsid --wait sh -euc '
-    [ ! -e /proc/self/autogroup ] || echo 10 > /proc/self/autogroup  # nice counts in a session only
+    [ ! -e /proc/self/autogroup ] || echo 10 > /proc/self/autogroup  # nice applies per session
     exec nice -n 10 python3 -m pytest -m "not tools and (slow or fuzz)" tests' > /tmp/slow 2>&1 &
 COVERAGE_CORE=sysmon python3 -m pytest --cov --cov-config=tests/coveragerc \\
     --cov-report=term-missing:skip-covered \\
@@ -34,9 +36,9 @@ exit "${failed:-0}"
 
 
 def main() -> int:
-    """0 when all tests passed."""
+    """Return 0 if all tests passed."""
     if os.geteuid() != 0:
-        sys.stderr.write("netns/imagetest: error: needs root\n")
+        sys.stderr.write("netns/imagetest: error: the lab requires root\n")
         return 77
     with tempfile.TemporaryDirectory() as scratch:
         sources.copy_everything(Path(scratch))

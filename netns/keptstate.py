@@ -1,4 +1,4 @@
-"""The meshes that earlier releases left in tests/state, restored into a lab's appliances."""
+"""Restores the meshes that earlier releases wrote (tests/state) on a lab's appliances."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from netns.scenario import Failed, Report
 from netns.topology import Name, names
 
 MEMBERS = names(3)
-"""The members of each kept mesh. The first is its signer."""
+"""The members of each saved mesh. The first member is the signer."""
 RESTORE = """
 tar -xSf /srv/state.tar.gz -C / --numeric-owner --strip-components=2 "$1"
 chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
@@ -24,8 +24,11 @@ keel spec apply
 
 @dataclass(frozen=True, slots=True)
 class KeptState:
-    """`expires`: from then on its certificates need more than keel's automatic renewal. The
-    archive's README says what to do."""
+    """The state that one release wrote.
+
+    After `expires`, keel cannot renew its certificates automatically. The archive's README says
+    what to do then.
+    """
 
     commit: str
     expires: datetime
@@ -43,7 +46,7 @@ class KeptState:
         with ThreadPoolExecutor() as pool:
             list(pool.map(unpack, MEMBERS))
         etcdcluster.wait_for_voters(lab, MEMBERS)
-        report.note(f"the mesh that {self.commit} left runs again, with its three voters")
+        report.note(f"restored the mesh that {self.commit} wrote; its three voters are running")
 
     def expect_keys(self, lab: Lab, report: Report, name: Name) -> None:
         written = {"greeting": "hello", "state": self.commit}

@@ -1,45 +1,45 @@
-# The lab's targets; all need root. `netns/lab --help` has the lab itself.
+# The lab's targets. All of them require root. See also `netns/lab --help`.
 
 .PHONY: lab-deps
 lab-deps:
 	@netns/deps
 
 .PHONY: packages
-packages: lab-deps ## build and lint the Debian packages, print their names
+packages: lab-deps ## build and lint the Debian packages, and print their paths
 	netns/build
 
 .PHONY: demo
-demo: lab-deps ## three appliances over a bad link, and what keel does on them
+demo: lab-deps ## show keel on three Debian containers with slow, lossy links
 	netns/demo
 
 .PHONY: lab-test
-lab-test: lab-deps venv ## the lab's own tests, on this machine's kernel
+lab-test: lab-deps venv ## test the lab itself on this machine's kernel
 	$(PY) -m pytest netns/tests
 
 .PHONY: etcd-test
-etcd-test: lab-deps venv ## keel's etcd settings, certificates and client against the real etcd
+etcd-test: lab-deps venv ## test keel's settings, certificates and client with real etcd
 	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
 .PHONY: image-test
-image-test: lab-deps ## the tests of coverage, slow and fuzz with Debian 13's own Python
+image-test: lab-deps ## run the coverage, slow and fuzz tests with Debian 13's Python
 	netns/imagetest
 
 .PHONY: scenarios
-scenarios: lab-deps ## the scenarios, with their table; `netns/check NAME` runs one
+scenarios: lab-deps ## run the scenarios (`netns/check NAME` runs one)
 	netns/check
 
 .PHONY: scenarios-long
-scenarios-long: lab-deps ## the scenarios that take too long for make check; not in CI
+scenarios-long: lab-deps ## run the long scenarios (not part of `make check`)
 	netns/check --long
 
 .PHONY: images
 images: lab-deps
 	netns/check --images
 
-# Work that mostly waits (etcd-test, scenarios) runs beside work that only computes, so that no core
-# is idle; image-test runs beside all of it.
+# Targets that mostly wait (etcd-test, scenarios) run in parallel with targets that only compute, so
+# that no core is idle. image-test runs in parallel with all of them.
 .PHONY: check check-lab
-check: lab-deps ## everything that has to hold: what CI runs
+check: lab-deps ## run all checks, including the tests in the lab
 	$(MAKE) --jobs=6 image-test check-lab
 
 check-lab:
@@ -48,10 +48,10 @@ check-lab:
 	$(MAKE) scenarios
 
 .PHONY: bench
-bench: lab-deps ## keel beside bare etcd in one run (PARTS="bootstrap rejoin" for some); not in CI
+bench: lab-deps ## compare keel with bare etcd (select with PARTS="join rejoin")
 	netns/bench $(PARTS)
 
 .PHONY: soak
-soak: lab-deps venv ## a cluster from three to five and back over the bad link, 200 replacements; not in CI
+soak: lab-deps venv ## grow and shrink a cluster under load, then replace 200 CRLs
 	netns/soak
 	KEEL_REPLACEMENTS=200 $(PY) -m pytest -s netns/etcd/test_replacements.py

@@ -1,4 +1,4 @@
-"""A lab as an object: what the verbs of `netns/lab` and the scenarios use.
+"""The lab as an object, for `netns/lab` and for the scenarios.
 
 with Lab("mine") as lab:
     lab.up(members=3, link=parse_quality("125ms,12.5ms,1%"))
@@ -35,30 +35,33 @@ PERFECT = Quality()
 
 
 class LabError(Exception):
-    """A usage error; the text ends with a hint."""
+    """A usage error. The text ends with a hint."""
 
 
 class ExecFailed(Exception):
-    """A command in an appliance ended with a failure."""
+    """A command on an appliance exited with a status other than 0."""
 
     def __init__(
         self, name: Name, argv: Sequence[str], done: subprocess.CompletedProcess[str]
     ) -> None:
         self.done = done
         super().__init__(
-            f"{name}: {' '.join(argv)}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+            f"{name}: {' '.join(argv)}: exit status {done.returncode}\n{done.stdout}{done.stderr}"
         )
 
 
 class Lab:
-    """One lab instance; several may run side by side under different names."""
+    """One lab instance. Instances with different names can run in parallel."""
 
     def __init__(self, instance: str = "", *, backoff: float = 0.0) -> None:
-        self.backoff = backoff  # see wait(); none where the time of a wait is the result
+        self.backoff = backoff  # See wait(). Leave it at 0 to measure the duration of a wait.
         self.instance = instance or os.environ.get("KEEL_LAB", "keel")
-        self.cpu_seconds = 0.0  # of its appliances, until it was last taken down
+        self.cpu_seconds = 0.0  # Used by the appliances. Updated by down().
         if not self.instance.replace("-", "").isalnum() or len(self.instance) > 32:
-            raise LabError(f"not a lab's name: {self.instance!r}\nhint: letters, digits and dashes")
+            raise LabError(
+                f"{self.instance!r} is not a valid lab name\n"
+                "hint: use up to 32 letters, digits and dashes"
+            )
 
     def __enter__(self) -> Self:
         return self
@@ -66,7 +69,7 @@ class Lab:
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         self.down()
 
-    # --- coming up and going down
+    # --- Creation and removal
 
     def up(
         self,
@@ -79,7 +82,7 @@ class Lab:
         base: str = "appliance",
         packages: bool = True,
     ) -> None:
-        """Boot that many appliances, joined by links of that quality, but not into a mesh."""
+        """Boot the appliances and connect them by links of this quality. No mesh is created."""
         layers = layers_of(base, packages=packages)
         choice = probe.decide(probe.observe(), os.environ.get("KEEL_LINK", ""))
         everyone = list(names(members))
@@ -102,19 +105,19 @@ class Lab:
             self._power_on(everyone)
 
     def down(self) -> None:
-        """Remove the lab; nothing of it is left. Does nothing when there is none."""
+        """Remove the lab with its processes and disks. Does nothing if the lab is not up."""
         with state.locked(self.instance):
             found = state.read(self.instance)
             if found and state.alive(found):
                 self.cpu_seconds += anchor.cpu_seconds(found.anchor_pid, group_of(self.instance))
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(found.anchor_pid, signal.SIGKILL)
-                gone = "the lab's processes to end"
+                gone = "the lab's processes to exit"
                 self.wait(lambda: not state.alive(found), SHORT_PATIENCE_SECONDS, gone)
             anchor.sweep_control_groups(group_of(self.instance))
             state.forget(self.instance)
 
-    # --- one appliance
+    # --- One appliance
 
     def exec(
         self,
@@ -136,7 +139,7 @@ class Lab:
         return done
 
     def popen(self, name: Name, argv: Sequence[str]) -> subprocess.Popen[str]:
-        """Start a command in an appliance, its output in pipes, in a process group of its own."""
+        """Start a command on an appliance, with pipes and in a new process group."""
         return subprocess.Popen(
             self.machine(name).command(argv),
             stdin=subprocess.PIPE,
@@ -147,18 +150,18 @@ class Lab:
         )
 
     def start(self, *which: Name) -> None:
-        """Switch appliances on, with the disks they had, and wait until they have booted."""
+        """Boot appliances from their existing disks, and wait until they have booted."""
         with state.locked(self.instance):
             self._power_on([name for name in which if self.machine(name).leader() is None])
 
     def kill(self, *which: Name) -> None:
-        """Cut appliances' power; their disks stay as they were at that moment."""
+        """Cut the power of appliances. Their disks stay as they were at that moment."""
         with state.locked(self.instance):
             for name in which:
                 self._power_off(self.machine(name))
 
     def reboot(self, name: Name) -> None:
-        """Shut an appliance down in order and boot it again."""
+        """Shut down an appliance cleanly, and boot it again."""
         with contextlib.suppress(NotRunning):
             self.exec(name, ["systemctl", "poweroff"], check=False)
         self.wait(lambda: not self.running(name), BOOT_SECONDS, f"{name} to shut down")
@@ -181,21 +184,21 @@ class Lab:
         )
 
     def journal(self, name: Name, *arguments: str) -> str:
-        """The appliance's journal, of all its boots, also when it is off."""
+        """Return the appliance's journal of all boots. The appliance may be off."""
         directory = self.machine(name).disk / "root/var/log/journal"
         argv = ["journalctl", "--directory", str(directory), "--no-pager"]
         argv += ["--output", "short-precise"]
         return run([*argv, *arguments], timeout=PATIENCE_SECONDS).stdout
 
     def capture(self, name: Name, path: Path | None = None, *, filter: str = "") -> Capture:
-        """Record an appliance's underlay from this moment on."""
+        """Start to capture the packets on an appliance's underlay."""
         if path is None:
             descriptor, text = tempfile.mkstemp(
                 prefix=f"{name}-", suffix=".pcap", dir=state.directory(self.instance)
             )
             os.close(descriptor)
             path = Path(text)
-        # Small frames and a large buffer: tcpdump's own choice would hold eight packets.
+        # With tcpdump's default snapshot length and buffer size, the buffer holds eight packets.
         argv = ["tcpdump", "-n", "-i", "wan0", "-U", "--immediate-mode", "-s", "2048"]
         argv += ["-B", "8192", "-Z", "root", "-w", str(path), *filter.split()]
         process = subprocess.Popen(
@@ -211,41 +214,41 @@ class Lab:
                 return Capture(path=path, process=process)
         raise OSError(f"tcpdump did not start on {name}")
 
-    # --- the links
+    # --- The links
 
     def cut(self, name: Name) -> None:
         """Drop all packets to and from the appliance."""
         self._reshape(name, lambda quality: dataclasses.replace(quality, cut=True))
 
     def heal(self, name: Name) -> None:
-        """Undo a cut; delay, jitter and loss are what they were."""
+        """Undo a cut. Delay, jitter and loss do not change."""
         self._reshape(name, lambda quality: dataclasses.replace(quality, cut=False))
 
     def set_link(self, name: Name, quality: Quality) -> None:
-        """Set each direction to and from the appliance; a cut stays."""
+        """Set the quality of each direction to and from the appliance. A cut stays in effect."""
         self._reshape(name, lambda old: dataclasses.replace(quality, cut=old.cut))
 
     def set_direction(self, source: Name, target: Name, quality: Quality) -> None:
-        """Set one direction between two appliances."""
+        """Set the quality of one direction between two appliances."""
         with self._changing() as current:
             current.qualities[source, target] = quality
             self._link(current).shape({(source, target): quality})
 
     def readdress(self, name: Name, host: int) -> None:
-        """Give the appliance's underlay other addresses (.host and ::host), as a provider would."""
+        """Change the appliance's underlay addresses to .host and ::host, as a provider might."""
         with self._changing() as current:
             current.hosts[name] = host
             self._link(current).attach(self._node(current, name))
             self._link(current).shape(current.qualities)
 
     def counters(self) -> dict[Pair, Counters]:
-        """What the links carried and lost, per direction."""
+        """Return the packet counters of each direction."""
         return self._link(self.state()).counters()
 
-    # --- whole labs
+    # --- The whole lab
 
     def save(self, snapshot: str) -> None:
-        """Keep all disks as they are at one moment, as after a power cut of everything at once."""
+        """Save all disks at the same moment, as a power cut of all appliances would leave them."""
         with state.locked(self.instance):
             current = self.state()
             target = _snapshot(snapshot)
@@ -266,16 +269,20 @@ class Lab:
             scratch.rename(target)
 
     def load(self, snapshot: str, *, seed: int = 0) -> None:
-        """Replace this lab, if there is one, by a saved one, and boot it; its seed, or another."""
+        """Replace this lab with a snapshot, and boot it. `seed` overrides the saved seed."""
         source = _snapshot(snapshot)
         if not source.exists():
-            raise LabError(f"no snapshot {snapshot!r}\nhint: netns/lab save {snapshot}")
+            raise LabError(
+                f"snapshot {snapshot!r} does not exist\n"
+                f"hint: create it with `netns/lab save {snapshot}`"
+            )
         saved = state.decode((source / "state.json").read_text())
         saved.seed = seed or saved.seed
         gone = [str(layer) for layer in saved.layers if not layer.exists()]
         if gone:
             raise LabError(
-                f"the snapshot's image is gone: {gone[0]}\nhint: make the snapshot again"
+                f"the snapshot needs the image layer {gone[0]}, which does not exist\n"
+                "hint: create the snapshot again"
             )
         self.down()
         with self._starting(
@@ -290,15 +297,17 @@ class Lab:
             self._power_on(saved.members)
 
     def put_back(self, name: Name, snapshot: str) -> None:
-        """Restore one appliance's disk from a snapshot, as from a backup; leaves it off."""
+        """Restore one appliance's disk from a snapshot. The appliance is left off."""
         with state.locked(self.instance):
             machine = self.machine(name)
             self._power_off(machine)
             machine.replace_disk(_snapshot(snapshot) / name, self.state().layers)
 
     def clone(self, source: Name, target: Name) -> None:
-        """Replace the disk of `target` by a copy of that of `source`, which may be running, as a
-        hypervisor clones a VM. `target` keeps its underlay addresses, and is left off."""
+        """Replace the disk of `target` with a copy of the disk of `source`, as a hypervisor does.
+
+        `source` may be running. `target` keeps its underlay addresses, and is left off.
+        """
         if source == target:
             raise LabError(f"cannot clone {source} onto itself\nhint: name another appliance")
         with state.locked(self.instance):
@@ -314,14 +323,14 @@ class Lab:
                     original.freeze(frozen=False)
 
     def backends(self) -> dict[str, str]:
-        """The backends in use: `link` and `wireguard`."""
+        """Return the backends in use, with the keys `link` and `wireguard`."""
         return {
             "link": self.state().backend,
             "wireguard": probe.decide(probe.observe()).wireguard.value,
         }
 
     def describe(self) -> str:
-        """One line with versions, backends and seed, printed with every result."""
+        """Return one line with the versions, backends and seed, to print with every result."""
         current = self.state()
         wireguard = self.backends()["wireguard"]
         etcd = build.installed_version(current.layers, "etcd-server") or "none"
@@ -333,7 +342,7 @@ class Lab:
         )
 
     def collect_failure(self, parent: Path | None = None) -> Path:
-        """Keep every appliance's journal, console and keel state; prints the directory's name."""
+        """Save each appliance's journal, console and keel state, and print the directory."""
         if parent is None:
             parent = image.cache() / "failures"
         parent.mkdir(parents=True, exist_ok=True)
@@ -349,38 +358,40 @@ class Lab:
                     copy(disk / "root" / path, target / path.replace("/", "-"))
         counters = "".join(f"{a}>{b} {counts}\n" for (a, b), counts in self.counters().items())
         (directory / "link").write_text(f"{self.describe()}\n{counters}")
-        say(f"what is known about the failure: {directory}")
+        say(f"saved the journals and the state of all appliances in {directory}")
         return directory
 
     def wait(self, predicate: Callable[[], bool], deadline: float, what: str) -> float:
-        """Poll until the predicate holds; returns the seconds it took. Raises TimeoutError naming
-        `what`.
+        """Poll until the predicate is true, and return the seconds waited. Raises TimeoutError.
 
-        To leave CPU for the appliances, a pause is at least as long as the last poll, and grows to
-        the share `backoff` of the time waited."""
-        begun = looked = time.monotonic()
+        To leave CPU time for the appliances, each pause is at least as long as the previous poll.
+        The pause also grows to the fraction `backoff` of the time waited, up to three seconds.
+        """
+        begun = polled = time.monotonic()
         while not predicate():
             now = time.monotonic()
             if now - begun > deadline:
-                raise TimeoutError(f"waited {deadline:g} s in vain for {what}")
-            time.sleep(max(POLL_SECONDS, now - looked, min(3.0, self.backoff * (now - begun))))
-            looked = time.monotonic()
+                raise TimeoutError(f"timed out after {deadline:g} s waiting for {what}")
+            time.sleep(max(POLL_SECONDS, now - polled, min(3.0, self.backoff * (now - begun))))
+            polled = time.monotonic()
         return time.monotonic() - begun
 
-    # --- what the verbs are made of
+    # --- Shared steps
 
     def state(self) -> State:
-        """The lab's saved state. Raises LabError when it isn't up."""
+        """Return the lab's saved state. Raises LabError if the lab is not up."""
         found = state.read(self.instance)
         if found is None or not state.alive(found):
-            raise LabError(f"lab {self.instance!r} is not up\nhint: netns/lab up")
+            raise LabError(f"lab {self.instance!r} is not up\nhint: run `netns/lab up`")
         return found
 
     def machine(self, name: Name) -> Machine:
-        """One appliance. Raises LabError for a name that isn't in the lab."""
+        """Return one appliance. Raises LabError if the lab has no appliance of this name."""
         current = self.state()
         if name not in current.members:
-            raise LabError(f"no appliance {name!r}\nhint: there are {', '.join(current.members)}")
+            raise LabError(
+                f"appliance {name!r} does not exist\nhint: use one of {', '.join(current.members)}"
+            )
         return Machine(
             node=self._node(current, name), instance=self.instance, anchor_pid=current.anchor_pid
         )
@@ -393,12 +404,15 @@ class Lab:
 
     @contextlib.contextmanager
     def _starting(self, make: Callable[[int], State]) -> Iterator[None]:
-        """Make the namespaces and the link of a new lab; when the body fails, nothing is left."""
+        """Create the namespaces and the link of a new lab. Remove them if the body fails."""
         with contextlib.ExitStack() as undo:
             with state.locked(self.instance):
                 found = state.read(self.instance)
                 if found and state.alive(found):
-                    raise LabError(f"lab {self.instance!r} is up already\nhint: netns/lab down")
+                    raise LabError(
+                        f"lab {self.instance!r} is already up\n"
+                        "hint: remove it with `netns/lab down`"
+                    )
                 undo.callback(self.down)
                 directory = state.directory(self.instance)
                 shutil.rmtree(directory, ignore_errors=True)
@@ -427,7 +441,7 @@ class Lab:
         for machine in machines:
             self.wait(machine.booted, BOOT_SECONDS, f"{machine.name} to boot")
             for unit in machine.failed_units():
-                say(f"{machine.name}: failed: {unit}")
+                say(f"{machine.name}: a unit failed: {unit}")
 
     def _power_off(self, machine: Machine) -> None:
         machine.cut_power()
@@ -450,21 +464,23 @@ class Lab:
 
 
 def layers_of(base: str, *, packages: bool = True) -> list[Path]:
-    """The trees of an appliance with this image, topmost first; built if need be."""
+    """Return the layers of an appliance with this image, topmost first. Builds missing layers."""
     return wheels.layers() if base == "venv" else build.appliance_layers(base, packages=packages)
 
 
 def _snapshot(name: str) -> Path:
     if not name.replace("-", "").isalnum():
-        raise LabError(f"not a snapshot's name: {name!r}\nhint: letters, digits and dashes")
+        raise LabError(
+            f"{name!r} is not a valid snapshot name\nhint: use letters, digits and dashes"
+        )
     return image.cache() / "snapshots" / name
 
 
 def has_snapshot(snapshot: str) -> bool:
-    """Whether a lab was saved under this name."""
+    """Return whether a snapshot of this name exists."""
     return _snapshot(snapshot).exists()
 
 
 def forget_snapshot(snapshot: str) -> None:
-    """Remove a saved lab; nothing happens when there is none."""
+    """Delete a snapshot, if it exists."""
     shutil.rmtree(_snapshot(snapshot), ignore_errors=True)

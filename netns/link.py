@@ -1,11 +1,11 @@
-"""What joins the appliances: the Protocol that both backends follow, and the fate of a packet;
-pure.
+"""The Protocol of both link backends, and the pure logic that delays and drops packets.
 
-(R1) Each ordered pair has a random generator of its own, so that one pair's traffic never changes
-another's luck.
-(R2) A packet's delay is drawn when it enters. Packets leave in order of time, so jitter reorders,
-as netem's does.
-(R3) Every packet is counted exactly once: carried, lost, cut, or too big.
+Invariants:
+(R1) Each direction has a separate random generator, so traffic in one direction never changes the
+     delays and losses in another.
+(R2) A packet's delay is drawn when the packet enters. Packets leave in order of their arrival time,
+     so jitter reorders them, as with netem.
+(R3) Every packet is counted exactly once: as carried, lost, cut, or too big.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Pair = tuple[Name, Name]
 
 @dataclass(slots=True, kw_only=True)
 class Counters:
-    """What happened to one direction's packets."""
+    """The packet counters of one direction."""
 
     carried: int = 0
     carried_bytes: int = 0
@@ -38,24 +38,24 @@ class Link(Protocol):
     name: str
 
     def attach(self, member: Node) -> None:
-        """Give the namespace of that name its interface, with its addresses, up."""
+        """Create the interface in the appliance's namespace, add its addresses, and bring it up."""
         ...
 
     def detach(self, member: Node) -> None:
-        """Take the interface away."""
+        """Remove the appliance's interface."""
         ...
 
     def shape(self, qualities: Mapping[Pair, Quality]) -> None:
-        """Set these directions; others stay as they are."""
+        """Set the quality of these directions. Other directions do not change."""
         ...
 
     def counters(self) -> dict[Pair, Counters]:
-        """What was carried and what was not, per direction, since the lab came up."""
+        """Return the counters of each direction since the lab was created."""
         ...
 
 
 class Shaper:
-    """Decides when, and whether, each packet arrives. Time is in seconds and handed in."""
+    """Decides whether and when each packet arrives. The caller passes the time, in seconds."""
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
@@ -66,11 +66,11 @@ class Shaper:
         self.counters: dict[Pair, Counters] = {}
 
     def shape(self, pair: Pair, quality: Quality) -> None:
-        """Set one direction; what is already on its way arrives as it would have."""
+        """Set the quality of one direction. Packets in transit are not affected."""
         self._qualities[pair] = quality
 
     def offer(self, pair: Pair, packet: bytes, now: float) -> None:
-        """A packet enters the link at `now`."""
+        """Accept a packet that enters the link at `now`."""
         quality = self._qualities.get(pair)
         counters = self.counters.get(pair)
         if counters is None:
@@ -90,11 +90,11 @@ class Shaper:
         counters.carried += 1
         counters.carried_bytes += len(packet)
         delay_ms = quality.delay_ms + quality.jitter_ms * (2 * chance.random() - 1)
-        self._accepted += 1  # keeps packets of one moment in order
+        self._accepted += 1  # Keeps packets with equal arrival times in order.
         heapq.heappush(self._queue, (now + delay_ms / 1000, self._accepted, pair[1], packet))
 
     def due(self, now: float) -> list[tuple[Name, bytes]]:
-        """What arrives by `now`, in order of arrival; each packet once."""
+        """Remove and return the packets that arrive by `now`, in order of arrival."""
         arrived = []
         while self._queue and self._queue[0][0] <= now:
             _, _, target, packet = heapq.heappop(self._queue)
@@ -102,5 +102,5 @@ class Shaper:
         return arrived
 
     def wait_seconds(self, now: float) -> float | None:
-        """How long until the next arrival; None when nothing is on its way."""
+        """Return the seconds until the next arrival, or None if no packet is in transit."""
         return max(0.0, self._queue[0][0] - now) if self._queue else None

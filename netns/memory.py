@@ -22,7 +22,7 @@ SAMPLE_SECONDS = 1.0
 
 
 def limits() -> dict[str, int]:
-    """The limit of each unit that has one, in megabytes."""
+    """Return the MemoryMax= of each unit that sets it, in megabytes."""
     found = {}
     for unit in sorted((sources.CHECKOUT / "systemd").glob("*.service")):
         if match := re.search(r"^MemoryMax=(.*)$", unit.read_text(), flags=re.MULTILINE):
@@ -34,7 +34,7 @@ def peak_megabytes(pids: Iterable[int]) -> float:
     """The sum of the processes' peaks, without their mapped files."""
     kilobytes = 0
     for pid in pids:
-        with contextlib.suppress(OSError, KeyError):  # the process has ended
+        with contextlib.suppress(OSError, KeyError):  # The process has exited.
             status = Path(f"/proc/{pid}/status").read_text()
             sizes = dict(re.findall(r"^(\w+):\s+(\d+) kB$", status, flags=re.MULTILINE))
             kilobytes += int(sizes["VmHWM"]) - int(sizes["RssFile"])
@@ -49,7 +49,7 @@ def watching(lab: Lab) -> Iterator[Mapping[str, float]]:
 
     def watch() -> None:
         while not stopped.wait(SAMPLE_SECONDS):
-            with contextlib.suppress(LabError):  # the scenario is loading a saved lab
+            with contextlib.suppress(LabError):  # The scenario is loading a snapshot.
                 _sample(lab, peaks)
 
     thread = threading.Thread(target=watch)

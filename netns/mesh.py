@@ -1,4 +1,4 @@
-"""keel's commands, and the fields of `keel mesh status --json`, as the lab uses them."""
+"""Runs keel's mesh commands on appliances, and reads `keel mesh status --json`."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ def version(lab: Lab, name: Name) -> str:
 
 
 def create(lab: Lab, name: Name) -> None:
-    """Make the mesh."""
+    """Create the mesh."""
     lab.exec(name, ["keel", "mesh", "create"], timeout=JOIN_SECONDS)
 
 
 def invite(lab: Lab, name: Name) -> str:
-    """A token, made by a member."""
+    """Create an invite on a member, and return its token."""
     return lab.exec(name, ["keel", "mesh", "invite"], timeout=JOIN_SECONDS).stdout.strip()
 
 
 def join(lab: Lab, name: Name, token: str) -> None:
-    """Join with a token, which goes in by stdin."""
+    """Join the mesh, passing the token on standard input."""
     lab.exec(name, JOIN, input=f"{token}\n", timeout=JOIN_SECONDS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Attempt:
-    """A command's exit status and JSON document; the document is empty if it was killed."""
+    """A command's exit status and JSON document. The document is empty if it was killed."""
 
     exit: int
     document: dict[str, Any]
@@ -54,16 +54,16 @@ class Attempt:
 
     @property
     def rule(self) -> str:
-        """Why it was refused."""
+        """The rule that refused the command, or an empty string."""
         return str(self.document.get("rule", ""))
 
     def __str__(self) -> str:
-        output = self.document.get("summary") or self.document.get("address") or "nothing said"
+        output = self.document.get("summary") or self.document.get("address") or "no output"
         return f"exit {self.exit}, {self.rule or 'no refusal'}: {output} ({self.seconds:.0f} s)"
 
 
 def try_join(lab: Lab, name: Name, token: str, *, clock: str = "") -> Attempt:
-    """Run `keel mesh join` without raising on failure; `clock` shifts the command's clock."""
+    """Run `keel mesh join` without raising on failure. `clock` shifts the command's clock."""
     argv = [*JOIN, "--json"]
     begun = time.monotonic()
     done = lab.exec(
@@ -78,21 +78,22 @@ def try_join(lab: Lab, name: Name, token: str, *, clock: str = "") -> Attempt:
 
 
 def invite_of(token: str) -> str:
-    """The id of a token's invite: it stands behind the version and the mesh's id."""
+    """Return the invite ID in a token. The ID follows the version and the mesh ID."""
     text = token.partition(".")[2]
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))[17:33].hex()
 
 
 def invites(lab: Lab, name: Name) -> list[dict[str, str]]:
-    """The invites of `keel mesh invite --list`, unordered."""
+    """Return the invites that `keel mesh invite --list` shows, in no particular order."""
     argv = ["keel", "mesh", "invite", "--list", "--json"]
     found: list[dict[str, str]] = json.loads(lab.exec(name, argv).stdout)["invites"]
     return found
 
 
 def record(lab: Lab, name: Name, pattern: str) -> dict[str, Any]:
-    """The JSON file of keel's mesh state that matches, read from outside: also of an appliance that
-    is off. Empty when there is none.
+    """Return the first JSON file of keel's mesh state that matches, or {} if none matches.
+
+    The file is read from the disk, so the appliance may be off.
     """
     directory = lab.machine(name).disk / "root" / STATE
     for path in sorted(directory.glob(pattern)):
@@ -103,27 +104,27 @@ def record(lab: Lab, name: Name, pattern: str) -> dict[str, Any]:
 
 
 def status(lab: Lab, name: Name) -> Status:
-    """The document of `keel mesh status --json`."""
+    """Return the document of `keel mesh status --json`."""
     found: Status = json.loads(lab.exec(name, ["keel", "mesh", "status", "--json"]).stdout)
     return found
 
 
 def is_whole(found: Status, names: Sequence[Name]) -> bool:
-    """Whether a member sees exactly these members, itself among them, and each other one up."""
+    """Return whether a status lists exactly these members, and all of them are up."""
     others = {member["name"]: member["state"] for member in found["members"]}
     wanted = dict.fromkeys(names, "up")
     return others | {found["self"]["name"]: "up"} == wanted
 
 
 def has_cluster(found: Status) -> bool:
-    """Whether a member is a voter of a cluster with a leader."""
+    """Return whether a status shows a voter whose cluster has a leader."""
     return found["etcd"]["phase"] == "voter" and bool(found["etcd"]["leader"])
 
 
 def join_all(lab: Lab, names: Sequence[Name]) -> None:
-    """Create on the first, invite and join the others, and wait until all see all.
+    """Create a mesh on the first appliance, join the others, and wait until all are up.
 
-    Where an etcd cluster is due, wait as well until every one of them is a voter.
+    If the mesh qualifies for an etcd cluster, also wait until every member is a voter.
     """
     first, *others = names
     say(f"{first}: keel mesh create")
@@ -137,7 +138,7 @@ def join_all(lab: Lab, names: Sequence[Name]) -> None:
 
 
 def wait_until_whole(lab: Lab, names: Sequence[Name]) -> None:
-    """Wait until each of them sees all of them up."""
+    """Wait until each of these members reports all of them as up."""
 
     def wait(name: Name) -> None:
         whole = partial(_sees, lab, name, lambda found: is_whole(found, names))
@@ -148,7 +149,7 @@ def wait_until_whole(lab: Lab, names: Sequence[Name]) -> None:
 
 
 def wait_for_cluster(lab: Lab, names: Sequence[Name]) -> None:
-    """Wait until each of them is a voter of a cluster with a leader."""
+    """Wait until each of these members is a voter whose cluster has a leader."""
     for name in names:
         voter = partial(_sees, lab, name, has_cluster)
         lab.wait(voter, BOOTSTRAP_SECONDS, f"{name} to be a voter")

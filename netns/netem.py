@@ -1,8 +1,9 @@
-"""The link for kernels that have netem: a bridge, a veth pair per appliance, and netem on each port
-of the bridge.
+"""The link backend for kernels with netem.
+
+Each appliance has a veth pair to a bridge, and netem runs on each port of the bridge.
 
 hub namespace:   br0 -- port-a   port-b   port-c     port-a's queue towards a: `prio`, one band
-                          |        |        |        per sender, chosen by the sender's MAC,
+                          |        |        |        per sender, chosen by the sender's MAC
 appliances:             wan0(a)  wan0(b)  wan0(c)
 """
 
@@ -19,9 +20,7 @@ Run = Callable[[Sequence[str]], str]
 
 
 class NetemLink:
-    """`run` runs a command in the lab's namespaces and returns what it prints; it raises when that
-    fails.
-    """
+    """`run` runs a command in the lab's namespaces, returns its output, and raises on failure."""
 
     name = "netem"
 
@@ -30,7 +29,7 @@ class NetemLink:
         self._seed = seed
 
     def create(self) -> None:
-        """Make the hub, once per lab."""
+        """Create the hub. Call this once per lab."""
         for command in hub_commands():
             self._run(command)
 
@@ -61,7 +60,7 @@ class NetemLink:
 
 
 def hub_commands() -> list[list[str]]:
-    """Make the namespace and the bridge. No snooping: it would hold back neighbour discovery."""
+    """Create the namespace and the bridge. Multicast snooping would block neighbor discovery."""
     return [
         ["ip", "netns", "add", HUB],
         ["ip", "-n", HUB, "link", "add", "br0", "type", "bridge", "mcast_snooping", "0"],
@@ -70,9 +69,7 @@ def hub_commands() -> list[list[str]]:
 
 
 def attach_commands(member: Node) -> list[list[str]]:
-    """Make the pair, the addresses, and the queue with its bands, which all start as a perfect
-    link.
-    """
+    """Create the veth pair, the addresses and the qdisc. Its bands start without delay or loss."""
     name, port = member.name, f"port-{member.name}"
     inside, hub = ["ip", "-n", name], ["ip", "-n", HUB]
     pair = [INTERFACE, "netns", name, "address", member.mac, "type", "veth", "peer", "name", port]
@@ -93,7 +90,7 @@ def attach_commands(member: Node) -> list[list[str]]:
 
 
 def shape_commands(pair: Pair, quality: Quality, seed: int) -> list[list[str]]:
-    """Set one direction: the band of the sender on the receiver's port."""
+    """Set one direction, which is the sender's band on the receiver's port."""
     source, target = node(pair[0]), node(pair[1])
     band = f"1:{source.index + 1:x}"
     port = ["dev", f"port-{target.name}"]
@@ -120,7 +117,7 @@ def shape_commands(pair: Pair, quality: Quality, seed: int) -> list[list[str]]:
 
 
 def parse_counters(target: str, text: str) -> dict[Pair, Counters]:
-    """What `tc -s -j qdisc show` says of one port; netem doesn't tell lost from cut."""
+    """Parse `tc -s -j qdisc show` for one port. netem counts cut packets as lost."""
     found: dict[Pair, Counters] = {}
     for queue in json.loads(text):
         if queue["kind"] == "netem":

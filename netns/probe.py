@@ -1,4 +1,4 @@
-"""What this machine's kernel can do, and what the lab uses accordingly."""
+"""Detects the features of this machine's kernel, and chooses the lab's backends."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from enum import StrEnum
 
 
 class Backend(StrEnum):
-    """How the link is made."""
+    """The implementation of the link."""
 
     NETEM = "netem"
     USERSPACE = "userspace"
 
 
 class WireGuard(StrEnum):
-    """Which WireGuard appliances will find; keel chooses for itself, the lab only reports."""
+    """The WireGuard that the appliances have. keel chooses it, and the lab only reports it."""
 
     KERNEL = "kernel"
     WIREGUARD_GO = "wireguard-go"
@@ -24,7 +24,7 @@ class WireGuard(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """The kernel's features, each tried in a throwaway namespace."""
+    """The kernel's features, each tested in a temporary namespace."""
 
     kernel: str
     veth: bool
@@ -45,15 +45,13 @@ class Choice:
 class BackendMissing(Exception):
     def __init__(self, wanted: str) -> None:
         super().__init__(
-            f"this kernel can't make a {wanted!r} link\n"
+            f"the link backend {wanted!r} is not available on this machine\n"
             "hint: unset KEEL_LINK, or set it to userspace"
         )
 
 
 def decide(facts: Facts, wanted: str = "") -> Choice:
-    """The kernel's link where it has every part of it; `wanted` insists on a backend. Raises
-    BackendMissing.
-    """
+    """Choose netem if the kernel supports it. `wanted` forces a backend. Raises BackendMissing."""
     capable = facts.veth and facts.bridge and facts.netem and facts.flower
     if wanted not in ("", *Backend) or (wanted == Backend.NETEM and not capable):
         raise BackendMissing(wanted)
@@ -63,7 +61,7 @@ def decide(facts: Facts, wanted: str = "") -> Choice:
 
 
 def observe() -> Facts:
-    """Try everything, leaving nothing behind."""
+    """Test each feature. The tests leave no trace on this machine."""
     port = "ip link add v0 type veth peer name v1 && "
     prio = port + "tc qdisc add dev v0 root handle 1: prio && "
     return Facts(

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PATIENCE_SECONDS = 300.0
-"""The default timeout of commands and polls. It guards against hangs and measures no speed: on a
-loaded machine the slowest took a third of it."""
+"""The default timeout of commands and polls. It detects hangs, and is not a limit on speed. On a
+loaded machine the slowest operation takes about a third of this time.
+"""
 SHORT_PATIENCE_SECONDS = 60.0
 """The timeout of quick operations, such as ending a process or querying systemd."""
 
@@ -25,10 +26,10 @@ class Capture:
     process: subprocess.Popen[bytes]
 
     def stop(self) -> Path:
-        """End it, everything written; returns the file."""
+        """Stop the capture, wait until the file is complete, and return its path."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGINT)
-        # until tcpdump, not only nsenter, has closed stderr
+        # Wait until tcpdump, and not only nsenter, has closed stderr.
         self.process.communicate(timeout=SHORT_PATIENCE_SECONDS)
         return self.path
 
@@ -36,9 +37,7 @@ class Capture:
 def run(
     argv: Sequence[str], *, input: str = "", timeout: float
 ) -> subprocess.CompletedProcess[str]:
-    """Like subprocess.run, but a time-out ends the whole process group: nsenter's child would live
-    on.
-    """
+    """Like subprocess.run, but a timeout kills the process group, including nsenter's child."""
     process = subprocess.Popen(
         argv,
         stdin=subprocess.PIPE,

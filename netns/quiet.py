@@ -1,7 +1,7 @@
-"""`make quiet`: an hour of a healthy cluster at 250 ms and 2 %, under a client that writes. None of
-the package's alerts for Prometheus may fire.
+"""`make quiet` checks that a healthy cluster fires none of the package's Prometheus alerts.
 
-What its server would scrape is read every half minute; promtool plays it to the rules.
+The cluster runs for an hour over the standard bad link, while a client writes. The metrics are
+scraped every 30 seconds. Afterwards promtool evaluates the rules on those samples.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ Series = dict[str, dict[int, str]]
 
 
 def main() -> int:
-    """0 when no alert fired."""
+    """Return 0 if no alert fired."""
     if os.geteuid() != 0:
-        sys.stderr.write("netns/quiet: error: needs root\n")
+        sys.stderr.write("netns/quiet: error: the lab requires root\n")
         return 77
     build.package_layer()
     lab, report = Lab(f"quiet-{os.getpid()}"), Report()
@@ -45,7 +45,7 @@ def main() -> int:
         with lab:
             lab.up(members=len(EVERYONE), link=STANDARD)
             pings = measure_link(lab, EVERYONE)
-            report.note(f"link {STANDARD}: {pings}{' VOID' if is_void(pings) else ''}")
+            report.note(f"link {STANDARD}: {pings}{' (out of range)' if is_void(pings) else ''}")
             for name in EVERYONE:
                 lab.exec(name, ["mkdir", "-p", DIRECTORY])
             mesh.join_all(lab, EVERYONE)
@@ -72,7 +72,10 @@ def watch(lab: Lab, report: Report) -> Series:
                     output = ",".join(filter(None, (f'instance="{name}"', labels)))
                     series[f"{metric}{{{output}}}"][number] = since(begun, metric, value)
     missing = used - {one.partition("{")[0] for one in series} - {"keel_warning"}
-    report.expect(not missing, f"{len(series)} series for {SECONDS} s; none of: {missing or '-'}")
+    report.expect(
+        not missing,
+        f"scraped {len(series)} series for {SECONDS} s; missing metrics: {missing or 'none'}",
+    )
     return series
 
 
@@ -81,12 +84,12 @@ def scrape(lab: Lab, name: Name) -> str:
 
 
 def since(begun: float, metric: str, value: str) -> str:
-    """promtool's clock begins at 0."""
+    """Make a timestamp relative to `begun`, because promtool's clock starts at 0."""
     return f"{float(value) - begun:.0f}" if metric.endswith("timestamp_seconds") else value
 
 
 def judge(series: Series, report: Report) -> None:
-    """Raises Failed with what fired."""
+    """Evaluate the rules. Raises Failed with the alerts that fired."""
     count = SECONDS // EVERY_SECONDS
     test = {
         "rule_files": [str(RULES)],
@@ -112,7 +115,7 @@ def judge(series: Series, report: Report) -> None:
         ],
     }
     with tempfile.NamedTemporaryFile("w", suffix=".yml") as file:
-        json.dump(test, file)  # which is YAML
+        json.dump(test, file)  # JSON is valid YAML.
         file.flush()
         done = subprocess.run(
             [os.environ["PROMTOOL"], "test", "rules", file.name],
@@ -120,5 +123,5 @@ def judge(series: Series, report: Report) -> None:
             text=True,
             check=False,
         )
-    told = done.stderr if done.returncode else "no alert fired"
-    report.expect(done.returncode == 0, told)
+    outcome = done.stderr if done.returncode else "no alert fired"
+    report.expect(done.returncode == 0, outcome)

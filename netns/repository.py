@@ -1,4 +1,4 @@
-"""Offers packages to a booted appliance, for what only a real installation shows."""
+"""Provides an apt repository on a running appliance, for tests of a real installation."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from netns.topology import Name
 
 DIRECTORY = "/srv/packages"
 APT_SECONDS = 600
-"""On a machine that others load as well, one installation was seen to take 150 s."""
+"""An installation can take 150 s on a loaded machine."""
 
 
 def offer(lab: Lab, name: Name) -> None:
     """Make the checkout's packages, etcd and all dependencies installable with apt, offline.
 
-    What the appliance has of Debian's own sources is replaced.
+    This replaces the appliance's /etc/apt/sources.list.
     """
     sources = {"debian": image.layer("appliance") / "repo"}
     built = build.packages()
@@ -29,6 +29,6 @@ def offer(lab: Lab, name: Name) -> None:
 
 
 def install(lab: Lab, name: Name, *packages: str) -> None:
-    """Install them in the running appliance, maintainer scripts and all."""
+    """Install packages on the running appliance, including their maintainer scripts."""
     argv = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", "-q", "-y"]
     lab.exec(name, [*argv, "--no-install-recommends", *packages], timeout=APT_SECONDS)

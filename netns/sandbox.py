@@ -1,7 +1,7 @@
-"""Runs a shell script as root inside a stack of image layers; owns the overlay mount, nothing else.
+"""Runs a shell script as root in an overlay of image layers.
 
-Everything happens in a session and in mount and PID namespaces of its own: when the script ends, or
-is killed, no mount and no process of it is left.
+The script runs in a new session, and in new mount and PID namespaces. No mount and no process
+remains after the script exits or is killed.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
-SHOWN_LOG = 8000  # characters of a log that a failure prints
+SHOWN_LOG = 8000  # A failure prints this many characters from the end of the log.
 
 # $1 lower directories, $2 scratch directory, $3 upper directory or nothing, $4 script; then pairs
-# of (directory here, directory inside). The overlay's features are named, because defaults differ
-# by kernel and an upper directory becomes a lower one later.
+# of (directory on this machine, mount point). The overlay's features are set explicitly, because
+# the defaults differ between kernels, and an upper directory is later used as a lower directory.
 ENTER = r"""
 set -eu
 lower=$1 scratch=$2 upper=$3 script=$4
@@ -52,10 +52,10 @@ exec chroot "$root" /usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/roo
 
 
 class SandboxFailed(Exception):
-    """The script ended with a failure; its output stands on stderr."""
+    """The script failed. Its output has been written to stderr."""
 
     def __init__(self, what: str, returncode: int) -> None:
-        super().__init__(f"{what} failed with exit code {returncode}")
+        super().__init__(f"{what} failed with exit status {returncode}")
 
 
 def run_in_layers(
@@ -68,10 +68,10 @@ def run_in_layers(
     network: bool = False,
     log: Path | None = None,
 ) -> None:
-    """Run `script` in the layers (topmost first), without a network unless asked.
+    """Run `script` in the layers (topmost first). Raises SandboxFailed.
 
-    Changes go to `upper`, which must be on a real file system, or are forgotten. Output goes to
-    `log`, else to stderr. Raises SandboxFailed.
+    The script has no network unless `network` is set. Changes go to `upper`, which must be on a
+    real file system. Without `upper` they are discarded. Output goes to `log`, or to stderr.
     """
     pairs = [text for here, inside in (binds or {}).items() for text in (str(here), inside)]
     parent = upper.parent if upper else None

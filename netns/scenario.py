@@ -1,16 +1,17 @@
-"""What a scenario is, and what the runner lends it.
+"""The form of a scenario, and the helpers that every scenario can use.
 
-A scenario is a module in `netns/scenarios/` with
+A scenario is a module in `netns/scenarios/` that defines:
 
-    NAME = "lab_itself"            as in required.txt
-    LINK = "125ms,12.5ms,1%"       of each direction
-    MEMBERS = 3                    optional, as are MODE, FAMILY, IMAGE: see Lab.up
-    JOINED = False                 optional: start from appliances that are one mesh
-    LONG = False                   optional: in `make scenarios-long`, not in `make check`
+    NAME = "lab_itself"            the name in required.txt
+    LINK = "125ms,12.5ms,1%"       the delay, jitter and loss in each direction
+    MEMBERS = 3                    optional, like MODE, FAMILY and IMAGE (see Lab.up)
+    JOINED = False                 optional; if True, the appliances already form a mesh
+    LONG = False                   optional; if True, only `make scenarios-long` runs it
 
     def run(lab: Lab, report: Report) -> None: ...
 
-The appliances are up when `run` begins, and gone after it. It fails by raising.
+The appliances are running when `run` is called, and are removed afterwards. A scenario fails by
+raising an exception.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ SHORT = parse_quality("5ms,0ms,0%")
 PINGS = 400
 RTT_MS = (225.0, 290.0)
 LOSS_PERCENT = (0.5, 8.0)
-OUTLIERS = 0.01  # of the round trips, for a machine that is busy for a moment
+OUTLIERS = 0.01  # The fraction of round trips that may be out of range because of load.
 
 
 class Failed(AssertionError):
@@ -43,19 +44,19 @@ class Failed(AssertionError):
 
 
 class Report:
-    """Prints what a scenario sees, beside its name: several may run at once."""
+    """Prints a scenario's observations with its name, because scenarios run in parallel."""
 
     def __init__(self, name: str = "") -> None:
         self.name = name
         self.begun = time.monotonic()
 
     def note(self, text: str) -> None:
-        """One line with the seconds since the scenario began."""
+        """Print one line, with the seconds since the scenario started."""
         sys.stdout.write(f"{self.name:14} {time.monotonic() - self.begun:6.1f} s  {text}\n")
         sys.stdout.flush()
 
     def expect(self, holds: bool, what: str) -> None:
-        """Print the expectation if it holds; raise Failed otherwise."""
+        """Print the expectation if it holds. Raise Failed otherwise."""
         if not holds:
             raise Failed(what)
         self.note(what)
@@ -63,7 +64,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """A scenario's module, checked."""
+    """The parsed definitions of a scenario's module."""
 
     name: str
     link: Quality
@@ -78,7 +79,7 @@ class Scenario:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pings:
-    """The round trips of some pings that were sent."""
+    """The round-trip times of a series of pings."""
 
     sent: int
     times_ms: tuple[float, ...]
@@ -89,7 +90,7 @@ class Pings:
 
     def __str__(self) -> str:
         if not self.times_ms:
-            return f"no answer to {self.sent} pings"
+            return f"no reply to {self.sent} pings"
         low, middle, high = min(self.times_ms), statistics.mean(self.times_ms), max(self.times_ms)
         return (
             f"{low:.0f}/{middle:.0f}/{high:.0f} ms, {self.loss_percent:.1f} % of {self.sent} lost"
@@ -97,7 +98,7 @@ class Pings:
 
 
 def discover() -> list[Scenario]:
-    """All scenarios, by name."""
+    """Return all scenarios, sorted by module name."""
     directory = Path(__file__).parent / "scenarios"
     modules = sorted(path.stem for path in directory.glob("[!_]*.py"))
     return [load(module) for module in modules]
@@ -119,7 +120,7 @@ def load(module: str) -> Scenario:
 
 
 def ping(lab: Lab, source: Name, target: str, count: int, *, interval: float = 0.05) -> Pings:
-    """Ping an address from an appliance; raises for an answer that can't be read."""
+    """Ping an address from an appliance."""
     argv = ["ping", "-n", "-c", str(count), "-i", str(interval), "-W", "2", target]
     text = lab.exec(
         source, argv, timeout=count * interval + SHORT_PATIENCE_SECONDS, check=False
@@ -128,13 +129,13 @@ def ping(lab: Lab, source: Name, target: str, count: int, *, interval: float = 0
 
 
 def parse_pings(text: str, sent: int) -> Pings:
-    """What ping printed. An answer that came twice counts once."""
+    """Parse the output of ping. A duplicate reply counts once."""
     answers = dict(re.findall(r"icmp_seq=(\d+) .*time=([\d.]+) ms", text))
     return Pings(sent=sent, times_ms=tuple(float(time) for time in answers.values()))
 
 
 def measure_link(lab: Lab, members: Iterable[Name]) -> Pings:
-    """400 pings over the underlay, from each appliance to the next, all at once."""
+    """Send 400 pings in total over the underlay, from each appliance to the next, in parallel."""
     ring = list(members)
     each = -(-PINGS // len(ring))
     targets = [node(name, lab.state().family).hosts[0] for name in [*ring[1:], ring[0]]]
@@ -149,7 +150,7 @@ def measure_link(lab: Lab, members: Iterable[Name]) -> Pings:
 
 
 def is_void(pings: Pings) -> bool:
-    """Whether the measurement is not that of the standard bad link."""
+    """Return whether the delay or the loss is out of range for the standard bad link."""
     low, high = RTT_MS
     outside = sum(not low <= time <= high for time in pings.times_ms)
     least, most = LOSS_PERCENT

@@ -1,6 +1,4 @@
-"""Finds secrets in whatever was written: raw, as hex, as base64 at any alignment, as Python shows
-bytes.
-"""
+"""Finds secrets in data: as raw bytes, as hex, as base64 at any alignment, or as a Python repr."""
 
 from __future__ import annotations
 
@@ -26,7 +24,7 @@ class Found:
 
 
 def forms(secret: bytes) -> dict[str, tuple[bytes, ...]]:
-    """The encodings in which the bytes may have been written."""
+    """Return the encodings in which the secret may have been written."""
     shown = repr(secret)[2:-1].encode()
     return {
         "raw bytes": (secret,),
@@ -37,7 +35,10 @@ def forms(secret: bytes) -> dict[str, tuple[bytes, ...]]:
 
 
 def search(secrets: Mapping[str, bytes], places: Iterable[tuple[str, bytes]]) -> Iterator[Found]:
-    """Every secret in every place, once a form. White space is looked through: PEM has lines."""
+    """Yield each secret that occurs in a place, once per encoding.
+
+    White space is ignored, because PEM splits base64 into lines.
+    """
     wanted = [
         (what, form, pattern)
         for what, secret in secrets.items()
@@ -54,14 +55,14 @@ def search(secrets: Mapping[str, bytes], places: Iterable[tuple[str, bytes]]) ->
 
 
 def files_below(directory: Path) -> Iterator[tuple[str, bytes]]:
-    """Every regular file with its content; of preallocated ones what was written."""
+    """Yield each regular file with its content, without the zeros that preallocation appends."""
     for path in sorted(directory.rglob("*")):
         if path.is_file() and not path.is_symlink():
             yield str(path.relative_to(directory)), path.read_bytes().rstrip(b"\0")
 
 
 def _base64(secret: bytes) -> Iterator[bytes]:
-    """The characters that the bytes alone decide, wherever in a longer text they begin."""
+    """Yield the base64 characters that depend only on the secret, for each alignment."""
     for shift in range(3):
         padded = b"\0" * shift + secret
         padded += b"\0" * (-len(padded) % 3)

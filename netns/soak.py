@@ -1,7 +1,9 @@
-"""`make soak`: a cluster's whole life at 250 ms and 2 %, under a client that writes.
+"""`make soak` grows and shrinks a cluster over the standard bad link, while a client writes.
 
-Three members bootstrap; two join at once and are promoted in turn; one loses its data and is
-replaced; two are removed. Every acknowledged write is read back through every remaining member."""
+Three members bootstrap the cluster. Two more join at the same time, and are promoted in turn. One
+member loses its data and is replaced. Two members are removed. Finally, every acknowledged write is
+read back through every remaining member.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +27,9 @@ THREE = (A, B, C)
 
 
 def main() -> int:
-    """Run it all; 0 when everything held."""
+    """Run the soak test. Return 0 if every expectation held."""
     if os.geteuid() != 0:
-        sys.stderr.write("netns/soak: error: needs root\n")
+        sys.stderr.write("netns/soak: error: the lab requires root\n")
         return 77
     build.package_layer()
     lab, report = Lab(f"soak-{os.getpid()}"), Report()
@@ -36,9 +38,9 @@ def main() -> int:
             lab.up(members=len(EVERYONE), link=STANDARD)
             report.note(f"{lab.describe()}, {os.cpu_count()} processors")
             pings = measure_link(lab, EVERYONE)
-            report.note(f"link {STANDARD}: {pings}{' VOID' if is_void(pings) else ''}")
+            report.note(f"link {STANDARD}: {pings}{' (out of range)' if is_void(pings) else ''}")
             try:
-                live(lab, report)
+                grow_and_shrink(lab, report)
             except BaseException:
                 lab.collect_failure()
                 raise
@@ -48,34 +50,36 @@ def main() -> int:
     return 0
 
 
-def live(lab: Lab, report: Report) -> None:
+def grow_and_shrink(lab: Lab, report: Report) -> None:
     mesh.create(lab, A)
     for name in (B, C):
         mesh.join(lab, name, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, THREE)
-    report.note("three voters")
+    report.note("the cluster has three voters")
     writer = Writer(lab, B)
-    both_at_once(lab, report)
-    new_place(lab, report, C)
+    join_two_at_once(lab, report)
+    replace_lost_data(lab, report, C)
     for name, left in ((E, (A, B, C, D)), (D, THREE)):
         remove(lab, report, name, left)
     writer.judge(report, THREE)
 
 
-def both_at_once(lab: Lab, report: Report) -> None:
+def join_two_at_once(lab: Lab, report: Report) -> None:
     """Two nodes join at once and are promoted in turn, without an error on either."""
     tokens = {name: mesh.invite(lab, A) for name in (D, E)}
     with ThreadPoolExecutor(2) as pool:
         tried = list(pool.map(lambda name: mesh.try_join(lab, name, tokens[name]), tokens))
-    report.expect([one.exit for one in tried] == [0, 0], "two have joined at one moment")
+    report.expect([one.exit for one in tried] == [0, 0], "d and e joined at the same time")
     begun = time.monotonic()
     for name in tokens:
         etcdcluster.wait_for_voters(lab, (name,))
-        report.note(f"{name} votes {time.monotonic() - begun:.1f} s after both joins")
+        report.note(f"{name} is a voter {time.monotonic() - begun:.1f} s after both joins")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "five")
     for name in tokens:
-        lab.wait(partial(is_quiet, lab, name), PATIENCE_SECONDS, f"{name} to wait for nothing")
-        report.expect(True, f"{name}: no failure, nothing waits")
+        lab.wait(
+            partial(is_quiet, lab, name), PATIENCE_SECONDS, f"{name} to finish all pending work"
+        )
+        report.note(f"{name} reports no failure and no pending work")
 
 
 def is_quiet(lab: Lab, name: Name) -> bool:
@@ -83,8 +87,8 @@ def is_quiet(lab: Lab, name: Name) -> bool:
     return not found["failures"] and not found["waiting"]
 
 
-def new_place(lab: Lab, report: Report, name: Name) -> None:
-    """Its data is deleted under a running cluster: `recover --replace`."""
+def replace_lost_data(lab: Lab, report: Report, name: Name) -> None:
+    """Delete a member's data in a running cluster, and run `recover --replace`."""
     before = etcdcluster.cluster(lab, A)
     lose = "systemctl stop etcd.service; rm -rf /var/lib/keel-etcd/data"
     lab.exec(name, etcdcluster.without_passes("sh", "-euc", lose))
@@ -94,19 +98,19 @@ def new_place(lab: Lab, report: Report, name: Name) -> None:
     report.expect(etcdcluster.cluster(lab, A) == before, "the dry run changes nothing")
     lab.exec(name, argv)
     etcdcluster.wait_for_voters(lab, (name,))
-    report.note(f"{name} lost its data and votes again {time.monotonic() - begun:.1f} s later")
+    report.note(f"{name} lost its data and is a voter again {time.monotonic() - begun:.1f} s later")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "replaced")
 
 
 def remove(lab: Lab, report: Report, name: Name, left: tuple[Name, ...]) -> None:
-    """Remove a member at the node that admitted it; etcd's list follows."""
+    """Remove a member on the node that admitted it, and wait until etcd's member list follows."""
     begun = time.monotonic()
     lab.exec(A, ["keel", "mesh", "remove", name], check=False)
-    gone = partial(listed_are, lab, len(left))
-    lab.wait(gone, PATIENCE_SECONDS, f"{name} to be out of etcd's list")
-    report.note(f"{name} is out of etcd's list {time.monotonic() - begun:.1f} s later")
+    gone = partial(has_member_count, lab, len(left))
+    lab.wait(gone, PATIENCE_SECONDS, f"{name} to leave etcd's member list")
+    report.note(f"{name} left etcd's member list {time.monotonic() - begun:.1f} s later")
     etcdcluster.expect_one_cluster(lab, report, left, f"without-{name}")
 
 
-def listed_are(lab: Lab, count: int) -> bool:
+def has_member_count(lab: Lab, count: int) -> bool:
     return len(etcdcluster.cluster(lab, A).members) == count

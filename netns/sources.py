@@ -1,7 +1,7 @@
-"""The source files that the lab builds from: today's, and those of the previous release.
+"""The source files that the lab builds: those of the checkout, and those of the previous release.
 
-Today's sources may be a clone, a shallow clone or an unpacked archive. Only a clone with its
-history has the previous release.
+The checkout may be a clone, a shallow clone or an unpacked archive. Only a clone with its history
+contains the previous release.
 """
 
 from __future__ import annotations
@@ -16,18 +16,20 @@ from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 NO_SOURCES = ("netns/", "tests/", ".ci/", ".github/")
-"""These are no part of a package: a change of a scenario builds nothing again."""
+"""These directories are not part of a package, so changes in them cause no rebuild."""
 PREVIOUS_RELEASE = "324e4f8218f9706a3070ad766938d3419abffc2a"
 """The commit that upgrades are tested from. Each release updates it, together with tests/state."""
+PREVIOUS_VERSION = "0.2.0"
+"""The version that PREVIOUS_RELEASE has."""
 GIT = ("git", "-c", "safe.directory=*")
 
 
 class NoHistory(Exception):
-    """The previous release cannot be built from these sources; the text says why."""
+    """The previous release cannot be built from these sources. The text says why."""
 
 
 def files(checkout: Path, *, skipped: tuple[str, ...] = NO_SOURCES) -> list[Path]:
-    """The source files: tracked ones, and new ones that .gitignore does not name."""
+    """Return the tracked files, and the new files that .gitignore does not exclude."""
     if _is_clone(checkout):
         listed = _list_files(checkout, checkout / ".git")
     else:
@@ -40,7 +42,7 @@ def files(checkout: Path, *, skipped: tuple[str, ...] = NO_SOURCES) -> list[Path
 
 
 def _is_clone(checkout: Path) -> bool:
-    """git is not asked: it would also accept a repository that an archive was unpacked in."""
+    """Check for .git directly. git would also accept an archive unpacked inside a repository."""
     return (checkout / ".git").exists()
 
 
@@ -52,7 +54,7 @@ def _list_files(checkout: Path, repository: Path) -> list[str]:
 
 
 def digest(root: Path, names: Iterable[Path]) -> str:
-    """A hash over names, modes (whether executable) and contents."""
+    """Return a hash of the files' names, executable bits and contents."""
     total = hashlib.sha256()
     for name in names:
         path = root / name

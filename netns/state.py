@@ -1,6 +1,4 @@
-"""What a running lab remembers between two verbs: one JSON file per instance, on the machine's
-/run.
-"""
+"""The state of a running lab between two commands: one JSON file per instance, under /run."""
 
 from __future__ import annotations
 
@@ -22,7 +20,7 @@ BASE = Path("/run/keel-lab")
 
 @dataclass(slots=True, kw_only=True)
 class State:
-    """One lab instance. `anchor_started` tells the anchor from a later process of the same PID."""
+    """One lab instance. `anchor_started` distinguishes the anchor from a reuse of its PID."""
 
     anchor_pid: int
     anchor_started: str
@@ -41,7 +39,7 @@ def directory(instance: str) -> Path:
 
 
 def encode(state: State) -> str:
-    """The file's text."""
+    """Return the text of the state file."""
     record = dataclasses.asdict(state)
     record["layers"] = [str(layer) for layer in state.layers]
     record["qualities"] = [[*pair, dataclasses.asdict(q)] for pair, q in state.qualities.items()]
@@ -49,7 +47,7 @@ def encode(state: State) -> str:
 
 
 def decode(text: str) -> State:
-    """The state of a file's text; the opposite of `encode`."""
+    """Parse the text of a state file."""
     record = json.loads(text)
     record["layers"] = [Path(layer) for layer in record["layers"]]
     record["qualities"] = {(a, b): Quality(**quality) for a, b, quality in record["qualities"]}
@@ -59,7 +57,7 @@ def decode(text: str) -> State:
 
 
 def read(instance: str) -> State | None:
-    """The instance's state, None when there is none, whether or not its anchor lives."""
+    """Return the instance's state, or None if it has none. The anchor may have exited."""
     try:
         return decode((directory(instance) / "state.json").read_text())
     except FileNotFoundError:
@@ -74,10 +72,10 @@ def write(instance: str, state: State) -> None:
 
 
 def started(pid: int) -> str:
-    """When a process began, in the kernel's ticks; empty when there is no such process."""
+    """Return a process's start time in kernel ticks, or "" if the process does not exist."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[19]
-    except (FileNotFoundError, ProcessLookupError):  # the latter when it ends in this moment
+    except (FileNotFoundError, ProcessLookupError):  # The process may exit during the read.
         return ""
 
 
@@ -87,7 +85,7 @@ def alive(state: State) -> bool:
 
 @contextlib.contextmanager
 def locked(instance: str) -> Iterator[None]:
-    """One verb at a time per instance."""
+    """Allow only one command at a time on an instance."""
     descriptor = _lock(instance)
     try:
         yield
@@ -96,18 +94,18 @@ def locked(instance: str) -> Iterator[None]:
 
 
 def forget(instance: str) -> None:
-    """Delete the instance's files, its lock last; processes are left alone."""
+    """Delete the instance's files, and finally its lock file. No process is stopped."""
     shutil.rmtree(directory(instance), ignore_errors=True)
     _lock_path(instance).unlink(missing_ok=True)
-    with contextlib.suppress(OSError):  # another lab is there
+    with contextlib.suppress(OSError):  # Another lab uses the directory.
         BASE.rmdir()
 
 
 def _lock(instance: str) -> int:
-    """A descriptor that holds the lock; tries again when `forget` has removed the file."""
+    """Return a descriptor that holds the lock. Retry if `forget` has deleted the lock file."""
     path = _lock_path(instance)
     while True:
-        with contextlib.suppress(FileNotFoundError, FileExistsError):  # `forget` at this moment
+        with contextlib.suppress(FileNotFoundError, FileExistsError):  # A race with `forget`.
             BASE.mkdir(mode=0o700, parents=True, exist_ok=True)
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -117,7 +115,7 @@ def _lock(instance: str) -> int:
 
 
 def _is_file(descriptor: int, path: Path) -> bool:
-    """Never raises: a descriptor that is lost here would hold its lock for ever."""
+    """Return whether `path` is the open file. An exception here would leak the lock."""
     try:
         return os.path.samestat(path.stat(), os.fstat(descriptor))
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Names, addresses and link qualities of a lab; pure.
+"""The names, addresses and link qualities of a lab. This module has no side effects.
 
                          the underlay: 198.51.100.0/24 and 2001:db8:64::/64
               .1 / ::1                    .2 / ::2                    .3 / ::3
@@ -12,8 +12,8 @@
         |   cut and MTU                                                             |
         +---------------------------------------------------------------------------+
 
-Each appliance is Debian with systemd as PID 1, in a network namespace of its own. There is no way
-from an appliance to the machine or to its network.
+Each appliance is Debian with systemd as PID 1, in a separate network namespace. An appliance can
+reach neither this machine nor this machine's network.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ Name = NewType("Name", str)
 INTERFACE = "wan0"
 IPV4 = ipaddress.IPv4Network("198.51.100.0/24")
 IPV6 = ipaddress.IPv6Network("2001:db8:64::/64")
-MAX_MEMBERS = 15  # what the bands of one `prio` qdisc can tell apart
+MAX_MEMBERS = 15  # A `prio` qdisc has 16 bands: a default band, and one per sender.
 WIREGUARD_PORT = 51820
 
 
 class Family(StrEnum):
-    """Which addresses the underlay has."""
+    """The address family of the underlay."""
 
     DUAL = "dual"
     IPV4 = "ipv4"
@@ -52,18 +52,18 @@ class Mode(StrEnum):
 
 
 class BadLink(ValueError):
-    """A link's description that can't be read."""
+    """The description of a link is invalid."""
 
     def __init__(self, text: str) -> None:
         super().__init__(
-            f"not a link: {text!r}; write delay, jitter and loss of one direction, "
-            "as in 125ms,12.5ms,1%"
+            f"{text!r} is not a valid link. Specify the delay, jitter and loss of one direction, "
+            "as in 125ms,12.5ms,1%. The jitter must not exceed the delay"
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Quality:
-    """One direction between two appliances. The jitter is uniform: delay plus or minus as much."""
+    """One direction between two appliances. The delay varies uniformly by +/- the jitter."""
 
     delay_ms: float = 0.0
     jitter_ms: float = 0.0
@@ -79,11 +79,11 @@ class Quality:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """An appliance as the underlay sees it."""
+    """An appliance's name and addresses on the underlay."""
 
     name: Name
     index: int
-    addresses: tuple[str, ...]  # with their prefix lengths
+    addresses: tuple[str, ...]  # With prefix lengths.
 
     @property
     def mac(self) -> str:
@@ -99,7 +99,7 @@ _QUALITY = re.compile(r"(\d+(?:\.\d+)?)ms,(\d+(?:\.\d+)?)ms,(\d+(?:\.\d+)?)%")
 
 
 def parse_quality(text: str) -> Quality:
-    """`DELAYms,JITTERms,LOSS%`, each of one direction. Raises BadLink."""
+    """Parse `DELAYms,JITTERms,LOSS%`, which describes one direction. Raises BadLink."""
     match = _QUALITY.fullmatch(text.strip())
     if not match:
         raise BadLink(text)
@@ -110,12 +110,12 @@ def parse_quality(text: str) -> Quality:
 
 
 def names(count: int) -> tuple[Name, ...]:
-    """a, b, c, ..."""
+    """Return the first names of a, b, c, ..."""
     return tuple(Name(letter) for letter in string.ascii_lowercase[:count])
 
 
 def node(name: Name, family: Family = Family.DUAL, *, host: int = 0) -> Node:
-    """The appliance of that name; `host` ends its addresses, else its place in the alphabet."""
+    """Return an appliance. Its addresses end in `host`, or else in its position in the alphabet."""
     index = string.ascii_lowercase.index(name) + 1
     number = host or index
     ipv4 = f"{IPV4[number]}/{IPV4.prefixlen}"
@@ -125,12 +125,12 @@ def node(name: Name, family: Family = Family.DUAL, *, host: int = 0) -> Node:
 
 
 def pairs(every: Iterable[Name], one: Name) -> list[tuple[Name, Name]]:
-    """Both directions between one appliance and every other."""
+    """Return both directions between one appliance and each other appliance."""
     return [pair for other in every if other != one for pair in ((one, other), (other, one))]
 
 
 def spec(member: Node, mode: Mode) -> str:
-    """/etc/keel/spec.yaml of an appliance."""
+    """Return the /etc/keel/spec.yaml of an appliance."""
     host = ipaddress.ip_address(member.hosts[0])
     endpoint = f"[{host}]:{WIREGUARD_PORT}" if host.version == 6 else f"{host}:{WIREGUARD_PORT}"
     return f"""\

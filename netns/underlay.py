@@ -1,7 +1,6 @@
-"""What may be on the underlay: WireGuard between its two ports, and what finds the neighbours.
+"""Checks that the underlay carries only WireGuard between its ports, and neighbor discovery.
 
-One half makes an appliance drop everything else, the other reads a capture and says what else was
-on it.
+`fence` makes an appliance drop all other packets. `inspect` finds other packets in a capture.
 """
 
 from __future__ import annotations
@@ -37,19 +36,19 @@ table inet underlay {{
 MESSAGES = {1: "initiation", 2: "response", 3: "cookie", 4: "data"}
 _FIXED_SIZES = {1: 148, 2: 92, 3: 64}
 _DATA_HEADER, _BLOCK = 32, 16
-_NEIGHBOURS = range(133, 138)  # router and neighbour discovery among ICMPv6's types
+_NEIGHBOR_DISCOVERY = range(133, 138)  # The ICMPv6 types of router and neighbor discovery.
 _ETHERNET, _RAW = 1, (12, 101)
 _ARP, _IPV4, _IPV6 = 0x0806, 0x0800, 0x86DD
 _UDP, _ICMPV6 = 17, 58
 
 
 class BadCapture(ValueError):
-    """A file that is no capture of a kind that the lab makes."""
+    """The file is not a complete capture in a format that the lab writes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """What a capture holds: packets by what they are, and those that should not be there."""
+    """The content of a capture: the allowed packets counted by kind, and the foreign packets."""
 
     kinds: dict[str, int]
     foreign: tuple[str, ...]
@@ -64,13 +63,13 @@ class Found:
 
 
 def fence(lab: Lab, name: Name) -> None:
-    """Drop all but WireGuard on the appliance's underlay, from now on and after every boot."""
+    """Drop everything but WireGuard on the appliance's underlay, also after a reboot."""
     lab.put(name, RULES_FILE, RULES)
     lab.exec(name, ["systemctl", "enable", "--now", "nftables.service"])
 
 
 def unfence(lab: Lab, name: Name) -> None:
-    """Let everything through again until the next boot."""
+    """Allow all packets again, until the next boot."""
     lab.exec(name, ["nft", "delete", "table", "inet", "underlay"])
 
 
@@ -80,7 +79,7 @@ def fence_again(lab: Lab, name: Name) -> None:
 
 
 def inspect(capture: Path) -> Found:
-    """Judge every packet of a capture. Raises BadCapture."""
+    """Classify every packet of a capture. Raises BadCapture."""
     kinds: Counter[str] = Counter()
     foreign = []
     for number, (link, packet) in enumerate(_packets(capture.read_bytes()), start=1):
@@ -93,7 +92,7 @@ def inspect(capture: Path) -> Found:
 
 
 def kind_of(link: int, packet: bytes) -> str:
-    """What an allowed packet is; empty for a foreign one."""
+    """Return the kind of an allowed packet, or "" for a foreign packet."""
     if link in _RAW:
         protocol = {4: _IPV4, 6: _IPV6}.get(packet[0] >> 4, 0) if packet else 0
         return _network(protocol, packet)
@@ -110,14 +109,14 @@ def _network(protocol: int, packet: bytes) -> str:
         return _datagram(packet[(packet[0] & 15) * 4 : end]) if whole else ""
     if protocol == _IPV6 and len(packet) >= 40:
         end = 40 + int.from_bytes(packet[4:6], "big")
-        if packet[6] == _ICMPV6 and len(packet) > 40 and packet[40] in _NEIGHBOURS:
-            return "neighbours"
+        if packet[6] == _ICMPV6 and len(packet) > 40 and packet[40] in _NEIGHBOR_DISCOVERY:
+            return "neighbor discovery"
         return _datagram(packet[40:end]) if packet[6] == _UDP else ""
     return ""
 
 
 def _datagram(segment: bytes) -> str:
-    """The name of a WireGuard message between the two ports: type, zeros and size are right."""
+    """Name a WireGuard message, if its ports, type, reserved bytes and size are valid."""
     if len(segment) < 12:
         return ""
     ports = struct.unpack("!HH", segment[:4])
@@ -132,17 +131,17 @@ def _datagram(segment: bytes) -> str:
 
 
 def _packets(raw: bytes) -> Iterator[tuple[int, bytes]]:
-    """Link type and bytes of each packet of a classic pcap file, as tcpdump writes it."""
+    """Yield the link type and the bytes of each packet in a classic pcap file."""
     order = {b"\xd4\xc3\xb2\xa1": "<", b"\xa1\xb2\xc3\xd4": ">"}.get(raw[:4])
     if order is None or len(raw) < 24:
         raise BadCapture("not a pcap file")
     (link,) = struct.unpack(f"{order}I", raw[20:24])
     if link not in (_ETHERNET, *_RAW):
-        raise BadCapture(f"link type {link}")
+        raise BadCapture(f"unsupported link type {link}")
     at = 24
     while at + 16 <= len(raw):
         kept, size = struct.unpack(f"{order}II", raw[at + 8 : at + 16])
         if kept < size or at + 16 + kept > len(raw):
-            raise BadCapture("a packet is not whole")
+            raise BadCapture("a packet is truncated")
         yield link, raw[at + 16 : at + 16 + kept]
         at += 16 + kept

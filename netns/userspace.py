@@ -1,8 +1,7 @@
-"""The link for kernels without netem: one process that carries packets between one TUN interface
-per appliance.
+"""The link backend for kernels without netem.
 
-The process runs in the lab's namespaces and is told what to do over a socket: one JSON object per
-connection, one back.
+One process in the lab's namespaces forwards packets between the appliances' TUN interfaces. It is
+controlled through a socket, with one JSON request and one JSON response per connection.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ from netns.topology import INTERFACE, Name, Node, Quality
 CLONE_NEWNET = 0x40000000
 TUNSETIFF = 0x400454CA
 IFF_TUN_NO_PI = 0x1001
-BATCH = 64  # packets read from one interface before the others have their turn
+BATCH = 64  # The most packets to read from one interface before serving the others.
 REQUEST_BYTES = 1 << 20
 
 
 class UserspaceLink:
-    """The other end of the process's socket: a Link."""
+    """The Link that controls the forwarding process through its socket."""
 
     name = "userspace"
 
@@ -44,20 +43,22 @@ class UserspaceLink:
         self._control = control
 
     def attach(self, member: Node) -> None:
-        self._ask(do="attach", name=member.name, addresses=member.addresses)
+        self._request(do="attach", name=member.name, addresses=member.addresses)
 
     def detach(self, member: Node) -> None:
-        self._ask(do="detach", name=member.name)
+        self._request(do="detach", name=member.name)
 
     def shape(self, qualities: Mapping[Pair, Quality]) -> None:
-        self._ask(
+        self._request(
             do="shape", qualities=[[*pair, dataclasses.asdict(q)] for pair, q in qualities.items()]
         )
 
     def counters(self) -> dict[Pair, Counters]:
-        return {(Name(a), Name(b)): Counters(**counts) for a, b, counts in self._ask(do="counters")}
+        return {
+            (Name(a), Name(b)): Counters(**counts) for a, b, counts in self._request(do="counters")
+        }
 
-    def _ask(self, **request: object) -> Any:
+    def _request(self, **request: object) -> Any:
         with socket.socket(socket.AF_UNIX) as channel:
             channel.settimeout(SHORT_PATIENCE_SECONDS)
             channel.connect(str(self._control))
@@ -69,7 +70,7 @@ class UserspaceLink:
 
 
 def destination(packet: bytes) -> bytes:
-    """The destination address of an IP packet; empty for anything else."""
+    """Return the destination address of an IP packet, or b"" for other data."""
     version = packet[0] >> 4 if packet else 0
     if version == 4 and len(packet) >= 20:
         return packet[16:20]
@@ -79,8 +80,9 @@ def destination(packet: bytes) -> bytes:
 
 
 def open_tun(namespace: Path) -> int:
-    """A non-blocking descriptor of a TUN interface in that network namespace; it goes when this is
-    closed.
+    """Create a TUN interface in a network namespace, and return its non-blocking descriptor.
+
+    Closing the descriptor removes the interface.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     with Path("/proc/self/ns/net").open("rb") as home, namespace.open("rb") as there:
@@ -94,7 +96,7 @@ def open_tun(namespace: Path) -> int:
 
 
 class Carrier:
-    """The process's state and loop."""
+    """The state and the main loop of the forwarding process."""
 
     def __init__(self, control: Path, namespaces: Path, seed: int) -> None:
         self._namespaces = namespaces
@@ -109,7 +111,7 @@ class Carrier:
         self._poll.register(self._server, select.POLLIN)
 
     def run(self) -> None:
-        """Carry packets for ever."""
+        """Forward packets until the process is killed."""
         while True:
             wait = self._shaper.wait_seconds(time.monotonic())
             for descriptor, _ in self._poll.poll(None if wait is None else wait * 1000):
@@ -119,7 +121,7 @@ class Carrier:
                     self._read(descriptor)
             for target, packet in self._shaper.due(time.monotonic()):
                 if target in self._tuns:
-                    # An interface that is down, or full, loses packets; that is its own affair.
+                    # An interface that is down or full drops packets, as a real interface does.
                     with contextlib.suppress(OSError):
                         os.write(self._tuns[target], packet)
 
@@ -129,10 +131,10 @@ class Carrier:
         for _ in range(BATCH):
             try:
                 packet = os.read(descriptor, 65536)
-            except OSError:  # nothing more for now, or the interface is down
+            except OSError:  # No packet is waiting, or the interface is down.
                 return
             target = self._routes.get(destination(packet))
-            if target is not None:  # the rest is multicast, which nobody here listens to
+            if target is not None:  # Drop multicast, and packets to unknown addresses.
                 self._shaper.offer((source, target), packet, now)
 
     def _serve(self) -> None:
@@ -197,8 +199,10 @@ def _setns(libc: ctypes.CDLL, descriptor: int) -> None:
 
 
 def hurry() -> None:
-    """Take real-time priority, since waiting for a core would add delay. Where that is forbidden,
-    the measurement before each scenario shows the effect."""
+    """Request real-time priority, because waiting for a core would add delay.
+
+    If the request is denied, the measurement before a scenario detects any added delay.
+    """
     with contextlib.suppress(OSError):
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
 

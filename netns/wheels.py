@@ -1,5 +1,6 @@
-"""keel as pip installs it: its wheel, built from the checkout, in virtual environments of the
-appliances' own Python; a layer of the image, as the packages' is (netns.build).
+"""The image layer in which pip has installed keel's wheel into virtual environments.
+
+The wheel is built from the checkout. netns.build creates the equivalent layer for the packages.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ from netns import image, sources
 from netns.image import say
 from netns.sandbox import run_in_layers
 
-PYTHON = "3.13"  # Debian 13's
+PYTHON = "3.13"  # The version in Debian 13.
 LIBC = ("2_17", "2_28", "2_34")
 PLACES = ("/opt/keel", "/root/my keel")
-"""The second is hidden by the units' sandbox and has a space in its name."""
+"""The second path is hidden by the units' sandbox, and contains a space."""
 INSTALL = f"""
 python3 -m venv "{PLACES[0]}"
 python3 -m venv --without-pip "{PLACES[1]}"
@@ -32,7 +33,7 @@ done
 
 
 def layers(checkout: Path = sources.CHECKOUT) -> list[Path]:
-    """The trees of an appliance with keel in both places and without its packages."""
+    """Return the layers of an appliance with keel in both PLACES, and no Debian package of keel."""
     names = [name for name in sources.files(checkout) if name.parts[0] != "debian"]
     facts = f"{sources.digest(checkout, names)} {image.RECIPES['venv'].key()} {PYTHON} {INSTALL}"
     key = hashlib.sha256(facts.encode()).hexdigest()[:12]

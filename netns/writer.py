@@ -28,7 +28,7 @@ done
 
 
 class Writer:
-    """Writes numbered keys through a member of the cluster until it is judged."""
+    """Writes numbered keys through one member, until `judge` is called."""
 
     def __init__(self, lab: Lab, name: Name) -> None:
         self.lab = lab
@@ -37,22 +37,22 @@ class Writer:
         self.process = lab.popen(name, ["sh", "-c", LOOP])
 
     def acked(self) -> set[int]:
-        """The numbers whose write was acknowledged so far."""
+        """Return the numbers of the writes that have been acknowledged."""
         return {int(number) for number, _ in self._log()}
 
     def longest_pause(self) -> float:
-        """The seconds between two acknowledged writes, at most."""
+        """Return the longest time between two acknowledged writes, in seconds."""
         times = [float(when) for _, when in self._log()]
         return max((late - soon for soon, late in pairwise(times)), default=0.0)
 
     def _log(self) -> list[tuple[str, str]]:
-        """Each acknowledged number, and when."""
+        """Return the number and the time of each acknowledged write."""
         done = self.lab.exec(self.name, ["cat", ACKED], check=False)
         words = [line.partition(" ") for line in done.stdout.splitlines()]
         return [(number, when) for number, _, when in words if when]
 
     def judge(self, report: Report, members: Sequence[Name]) -> None:
-        """Stop, and demand every acknowledged write of every member. Raises Failed."""
+        """Stop writing, and check that each member has every acknowledged write. Raises Failed."""
         self.lab.exec(self.name, ["touch", STOP])
         self.process.communicate(timeout=PATIENCE_SECONDS)
         wanted = self.acked()

@@ -1,1 +1,1 @@
-"""What `make bench` measures, a module for each kind of row; netns.bench runs them."""
+"""The benchmarks that netns.bench runs, one module per subject."""

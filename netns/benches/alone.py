@@ -1,5 +1,7 @@
-"""Benchmarks without appliances, on Debian 13's Python: certificates against the openssl command,
-and simulated meshes."""
+"""Benchmarks that need no appliances: signing certificates, and simulated meshes.
+
+They run with Debian 13's Python.
+"""
 
 from __future__ import annotations
 
@@ -30,10 +32,10 @@ def simulation() -> list[Row]:
 
 
 def certificate_rows(found: Mapping[str, tuple[float, float]]) -> list[Row]:
-    """Milliseconds, keel's and openssl's."""
+    """Return the rows for the signing times of keel and openssl, in milliseconds."""
     return [
         Row(
-            what=f"{name}, ms of CPU",
+            what=f"CPU time to sign {name} (ms)",
             keel=f"{ours:.1f}",
             beside=f"openssl {theirs:.1f}",
             goal=rows.at_most([ours], GOALS_MS[name], " ms"),
@@ -45,11 +47,11 @@ def certificate_rows(found: Mapping[str, tuple[float, float]]) -> list[Row]:
 def simulation_rows(found: Mapping[str, Mapping[str, float]]) -> list[Row]:
     """The rows for simulation results, which are keyed by mesh size."""
     return [
-        _growth(found, "nothing", "bytes of a sync between two, nothing changed", 0),
-        _growth(found, "told", "the same, one record told", 0),
-        _growth(found, "learned", "the same, one record learned", 0),
-        _growth(found, "status", "status asks all, s (two round trips: 0.5)", 2),
-        _growth(found, "cpu", "of it CPU, s", 2, goal=False),
+        _growth(found, "nothing", "bytes of a sync without changes", 0),
+        _growth(found, "told", "bytes of a sync that sends one record", 0),
+        _growth(found, "learned", "bytes of a sync that receives one record", 0),
+        _growth(found, "status", "time to query all members (s; two round trips are 0.5 s)", 2),
+        _growth(found, "cpu", "CPU time to query all members (s)", 2, goal=False),
     ]
 
 
@@ -60,10 +62,9 @@ def _growth(
     ratio = values[-1] / values[-2] if values[-2] else 1.0
     met = "met" if ratio <= FLAT else "**not met**"
     return Row(
-        what=f"mesh of {', '.join(found)} (simulated): {what}",
+        what=f"simulated meshes of {', '.join(found)} members: {what}",
         keel=rows.listed(values, digits),
-        beside="itself",
-        goal=f"flat from 30 on: {ratio:.2f} x: {met}" if goal else "",
+        goal=f"at most {FLAT:g} x the value for 30 members ({ratio:.2f} x): {met}" if goal else "",
     )
 
 

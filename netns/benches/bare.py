@@ -1,5 +1,6 @@
-"""Bare etcd on appliances that are a keel mesh: the same overlay, binary, certificates and
-settings, started as it is by hand.
+"""Runs bare etcd, which is etcd without keel, on the appliances of a keel mesh.
+
+Bare etcd has the same overlay, binary, certificates and settings, and is started by hand.
 """
 
 from __future__ import annotations
@@ -25,14 +26,17 @@ KEEL_TIMERS = (
 )
 KEEL_SYNC = (
     *("keel-mesh-sync.timer", "keel-mesh-sync.service"),
-    *("keel-channel.socket", "keel-channel.service"),  # it ends etcd's dead connections
+    *("keel-channel.socket", "keel-channel.service"),  # Closes etcd's dead connections.
 )
-KERNELS_OWN = ("net.ipv4.tcp_rto_max_ms=120000", "net.ipv4.tcp_retries2=15")
+KERNEL_DEFAULTS = ("net.ipv4.tcp_rto_max_ms=120000", "net.ipv4.tcp_retries2=15")
 
 
 def install(lab: Lab, names: Sequence[Name], token: str) -> str:
-    """Stop keel's etcd and install the settings of a bare one; returns those of the first member.
-    keel's cluster must be healthy. Its tend passes stop first, or they would restart etcd."""
+    """Stop keel's etcd, install bare etcd's settings, and return the first member's settings.
+
+    keel's cluster must be healthy. The etcd timers are stopped first, because they would restart
+    etcd.
+    """
     etcdcluster.wait_for_voters(lab, names)
     for name in names:
         lab.exec(name, ["systemctl", "stop", *KEEL_TIMERS])
@@ -48,7 +52,7 @@ def install(lab: Lab, names: Sequence[Name], token: str) -> str:
 
 
 def settings(env: str, token: str) -> str:
-    """keel's environment file with what makes it a static bootstrap of its own."""
+    """Change keel's environment file so that it bootstraps a separate cluster."""
     found = dict(line.split("=", 1) for line in env.splitlines() if not line.startswith("#"))
     found |= {
         "ETCD_DATA_DIR": DIR,
@@ -62,5 +66,5 @@ def without_keel(lab: Lab, names: Sequence[Name]) -> None:
     """Restore the kernel's TCP defaults and stop the units that tune TCP or close connections."""
     for name in names:
         lab.exec(name, ["systemctl", "stop", *KEEL_SYNC])
-        for setting in KERNELS_OWN:
-            lab.exec(name, ["sysctl", "-q", "-w", setting], check=False)  # kernels have one of them
+        for setting in KERNEL_DEFAULTS:
+            lab.exec(name, ["sysctl", "-q", "-w", setting], check=False)  # A kernel may lack one.

@@ -1,9 +1,9 @@
-"""The bootstrap, a join and a learner's way, and the short commands, beside bare etcd.
+"""Times the bootstrap, a join, a learner's promotion and the short commands.
 
-The bootstrap is timed from the inviter's confirmation of the third join to the first write, against
-a static bootstrap of three bare etcds, from the first of the three starts. Both run by turns (A B A
-B ...) over the same overlay, with the same binary, certificates, timers and settings; the write is
-tried by the same loop on the same member.
+keel's bootstrap is timed from the inviter's confirmation of the third join to the first write. A
+static bootstrap of three bare etcds is timed from the first of the three starts. The two alternate
+(A B A B ...), with the same overlay, binary, certificates, timers and settings. The same loop on
+the same member attempts the write.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ MARKS = {
     "unit": "Starting etcd.service",
     "etcd": "starting an etcd server",
     "peers": "fast-forwarding election ticks",
-    "asks": "became pre-candidate",
+    "pre-vote": "became pre-candidate",
     "leader": "elected leader",
     "serves": "ready to serve client requests",
 }
@@ -55,7 +55,7 @@ Say = Callable[[str], None]
 
 
 def two_members(lab: Lab, snapshot: str) -> str:
-    """Save a mesh of two with an open invite; returns the token."""
+    """Save a mesh of two members with an open invite, and return the token."""
     mesh.create(lab, A)
     mesh.join(lab, B, mesh.invite(lab, A))
     lab.wait(partial(_phase_is, lab, B, "ready"), 60, "b to be ready")
@@ -70,7 +70,7 @@ def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> li
     bare: list[float] = []
     for number in range(rounds):
         lab.load(snapshot, seed=number + 1)
-        lab.wait(partial(rested, lab), REST_SECONDS, "the timers' first passes to be over")
+        lab.wait(partial(rested, lab), REST_SECONDS, "the timers' first runs to finish")
         begun, took = bootstrap(lab, token)
         keel.append(took)
         for name in EVERYONE:
@@ -84,7 +84,7 @@ def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> li
         out(f"round {number + 1}: keel {keel[-1]:.2f} s, bare {bare[-1]:.2f} s")
     return [
         Row(
-            what="confirmation to first committed write, s",
+            what="time from the third join's confirmation to the first write (s)",
             keel=rows.listed(keel),
             beside=f"bare etcd {rows.listed(bare)}",
             goal=rows.ratios(keel, bare, BOOTSTRAP_RATIO),
@@ -93,13 +93,13 @@ def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> li
 
 
 def rested(lab: Lab) -> bool:
-    """Whether the timers' first passes after boot are over, so that they are not measured."""
+    """Return whether the timers' first runs after the boot have finished. They are not measured."""
     argv = ["systemctl", "show", "-P", "ExecMainExitTimestampMonotonic", *FIRST_PASSES]
     return all("0" not in lab.exec(name, argv).stdout.split() for name in (A, B))
 
 
 def bootstrap(lab: Lab, token: str) -> tuple[float, float]:
-    """When the join was confirmed, and the seconds to the first write, through the signer."""
+    """Return when the join was confirmed, and the seconds until the signer's first write."""
     writing = lab.popen(A, ["sh", "-c", f'eval "$(keel mesh etcd env)"\n{FIRST_WRITE}'])
     argv = ["keel", "mesh", "join", "--token-file", "-"]
     joining = subprocess.Popen(
@@ -109,7 +109,7 @@ def bootstrap(lab: Lab, token: str) -> tuple[float, float]:
         stderr=subprocess.DEVNULL,
         text=True,
     )
-    assert joining.stdin  # a pipe was asked for
+    assert joining.stdin
     joining.stdin.write(f"{token}\n")
     joining.stdin.close()
     log = lab.machine(A).disk / "upper" / BOOTSTRAP_LOG
@@ -120,8 +120,10 @@ def bootstrap(lab: Lab, token: str) -> tuple[float, float]:
 
 
 def timeline(journal: str, begun: float) -> str:
-    """The seconds from the join's confirmation to each milestone in one member's etcd journal
-    (`journalctl -o short-unix`)."""
+    """Format the seconds from the join's confirmation to each milestone in an etcd journal.
+
+    `journal` is the output of `journalctl -o short-unix`.
+    """
     found: dict[str, float] = {}
     for line in journal.splitlines():
         moment, _, text = line.partition(" ")
@@ -133,9 +135,9 @@ def timeline(journal: str, begun: float) -> str:
 
 
 def bare_start(lab: Lab) -> float:
-    """Seconds from the first of three starts to the first write, through the same member."""
+    """Return the seconds from the first of three starts to the first write on the same member."""
     writing = lab.popen(A, ["sh", "-c", f'eval "$(keel mesh etcd env)"\nread go\n{FIRST_WRITE}'])
-    assert writing.stdin  # a pipe was asked for
+    assert writing.stdin
     begun = time.time()
     started = [lab.popen(name, list(bare_etcd.START)) for name in EVERYONE]
     written = float(writing.communicate("go\n", timeout=WRITE_SECONDS)[0])
@@ -145,7 +147,7 @@ def bare_start(lab: Lab) -> float:
 
 
 def commands(lab: Lab, trip: float) -> list[Row]:
-    """Short commands beside etcd's own, by turns, on a follower or leader as it comes."""
+    """Time keel's short commands and etcdctl's in turn, on b, which may be the leader."""
     env = 'eval "$(keel mesh etcd env)"; exec python3 - "$@"'
     asked = (
         "keel --version",
@@ -161,7 +163,7 @@ def commands(lab: Lab, trip: float) -> list[Row]:
 
 
 def middle(pairs: Sequence[tuple[float, float]]) -> tuple[float, float]:
-    """The medians of wall and CPU seconds."""
+    """Return the medians of the wall seconds and of the CPU seconds."""
     wall, cpu = (statistics.median(column) for column in zip(*pairs, strict=True))
     return wall, cpu
 
@@ -174,14 +176,14 @@ def command_rows(found: Mapping[str, tuple[float, float]], trip: float) -> list[
     waits = (status_wall - status) / trip
     return [
         Row(
-            what="`keel --version`, median s",
+            what="`keel --version` (median, s)",
             keel=f"{version:.2f}",
             beside=f"`etcdctl version` {bare_version:.2f}",
             goal=rows.ratios([version], [bare_version], VERSION_RATIO),
         ),
         Row(
             what="`keel mesh status`",
-            keel=f"{status_wall:.2f} s, {status:.2f} s CPU, the rest {waits:.1f} round trips",
+            keel=f"{status_wall:.2f} s ({status:.2f} s of CPU time + {waits:.1f} round trips)",
             beside=f"`etcdctl endpoint status --cluster` {bare_wall:.2f} s",
             goal="one round trip",
         ),
@@ -195,7 +197,7 @@ def round_trip(lab: Lab, source: Name) -> float:
 
 
 def plain_join(lab: Lab, token: str) -> Row:
-    """A join that brings no etcd along, in round trips of the link."""
+    """Time the join of a node that cannot run etcd, in round trips of the link."""
     lab.exec(C, ["sed", "-i", "s/cloud_advanced/cloud/", "/etc/keel/spec.yaml"])
     trip = round_trip(lab, C)
     begun = time.monotonic()
@@ -209,7 +211,7 @@ def plain_join(lab: Lab, token: str) -> Row:
 
 
 def promotion(lab: Lab, token: str) -> Row:
-    """A fourth's own etcd, from its first start to its first vote; the database is small."""
+    """Time a fourth member from the first start of its etcd to its promotion, with little data."""
     mesh.join(lab, C, token)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     marker = lab.machine(D).disk / "upper" / MARKER
@@ -219,7 +221,7 @@ def promotion(lab: Lab, token: str) -> Row:
     etcdcluster.wait_for_voters(lab, (D,))
     took = time.time() - begun
     return Row(
-        what="learner started to voter",
+        what="time from a learner's start to its promotion",
         keel=f"{took:.1f} s",
         goal=rows.at_most([took], LEARNER_SECONDS, " s"),
     )
@@ -241,6 +243,6 @@ def _moment(judge: Callable[[], bool], what: str) -> float:
     deadline = time.monotonic() + WRITE_SECONDS
     while not judge():
         if time.monotonic() > deadline:
-            raise TimeoutError(f"waited in vain for {what}")
+            raise TimeoutError(f"timed out waiting for {what}")
         time.sleep(0.005)
     return time.time()

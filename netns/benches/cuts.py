@@ -1,9 +1,10 @@
-"""Cuts, keel beside bare etcd: two labs from one snapshot, with the same link and seed, cut and
-healed at the same moments.
+"""Times the recovery from network cuts, for keel and for bare etcd.
 
-The clocks: a follower's return runs from the heal of its link until a linearizable read, asked of
-its own etcd on [::1], shows what the others wrote while it was away. A leader's loss runs from the
-cut until the first write is committed that loops on both other members try.
+Two labs start from one snapshot, with the same link and seed, and are cut at the same moments.
+
+A follower's return is timed from the repair of its link until a linearizable read on its etcd shows
+what the other members wrote during the cut. The loss of a leader is timed from the cut until the
+first committed write. Both remaining members attempt that write in a loop.
 """
 
 from __future__ import annotations
@@ -23,11 +24,12 @@ from netns.topology import Name
 
 CUT_SECONDS = 120.0
 PATIENCE = 30.0
-"""How long bare etcd gets to rejoin before it is restarted; it may need as long as the cut
-lasted."""
+"""How long bare etcd may take to rejoin before it is restarted. Without a restart it can take as
+long as the cut lasted.
+"""
 SETTLE_SECONDS = 10.0
 LOOPING_SECONDS = 3.0
-"""A loop has asked keel for its environment by then."""
+"""The time that a loop needs to run `keel mesh etcd env`."""
 LOOP_SECONDS = 180
 REJOIN_GOAL, LEADER_GOAL = 6.0, 12.0
 READ = """\
@@ -48,7 +50,7 @@ date +%s.%N
 
 @dataclass(slots=True, kw_only=True)
 class Side:
-    """One of the two clusters, how its etcd is restarted, and what was measured on it."""
+    """One of the two clusters, with the unit that runs its etcd and with its measurements."""
 
     label: str
     lab: Lab
@@ -59,8 +61,11 @@ class Side:
 
 
 def measure(keel: Side, bare: Side, names: Sequence[Name], rounds: int, out: Say) -> list[Row]:
-    """Round after round: a follower cut and healed, the leader cut at once, the leader cut again
-    when all is calm."""
+    """In each round, cut and reconnect a follower, then cut the leader twice.
+
+    The first cut of the leader directly follows the follower's return. The second cut hits a
+    cluster that has settled.
+    """
     with ThreadPoolExecutor(2) as pool:
         for number in range(rounds):
             follower = common_follower([leader_of(side.lab, names) for side in (keel, bare)], names)
@@ -81,15 +86,15 @@ def one_round(side: Side, names: Sequence[Name], follower: Name, mark: str, out:
     rest = [name for name in names if name != follower]
     etcdcluster.wait_for_write(side.lab, rest[0], "away", mark, LOOP_SECONDS)
     side.rejoin.append(returned(side, follower, mark))
-    out(f"{side.label}: {follower} read again {side.rejoin[-1]:.2f} s after its heal")
+    out(f"{side.label}: {follower} served a read {side.rejoin[-1]:.2f} s after reconnecting")
     side.leader_again.append(leader_lost(side, names, f"{mark}-again"))
-    out(f"{side.label}: leader cut just after that: a write in {side.leader_again[-1]:.2f} s")
+    out(f"{side.label}: leader cut right after that: write after {side.leader_again[-1]:.2f} s")
     side.leader.append(leader_lost(side, names, f"{mark}-calm"))
-    out(f"{side.label}: leader cut in calm: a write in {side.leader[-1]:.2f} s")
+    out(f"{side.label}: leader cut in a settled cluster: write after {side.leader[-1]:.2f} s")
 
 
 def returned(side: Side, follower: Name, mark: str) -> float:
-    """Seconds from the heal to its linearizable read of what was written meanwhile."""
+    """Return the seconds from reconnecting a follower until it reads what it has missed."""
     reading = side.lab.popen(follower, ["sh", "-c", READ, "read", "away", mark])
     time.sleep(LOOPING_SECONDS)
     begun = time.time()
@@ -103,7 +108,7 @@ def returned(side: Side, follower: Name, mark: str) -> float:
 
 
 def leader_lost(side: Side, names: Sequence[Name], mark: str) -> float:
-    """Seconds from the leader's cut to the next committed write; healed and settled after it."""
+    """Return the seconds from the leader's cut to the next write, and let the cluster recover."""
     leader = leader_of(side.lab, names)
     rest = [name for name in names if name != leader]
     writing = [side.lab.popen(one, ["sh", "-c", WRITE, "write", "led", mark]) for one in rest]
@@ -111,7 +116,7 @@ def leader_lost(side: Side, names: Sequence[Name], mark: str) -> float:
     begun = time.time()
     side.lab.cut(leader)
     for each in writing:
-        assert each.stdin  # a pipe was asked for
+        assert each.stdin
         each.stdin.write("go\n")
         each.stdin.flush()
     written = min(_moment(each, LOOP_SECONDS) for each in writing)
@@ -121,8 +126,7 @@ def leader_lost(side: Side, names: Sequence[Name], mark: str) -> float:
 
 
 def _settle(side: Side, names: Sequence[Name], healed: Name, mark: str) -> None:
-    """Wait until the cluster is healthy; a member that takes too long is restarted and not
-    measured."""
+    """Wait until the cluster is healthy. A member that is too slow is restarted."""
     try:
         etcdcluster.wait_for_write(side.lab, healed, "back", mark, PATIENCE)
     except TimeoutError:
@@ -145,28 +149,27 @@ def leader_of(lab: Lab, names: Sequence[Name]) -> Name:
 
 
 def common_follower(leaders: Sequence[Name], names: Sequence[Name]) -> Name:
-    """The last member that is a follower in both clusters; with three members there always is
-    one."""
+    """Return the last member that is a follower in both clusters. One of three always is."""
     return next(name for name in reversed(names) if name not in leaders)
 
 
 def table(keel: Side, bare: Side) -> list[Row]:
-    """The rows of both goals."""
+    """Return the rows for the follower's return and for the leader's loss."""
     return [
         Row(
-            what="follower cut 120 s: heal to its next linearizable read, s",
+            what="time from reconnecting a follower after 120 s to its next linearizable read (s)",
             keel=rows.listed(keel.rejoin),
             beside=f"bare etcd {bounded(bare.rejoin)}",
             goal=rows.at_most(keel.rejoin, REJOIN_GOAL, " s"),
         ),
         Row(
-            what="leader cut to the next committed write, s",
+            what="time from disconnecting the leader to the next write (s)",
             keel=rows.listed(keel.leader),
             beside=f"bare etcd {rows.listed(bare.leader)}",
             goal=rows.at_most(keel.leader, LEADER_GOAL, " s"),
         ),
         Row(
-            what="the same, just after a follower's return",
+            what="the same, directly after a follower has reconnected (s)",
             keel=rows.listed(keel.leader_again),
             beside=f"bare etcd {rows.listed(bare.leader_again)}",
             goal=rows.at_most(keel.leader_again, LEADER_GOAL, " s"),
@@ -181,7 +184,7 @@ def says_it_leads(output: str) -> bool:
 
 
 def bounded(values: Sequence[float]) -> str:
-    """Format durations; those that timed out are shown as a lower bound."""
+    """Format durations. A duration that timed out is shown as a lower bound."""
     shown = (f"> {PATIENCE:.0f}" if one >= PATIENCE else f"{one:.2f}" for one in values)
     return ", ".join(shown)
 
@@ -192,10 +195,10 @@ def _leads(lab: Lab, name: Name) -> bool:
 
 
 def _moment(loop: Popen[str], seconds: float) -> float:
-    """The end time that the process printed."""
+    """Wait for the loop to exit, and return the time that it printed."""
     deadline = time.monotonic() + seconds
     while loop.poll() is None:
         if time.monotonic() > deadline:
-            raise TimeoutError("a loop did not end")
+            raise TimeoutError("timed out waiting for a read or write to succeed")
         time.sleep(0.02)
     return float(loop.communicate()[0])

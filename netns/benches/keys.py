@@ -1,6 +1,4 @@
-"""How `compare` and the dry run of a restore grow with the number of keys, and what a few large
-values cost them.
-"""
+"""Times `compare` and the dry run of a restore with many keys, and with a few large values."""
 
 from __future__ import annotations
 
@@ -28,7 +26,7 @@ TICKS = 100
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Costs:
-    """Seconds, one figure for each round."""
+    """Seconds, with one value per round."""
 
     compare: list[float]
     dry_run: list[float]
@@ -48,10 +46,10 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int) -> list[Row]:
     many = costs(lab, here, there, rounds)
     return [
         growth("`keel mesh etcd compare`", many.compare, few.compare),
-        growth("a restore's dry run", many.dry_run, few.dry_run),
-        growth("etcd's CPU for that dry run", many.etcd_cpu, few.etcd_cpu),
+        growth("the dry run of a restore", many.dry_run, few.dry_run),
+        growth("etcd's CPU time for that dry run", many.etcd_cpu, few.etcd_cpu),
         Row(
-            what=f"`keel mesh etcd compare`, four values of 1 MB before {FEW:,} keys, s",
+            what=f"`keel mesh etcd compare`, four values of 1 MB before {FEW:,} keys (s)",
             keel=rows.listed(large.compare, 1),
             beside=f"without them {rows.listed(few.compare, 1)}",
         ),
@@ -60,7 +58,7 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int) -> list[Row]:
 
 def growth(what: str, many: list[float], few: list[float]) -> Row:
     return Row(
-        what=f"{what}, {MANY:,} keys, s",
+        what=f"{what}, {MANY:,} keys (s)",
         keel=rows.listed(many, 1),
         beside=f"{FEW:,} keys {rows.listed(few)}",
         goal=rows.ratios(many, [statistics.median(few)] * len(many), RATIO),

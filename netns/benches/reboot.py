@@ -1,7 +1,7 @@
-"""A planned reboot of etcd's leader: how long writes through the other members pause.
+"""Measures how long writes through the other members pause during a planned reboot of the leader.
 
-A client on each of the other members starts 20 writes a second (netns/inside/steady_writes.py). The
-pause is the longest time between two acknowledgements, for the client that waited longest.
+A client on each of the other members starts 20 writes per second (netns/inside/steady_writes.py).
+The pause is the longest time between two acknowledgments that any client saw.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ MARGIN_SECONDS = 2.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pause:
-    """What the clients saw of one reboot. `failed` counts the writes without an acknowledgement."""
+    """The pause during one reboot. `failed` counts the writes without an acknowledgment."""
 
     seconds: float
     failed: int
@@ -53,9 +53,9 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> Row:
         time.sleep(SETTLE_SECONDS)
     trips = [seconds / round_trip for seconds in pauses]
     return Row(
-        what="`systemctl reboot` on the leader: the longest pause in writes, s",
+        what="`systemctl reboot` on the leader: the longest pause in writes (s)",
         keel=f"{rows.listed(pauses)}, or {rows.listed(trips, 1)} round trips",
-        beside=f"a round trip {round_trip:.3f}",
+        beside=f"one round trip {round_trip:.3f}",
         goal=rows.at_most(trips, GOAL_ROUND_TRIPS, " round trips"),
     )
 
@@ -70,16 +70,16 @@ def reboot(lab: Lab, leader: Name, others: Sequence[Name]) -> Pause:
         etcdcluster.wait_for_write(lab, name, "rebooted", leader, PATIENCE_SECONDS)
     time.sleep(MARGIN_SECONDS)
     seen = [json.loads(client.communicate(timeout=PATIENCE_SECONDS)[0]) for client in clients]
-    lab.start(leader)  # an appliance that reboots itself stays off
+    lab.start(leader)  # An appliance that reboots itself stays off.
     gaps = (late - early for one in seen for early, late in pairwise(sorted(one["acknowledged"])))
     return Pause(seconds=max(gaps), failed=sum(one["failed"] for one in seen))
 
 
 def _start_client(lab: Lab, name: Name) -> subprocess.Popen[str]:
-    """Returns once the client's first write was acknowledged."""
+    """Start a client, and return it once its first write has been acknowledged."""
     etcdcluster.wait_for_write(lab, name, "rebooted", "not yet", PATIENCE_SECONDS)
     client = lab.popen(name, ["sh", "-c", START_CLIENT, "writes", CLIENT.read_text()])
-    assert client.stdout  # a pipe was asked for
+    assert client.stdout
     if not client.stdout.readline():
-        raise Failed(f"the client on {name} ended: {client.communicate()[1]}")
+        raise Failed(f"the client on {name} exited: {client.communicate()[1]}")
     return client

@@ -1,5 +1,6 @@
-"""A whole rotation of etcd's root, beside what it cannot do without: each etcd restarts twice, one
-after the other.
+"""Times a complete rotation of etcd's root certificate.
+
+The reference is the work that a rotation cannot avoid: two rolling restarts of all members.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def measure(lab: Lab, names: Sequence[Name]) -> Row:
         etcdcluster.rotate(lab, names[0], step, "--follow")
     bare, keel = restarted - begun, time.monotonic() - restarted
     return Row(
-        what=f"etcd's root is replaced on {len(names)} members, s",
+        what=f"rotation of etcd's root certificate on {len(names)} members (s)",
         keel=rows.listed([keel], 0),
         beside=f"the restarts alone {bare:.0f}",
         goal=rows.ratios([keel], [bare], RATIO),

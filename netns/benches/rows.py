@@ -1,16 +1,16 @@
-"""A row of the bench's table, and whether what was measured keeps the goal; pure."""
+"""Formats the rows of the benchmark table, and compares measurements with their goals."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-HEAD = "| what | keel | beside it | goal |\n|---|---|---|---|"
+HEAD = "| measurement | keel | reference | goal |\n|---|---|---|---|"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One line of the table; docs/figures.md keeps what is worth keeping."""
+    """One row of the table."""
 
     what: str
     keel: str
@@ -33,17 +33,17 @@ def listed(values: Sequence[float], digits: int = 2) -> str:
 def at_most(values: Sequence[float], limit: float, unit: str) -> str:
     """The verdict on a limit that every run must meet."""
     kept = sum(value <= limit for value in values)
-    return f"{limit:g}{unit}, every run: {_verdict(kept, len(values))}"
+    return f"at most {limit:g}{unit} in every run: {_verdict(kept, len(values))}"
 
 
 def ratios(ours: Sequence[float], theirs: Sequence[float], limit: float) -> str:
     """The verdict on a limit relative to the reference run of the same round."""
     found = [one / other for one, other in zip(ours, theirs, strict=True)]
     kept = sum(value <= limit for value in found)
-    return f"{limit:g} x, every round: {listed(found)}: {_verdict(kept, len(found))}"
+    return f"at most {limit:g} x in every round ({listed(found)}): {_verdict(kept, len(found))}"
 
 
 def _verdict(kept: int, tried: int) -> str:
     if tried and kept == tried:
         return "met"
-    return f"**not met** ({kept} of {tried})"
+    return f"**not met** ({kept} of {tried} within the limit)"

@@ -1,8 +1,7 @@
-"""What keel weighs while nothing happens, beside the last release: CPU of `keel mesh status` and of
-passes, and the memory of its services.
+"""Compares the CPU time and the memory of an idle member with those of the previous release.
 
-Each release has a mesh of its own, as they write etcd's settings differently; they run by turns
-(A B A B ...), on the signer.
+Each release has a separate mesh, because the releases write etcd's settings differently. The
+commands run on the signer, and the releases alternate (A B A B ...).
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ import statistics
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from netns import inside
+from netns import inside, sources
 from netns.benches import rows
 from netns.benches.rows import Row
 from netns.lab import Lab
@@ -23,18 +22,21 @@ STOPWATCH = Path(inside.__file__).parent / "stopwatch.py"
 COMMANDS = ("keel mesh status", "keel mesh sync", "keel mesh etcd tend")
 SERVICES = ("keel-channel.service", "keel-passes.service")
 TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer", "keel-mesh-etcd-fast.timer")
+PREVIOUS = f"keel {sources.PREVIOUS_VERSION}"
 TURNS = 9
 CPU_SECONDS, MEGABYTES = 0.3, 45.0
 MEMORY = "ps -o rss= -p $(systemctl show -P MainPID $1) || echo 0"
 
 Cpu = Mapping[str, Sequence[float]]
-"""Seconds by command, one a turn."""
+"""The CPU seconds of each command, with one value per turn."""
 
 
-def measure(today: Lab, before: Lab) -> list[Row]:
-    """Both meshes have their etcd cluster. Their timers are stopped: a pass beside another ends at
-    once."""
-    labs = (today, before)
+def measure(current: Lab, previous: Lab) -> list[Row]:
+    """Measure two meshes that have an etcd cluster.
+
+    The timers are stopped first, because a command exits early while a timer's run holds its lock.
+    """
+    labs = (current, previous)
     memory = [[resident(lab, unit) for unit in SERVICES] for lab in labs]
     for lab in labs:
         lab.exec(SIGNER, ["systemctl", "stop", *TIMERS])
@@ -54,16 +56,16 @@ def cpu(lab: Lab) -> dict[str, float]:
 
 
 def resident(lab: Lab, unit: str) -> float:
-    """A unit's resident memory in megabytes; 0 when it does not run."""
+    """Return a unit's resident memory in megabytes, or 0 if the unit is not running."""
     return int(lab.exec(SIGNER, ["sh", "-c", MEMORY, "sh", unit]).stdout) / 1024
 
 
 def cpu_rows(ours: Cpu, theirs: Cpu) -> list[Row]:
     return [
         Row(
-            what=f"`{command}`, nothing to do, median s of CPU",
+            what=f"CPU time of an idle `{command}` (median, s)",
             keel=f"{statistics.median(ours[command]):.2f}",
-            beside=f"last release {statistics.median(theirs[command]):.2f}",
+            beside=f"{PREVIOUS}: {statistics.median(theirs[command]):.2f}",
             goal=rows.at_most([statistics.median(ours[command])], CPU_SECONDS, " s"),
         )
         for command in COMMANDS
@@ -71,10 +73,10 @@ def cpu_rows(ours: Cpu, theirs: Cpu) -> list[Row]:
 
 
 def memory_row(ours: Sequence[float], theirs: Sequence[float]) -> Row:
-    """The passes' process ends some minutes after what it was started for."""
+    """keel-passes.service exits when it has been idle for some minutes, and then counts as 0."""
     return Row(
-        what="memory of the channel, and of the passes' process while there is one, MB",
+        what="memory of keel-channel.service + keel-passes.service (MB)",
         keel=" + ".join(f"{one:.0f}" for one in ours),
-        beside=f"last release {' + '.join(f'{one:.0f}' for one in theirs)}",
+        beside=f"{PREVIOUS}: {' + '.join(f'{one:.0f}' for one in theirs)}",
         goal=rows.at_most(ours[:1], MEGABYTES, " MB"),
     )

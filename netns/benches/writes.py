@@ -1,7 +1,7 @@
-"""Writes to a cluster that nothing happens to, keel beside bare etcd at the same time.
+"""Times writes to a healthy cluster, for keel and for bare etcd at the same time.
 
-One client on each leader's member, one write after another on one kept connection, so that neither
-starts a process; the clock is a write's own, from request to answer.
+One client runs on each leader. It writes sequentially over one connection, so no process is started
+per write. Each write is timed from the request to the response.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from netns.topology import Name
 CLIENT = Path(inside.__file__).parent / "writes.py"
 RATIO = 1.05
 SPARE_SECONDS = 60.0
-WORDS = """\
+START_CLIENT = """\
 eval "$(keel mesh etcd env)"
 exec python3 - "$ETCDCTL_CACERT" "$ETCDCTL_CERT" "$1" bench-
 """
@@ -29,7 +29,7 @@ exec python3 - "$ETCDCTL_CACERT" "$ETCDCTL_CERT" "$1" bench-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Written:
-    """What one client saw."""
+    """The durations and the failures of one client's writes."""
 
     took: tuple[float, ...]
     failures: tuple[str, ...]
@@ -51,7 +51,7 @@ def measure(keel: Side, bare: Side, names: Sequence[Name], seconds: float) -> Ro
 
 
 def write(side: Side, names: Sequence[Name], seconds: float) -> Written:
-    argv = ["sh", "-c", WORDS, "writes", f"{seconds}"]
+    argv = ["sh", "-c", START_CLIENT, "writes", f"{seconds}"]
     leader = leader_of(side.lab, names)
     text = CLIENT.read_text()
     done = side.lab.exec(leader, argv, input=text, timeout=seconds + SPARE_SECONDS)
@@ -60,12 +60,12 @@ def write(side: Side, names: Sequence[Name], seconds: float) -> Written:
 
 
 def row(ours: Written, theirs: Written, seconds: float) -> Row:
-    """The goal is for the median, and for no failure of keel's."""
+    """The goal limits the median, and allows no failed write with keel."""
     ratio = statistics.median(ours.took) / statistics.median(theirs.took)
     met = ratio <= RATIO and not ours.failures
     return Row(
-        what=f"a write through the leader, {seconds:.0f} s stable",
+        what=f"latency of writes through the leader, over {seconds:.0f} s",
         keel=str(ours),
         beside=f"bare etcd {theirs}",
-        goal=f"{RATIO} x, none failed: {ratio:.3f}: {'met' if met else '**not met**'}",
+        goal=f"at most {RATIO} x ({ratio:.3f}), no failure: {'met' if met else '**not met**'}",
     )

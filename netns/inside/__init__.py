@@ -1,1 +1,1 @@
-"""Programs that run in an appliance, by its own Python; they are sent there by stdin."""
+"""Programs that the lab sends to an appliance, and runs there with the appliance's Python."""

@@ -1,4 +1,4 @@
-"""Writes numbered keys through this member's own etcd: PREFIX FIRST COUNT VALUE_BYTES."""
+"""Writes numbered keys through the local etcd. Arguments: PREFIX FIRST COUNT VALUE_BYTES."""
 
 import base64
 import http.client

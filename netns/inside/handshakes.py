@@ -1,5 +1,7 @@
-"""Fifty fresh TLS connections a second to this member's client port, a request on each, until a
-file appears: CA CLIENT STOP. Prints how many there were and what went wrong.
+"""Opens 50 TLS connections per second to the local etcd, and sends one request on each.
+
+Arguments: CA CLIENT STOP. Runs until the file STOP exists, then prints the number of connections
+and the failures as JSON.
 """
 
 import http.client
@@ -10,7 +12,7 @@ import time
 from pathlib import Path
 
 PAUSE_SECONDS = 1 / 50
-LIMIT_SECONDS = 60  # a refusal is told at once; so slow is none
+LIMIT_SECONDS = 60  # Generous, because a slow response is not a refusal.
 
 ca, client, stop = sys.argv[1:]
 context = ssl.create_default_context(cafile=ca)

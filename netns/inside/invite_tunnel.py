@@ -1,5 +1,7 @@
-"""Raises the temporary tunnel of the token in /root/token without keel's commands. Prints the
-inviter's key, endpoint and overlay address."""
+"""Brings up the temporary tunnel of the token in /root/token, without keel's commands.
+
+Prints the inviter's key, endpoint and overlay address.
+"""
 
 import base64
 import sys

@@ -1,4 +1,4 @@
-"""Prints every secret that this member holds, as JSON: what it is -> its bytes in hex."""
+"""Prints every secret of this member as a JSON object that maps a description to hex bytes."""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
-"""Starts a write through this member's etcd at a fixed interval until stdin ends: CA CLIENT PREFIX.
+"""Starts a write through the local etcd at a fixed interval, until standard input is closed.
 
-No write waits for an earlier one, so the acknowledgements show when the cluster accepted writes,
-whatever timeout a client has. Prints one line after the first acknowledgement. At the end it prints
-JSON: the monotonic time of each acknowledgement, and the number of writes that got none.
+Arguments: CA CLIENT PREFIX.
+
+No write waits for an earlier write, so the acknowledgments show when the cluster accepted writes,
+regardless of a client's timeout. Prints one line after the first acknowledgment. At the end, prints
+as JSON the monotonic time of each acknowledgment, and the number of writes that failed.
 """
 
 import base64

@@ -1,6 +1,6 @@
-"""Runs commands by turns and prints, as JSON, what each took: wall and CPU seconds, a pair a run.
+"""Runs commands in turn, and prints the wall seconds and CPU seconds of each run as JSON.
 
-Arguments: how often, then the commands, each one argument.
+Arguments: the number of runs, then one argument per command.
 """
 
 from __future__ import annotations

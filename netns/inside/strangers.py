@@ -1,7 +1,7 @@
-"""Knocks at a member's etcd with certificates that it must not take; root on another member.
+"""Connects to another member's etcd with valid and invalid certificates. Run it on the signer.
 
-Arguments: the member's address, and a third member's. Prints one JSON object, attempt -> outcome:
-an HTTP status, or why the connection came to nothing.
+Arguments: the address of the target member, and the address of a third member. Prints a JSON object
+that maps each attempt to an HTTP status line, or to the reason why the connection failed.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def key() -> Secret:
 
 
 def authority(root: Authority, address: IPv6Address) -> Authority:
-    """An intermediate for that address under a root."""
+    """Return an intermediate certificate for this address, signed by `root`."""
     own = key()
     certificate = etcdpki.sign_intermediate(
         root,
@@ -53,7 +53,7 @@ def authority(root: Authority, address: IPv6Address) -> Authority:
 
 
 def member(under: Authority, address: IPv6Address) -> Credential:
-    """A member's leaf as keel makes them; a root that constrains names is not asked."""
+    """Return a member certificate as keel issues it, without checking name constraints."""
     own = key()
     leaf = etcdpki.member_leaf(
         under, key=own, address=address, serial=os.urandom(etcdpki.SERIAL_BYTES), now=NOW
@@ -62,7 +62,7 @@ def member(under: Authority, address: IPv6Address) -> Credential:
 
 
 def by_hand(under: Authority, addresses: tuple[IPv6Address, ...]) -> Credential:
-    """A leaf that keel would not make: any addresses, or none at all; fit for both ends."""
+    """Return a client and server certificate with any addresses, which keel would not issue."""
     own = key()
     builder = (
         x509.CertificateBuilder()
@@ -86,13 +86,13 @@ def by_hand(under: Authority, addresses: tuple[IPv6Address, ...]) -> Credential:
     return Credential(leaf=leaf, chain=(under.certificate,), key=own)
 
 
-def knock(
+def attempt(
     address: str,
     port: int,
     credential: Credential | None,
     version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3,
 ) -> str:
-    """What came of one request: TLS 1.3 tells a refused certificate on the first read only."""
+    """Send a request, and return the outcome. TLS 1.3 reports a rejection on the first read."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.minimum_version = context.maximum_version = version
@@ -109,10 +109,10 @@ def knock(
             tls.sendall(f"GET {PATHS[port]} HTTP/1.0\r\nHost: etcd\r\n\r\n".encode())
             answer = tls.recv(100)
     except TimeoutError:
-        return f"no answer in {SECONDS} s"  # which refuses nobody
+        return f"no response in {SECONDS} s"  # A timeout does not count as a refusal.
     except OSError as error:
         return f"refused: {error.__class__.__name__}: {str(error)[:60]}"
-    return answer.decode("ascii", "replace").split("\r")[0] or "refused: closed without an answer"
+    return answer.decode("ascii", "replace").split("\r")[0] or "refused: closed without a response"
 
 
 def main(target: str, third: str) -> None:
@@ -122,7 +122,7 @@ def main(target: str, third: str) -> None:
     leaves = files.load_leaves(host)
     signer = State(host).authority
     if granted is None or leaves is None or signer is None:
-        sys.exit("run it on the signer, as a member of the cluster")
+        sys.exit("this program must run on the signer, which must be a member of the cluster")
     other = IPv6Address(third)
     false_key = key()
     false_root = Authority(
@@ -146,14 +146,14 @@ def main(target: str, third: str) -> None:
         "peer port: without a SAN": (PEER, by_hand(granted[1], ())),
         "peer port: ::1 alone": (PEER, by_hand(granted[1], (LOCALHOST,))),
         "peer port: for another member's /128": (PEER, by_hand(granted[1], (other, LOCALHOST))),
-        # signed by the true root: only the address that it comes from speaks against it
+        # Signed by the real root. Only the connection's source address does not match.
         "peer port: another member's own": (PEER, member(authority(signer, other), other)),
         "peer port: the client certificate": (PEER, leaves.client),
     }
-    found = {what: knock(target, port, credential) for what, (port, credential) in tried.items()}
+    found = {what: attempt(target, port, credential) for what, (port, credential) in tried.items()}
     old = ssl.TLSVersion.TLSv1_2
-    found["client port: TLS 1.2"] = knock(target, CLIENT, leaves.client, old)
-    found["peer port: TLS 1.2"] = knock(target, PEER, leaves.member, old)
+    found["client port: TLS 1.2"] = attempt(target, CLIENT, leaves.client, old)
+    found["peer port: TLS 1.2"] = attempt(target, PEER, leaves.member, old)
     json.dump(found, sys.stdout)
 
 

@@ -1,6 +1,7 @@
-"""Throws at a member's channel what no member says; run on another member. Argument: the address.
+"""Sends malformed and oversized requests to another member's channel.
 
-Prints one JSON object: attempt -> the HTTP status that came back, or "closed".
+Argument: that member's address. Prints a JSON object that maps each attempt to the HTTP status of
+the response, or to "closed".
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def post(address: str, path: str, body: bytes) -> str:
 
 
 def raw(address: str, data: bytes) -> str:
-    """Bytes that may be no HTTP at all; the first line of what comes back."""
+    """Send bytes that need not be HTTP, and return the status of the response."""
     with socket.create_connection((address, PORT), timeout=SECONDS) as plain:
         try:
             plain.sendall(data)
@@ -45,17 +46,17 @@ def attempts(address: str) -> dict[str, str]:
     noise = os.urandom(4096)
     document = {}
     for path in PATHS:
-        document[f"noise to {path}"] = post(address, path, noise)
-        document[f"nothing to {path}"] = post(address, path, b"")
-        document[f"braces to {path}"] = post(address, path, b"[" * 100_000)
-        document[f"too much to {path}"] = post(address, path, bytes(BOUND + 1))
-        time.sleep(1)  # within the rate that a member has
+        document[f"random bytes to {path}"] = post(address, path, noise)
+        document[f"an empty body to {path}"] = post(address, path, b"")
+        document[f"nested brackets to {path}"] = post(address, path, b"[" * 100_000)
+        document[f"an oversized body to {path}"] = post(address, path, bytes(BOUND + 1))
+        time.sleep(1)  # Stay within the channel's rate limit.
     document["sixteen megabytes"] = post(address, PATHS[0], bytes(16 << 20))
-    document["a length that lies"] = raw(
+    document["a false Content-Length"] = raw(
         address,
         b"POST /v1/hello HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n" + noise,
     )
-    document["a header without an end"] = raw(
+    document["an unterminated header"] = raw(
         address, b"POST /v1/hello HTTP/1.1\r\nX: " + b"a" * 100_000
     )
     document["no HTTP"] = raw(address, noise + b"\r\n\r\n")
@@ -63,4 +64,4 @@ def attempts(address: str) -> dict[str, str]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(attempts(sys.argv[1])))  # its one output
+    print(json.dumps(attempts(sys.argv[1])))

@@ -1,5 +1,6 @@
-"""Watches every process of this appliance until stdin ends; then prints what was ever seen in an
-argument list or an environment, one value a line; every byte as the character of that number.
+"""Records the arguments and the environment of every process, until standard input is closed.
+
+Then prints each distinct value on one line, decoded as Latin-1.
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from pathlib import Path
 PAUSE_SECONDS = 0.03
 
 
-def look(seen: set[bytes]) -> None:
+def sample(seen: set[bytes]) -> None:
     for pid in filter(str.isdigit, os.listdir("/proc")):
         for name in ("cmdline", "environ"):
             try:
                 seen.update(Path("/proc", pid, name).read_bytes().split(b"\0"))
-            except OSError:  # it has ended
+            except OSError:  # The process has exited.
                 continue
 
 
@@ -26,7 +27,7 @@ def main() -> None:
     sys.stdout.write("watching\n")
     sys.stdout.flush()
     while not select.select([sys.stdin], [], [], PAUSE_SECONDS)[0]:
-        look(seen)
+        sample(seen)
     sys.stdout.write("\n".join(sorted(value.decode("latin-1") for value in seen)))
 
 

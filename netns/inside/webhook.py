@@ -1,4 +1,4 @@
-"""A web server that keeps what it is sent: PORT FILE."""
+"""A web server that appends the body of each POST request to a file. Arguments: PORT FILE."""
 
 import http.server
 import sys

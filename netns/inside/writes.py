@@ -1,5 +1,6 @@
-"""Writes one after another through this member's own etcd for a time, on one kept connection: CA
-CLIENT SECONDS PREFIX. Prints as JSON the seconds that each took and what went wrong.
+"""Writes sequentially through the local etcd, over one connection.
+
+Arguments: CA CLIENT SECONDS PREFIX. Prints the duration of each write and the failures as JSON.
 """
 
 import base64

@@ -1,4 +1,4 @@
-"""The lab on this machine's kernel: needs root and the image; `make lab-test` runs it."""
+"""Tests the lab on this machine's kernel. Requires root and the image. Run `make lab-test`."""
 
 import os
 import subprocess
@@ -27,7 +27,7 @@ def lab() -> Iterator[Lab]:
         yield found
 
 
-def verb(lab: Lab, *argv: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+def lab_command(lab: Lab, *argv: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
     environment = {**os.environ, "KEEL_LAB": lab.instance}
     return subprocess.run(
         [LAB, *argv],
@@ -41,7 +41,7 @@ def verb(lab: Lab, *argv: str, stdin: bytes = b"") -> subprocess.CompletedProces
 
 def test_exec_passes_input_output_and_exit_code_through(lab: Lab) -> None:
     script = "cat; echo problem >&2; exit 7"
-    done = verb(lab, "exec", "a", "--", "sh", "-c", script, stdin=b"\x00\xffbytes")
+    done = lab_command(lab, "exec", "a", "--", "sh", "-c", script, stdin=b"\x00\xffbytes")
     assert (done.stdout, done.stderr, done.returncode) == (b"\x00\xffbytes", b"problem\n", 7)
 
 
@@ -52,7 +52,7 @@ def test_exec_runs_as_root_in_a_clean_environment(lab: Lab) -> None:
 
 
 def test_exec_has_no_more_rights_than_the_appliance(lab: Lab) -> None:
-    """Above all none to set the clock, which is this machine's."""
+    """In particular, a command cannot set the clock, which is shared with this machine."""
     bounding = "grep CapBnd /proc/1/status; grep CapEff /proc/self/status"
     systemds, ours = (
         int(one.split()[1], 16) for one in lab.exec(A, ["sh", "-c", bounding]).stdout.splitlines()
@@ -61,12 +61,12 @@ def test_exec_has_no_more_rights_than_the_appliance(lab: Lab) -> None:
     assert not ours >> CAP_SYS_TIME & 1
 
 
-def test_a_failing_command_says_where_and_what(lab: Lab) -> None:
-    with pytest.raises(ExecFailed, match=r"a: sh -c echo no >&2; exit 3: exit code 3\nno"):
+def test_the_error_of_a_failed_command_has_the_appliance_and_the_output(lab: Lab) -> None:
+    with pytest.raises(ExecFailed, match=r"a: sh -c echo no >&2; exit 3: exit status 3\nno"):
         lab.exec(A, ["sh", "-c", "echo no >&2; exit 3"])
 
 
-def test_a_command_that_takes_too_long_is_ended_inside_too(lab: Lab) -> None:
+def test_a_timeout_kills_the_command_on_the_appliance(lab: Lab) -> None:
     with pytest.raises(subprocess.TimeoutExpired):
         lab.exec(A, ["sleep", "4711"], timeout=0.5)
     assert lab.exec(A, ["pgrep", "-f", "sleep 4711"], check=False).returncode == 1
@@ -78,28 +78,29 @@ def test_an_appliance_reaches_neither_this_machine_nor_its_network(lab: Lab) -> 
     assert sorted(links) == ["lo", "wan0"]
 
 
-def test_a_verb_with_a_wrong_name_says_which_there_are(lab: Lab) -> None:
-    done = verb(lab, "kill", "z")
+def test_the_error_for_an_unknown_appliance_lists_the_valid_names(lab: Lab) -> None:
+    done = lab_command(lab, "kill", "z")
     assert done.returncode == 3
-    assert done.stderr == b"lab: error: no appliance 'z'\nhint: there are a, b\n"
+    assert done.stderr == b"lab: error: appliance 'z' does not exist\nhint: use one of a, b\n"
 
 
 def test_up_does_not_disturb_a_lab_that_is_up(lab: Lab) -> None:
-    done = verb(lab, "up", "--no-join")
+    done = lab_command(lab, "up", "--no-join")
     assert done.returncode == 3
-    assert b"is up already\nhint: netns/lab down\n" in done.stderr
+    assert b"is already up\nhint: remove it with `netns/lab down`\n" in done.stderr
     assert lab.running(A)
 
 
-def test_an_appliance_that_is_off_is_said_to_be_off(lab: Lab) -> None:
+def test_exec_on_an_appliance_that_is_off_advises_start(lab: Lab) -> None:
     lab.kill(B)
-    done = verb(lab, "exec", "b", "--", "true")
-    assert done.stderr == b"lab: error: appliance b is not running\nhint: netns/lab start b\n"
-    assert verb(lab, "start", "b").returncode == 0
+    done = lab_command(lab, "exec", "b", "--", "true")
+    expected = b"lab: error: appliance b is not running\nhint: run `netns/lab start b`\n"
+    assert done.stderr == expected
+    assert lab_command(lab, "start", "b").returncode == 0
     assert lab.running(B)
 
 
-def test_an_appliance_reboots_in_order(lab: Lab) -> None:
+def test_a_reboot_shuts_the_appliance_down_cleanly(lab: Lab) -> None:
     before = lab.exec(B, ["cat", "/proc/sys/kernel/random/boot_id"]).stdout
     lab.reboot(B)
     assert lab.running(B)
@@ -130,7 +131,7 @@ def test_files_can_be_put_into_an_appliance(lab: Lab, tmp_path: Path) -> None:
     assert lab.exec(A, argv).stdout == "texttree600\n"
 
 
-def test_a_failures_collection_holds_journals_and_keels_state(lab: Lab, tmp_path: Path) -> None:
+def test_collect_failure_saves_the_journals_and_keels_state(lab: Lab, tmp_path: Path) -> None:
     lab.put(A, "/var/lib/keel/mesh/genesis", "x")
     lab.exec(A, ["logger", "something happened"])
     lab.exec(A, ["journalctl", "--sync"])
@@ -141,13 +142,13 @@ def test_a_failures_collection_holds_journals_and_keels_state(lab: Lab, tmp_path
     assert lab.describe() in (directory / "link").read_text()
 
 
-def test_waiting_in_vain_names_what_for(lab: Lab) -> None:
+def test_a_timeout_names_what_was_awaited(lab: Lab) -> None:
     assert lab.wait(lambda: True, 1, "nothing") < 1
-    with pytest.raises(TimeoutError, match=r"waited 0.3 s in vain for a miracle"):
+    with pytest.raises(TimeoutError, match=r"timed out after 0.3 s waiting for a miracle"):
         lab.wait(lambda: False, 0.3, "a miracle")
 
 
-def test_a_saved_lab_comes_back_as_it_was_and_leaves_nothing_when_down() -> None:
+def test_load_restores_a_saved_lab_and_down_leaves_nothing() -> None:
     with Lab(f"save-{os.getpid()}") as lab:
         lab.up(members=2)
         lab.exec(B, ["sh", "-c", "echo 1 > /root/file; mkdir -p /opt/x; rm /etc/motd"])
@@ -172,16 +173,16 @@ def test_a_saved_lab_comes_back_as_it_was_and_leaves_nothing_when_down() -> None
     assert lab.instance not in Path("/proc/self/mounts").read_text()
 
 
-def test_down_without_a_lab_is_no_mistake_and_load_without_a_snapshot_is() -> None:
+def test_down_succeeds_without_a_lab_and_load_fails_without_a_snapshot() -> None:
     lab = Lab(f"none-{os.getpid()}")
     lab.down()
-    with pytest.raises(LabError, match="hint: netns/lab save nothing"):
+    with pytest.raises(LabError, match="hint: create it with `netns/lab save nothing`"):
         lab.load("nothing")
     with pytest.raises(LabError, match="is not up"):
         lab.state()
 
 
-def test_a_lab_that_can_not_come_up_leaves_nothing() -> None:
+def test_a_failed_up_leaves_nothing() -> None:
     lab = Lab(f"bad-{os.getpid()}")
     with pytest.raises(KeyError):
         lab.up(members=1, base="nonsense")

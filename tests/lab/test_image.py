@@ -23,16 +23,16 @@ def test_the_image_comes_from_the_mirror_that_apt_uses():
     )
 
 
-def test_a_machine_without_debians_security_archive_does_without():
+def test_the_security_archive_is_optional():
     assert "security" not in sources({"Debian": "http://mirror.example/debian"})
 
 
-def test_a_machine_without_a_mirror_is_told_what_to_do():
+def test_the_error_for_a_missing_mirror_has_a_hint():
     with pytest.raises(NoMirror, match="hint: run `apt-get update`"):
         sources(parse_index_targets("Elsewhere|Elsewhere|http://elsewhere.example/apt/\n"))
 
 
-def test_a_layer_that_several_want_at_once_is_made_once(tmp_path):
+def test_concurrent_requests_build_a_layer_once(tmp_path):
     made: list[Path] = []
     together = threading.Barrier(4)
 
@@ -46,7 +46,7 @@ def test_a_layer_that_several_want_at_once_is_made_once(tmp_path):
     assert len(made) == 1
 
 
-def test_a_layer_whose_making_fails_is_not_there(tmp_path):
+def test_a_failed_build_leaves_no_layer(tmp_path):
     def make(scratch):
         (scratch / "half").write_text("x")
         raise OSError("no space")

@@ -14,7 +14,7 @@ def make_shaper(quality, *, seed=1, pair=AB):
 
 
 def arrivals_ms(shaper, count, pair=AB):
-    """When each of `count` packets, all sent at 0, arrives; None for those that don't."""
+    """Return the arrival time of each of `count` packets sent at 0, or None for a lost packet."""
     times: list[float | None] = []
     for number in range(count):
         shaper.offer(pair, b"%d" % number, 0.0)
@@ -24,7 +24,7 @@ def arrivals_ms(shaper, count, pair=AB):
     return times
 
 
-def test_packets_of_one_moment_stay_in_order():
+def test_packets_with_equal_arrival_times_stay_in_order():
     shaper = make_shaper(Quality(delay_ms=10))
     for number in range(100):
         shaper.offer(AB, bytes([number]), 0.0)
@@ -54,12 +54,12 @@ def test_every_packet_is_counted_exactly_once():
     assert 400 < carried < 600
 
 
-def test_the_same_seed_gives_the_same_luck_and_another_seed_another():
+def test_the_seed_determines_delays_and_losses():
     assert arrivals_ms(make_shaper(BAD), 500) == arrivals_ms(make_shaper(BAD), 500)
     assert arrivals_ms(make_shaper(BAD), 500) != arrivals_ms(make_shaper(BAD, seed=2), 500)
 
 
-def test_one_pairs_traffic_does_not_change_anothers_luck():
+def test_traffic_in_one_direction_does_not_affect_another_direction():
     disturbed = make_shaper(BAD)
     disturbed.shape(BA, BAD)
     arrivals_ms(disturbed, 100, BA)

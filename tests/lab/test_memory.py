@@ -1,4 +1,4 @@
-"""The lab's own measurement of memory sees a peak that is over, and can fail a scenario."""
+"""The lab detects a past peak of memory, and fails a scenario in which a unit exceeds its limit."""
 
 import subprocess
 import sys

@@ -37,7 +37,7 @@ def make_pings(*, lost=8, outside=0, sent=400):
     return Pings(sent=sent, times_ms=times)
 
 
-def test_pings_are_read_and_an_answer_that_came_twice_counts_once():
+def test_pings_are_parsed_and_a_duplicate_reply_counts_once():
     pings = parse_pings(ANSWERS, 4)
     assert pings == Pings(sent=4, times_ms=(244.0, 251.0))
     assert str(pings) == "244/248/251 ms, 50.0 % of 4 lost"
@@ -87,14 +87,16 @@ def test_without_the_history_the_mixed_mesh_is_left_out_and_that_fails_in_ci(tmp
     results = without_history(discover(), lambda: require_commit(checkout=tmp_path))
     assert "mixed" in [result.name for result in results]
     assert f"0 failed, {len(results)} left out\n" in table(results)
-    assert "mixed: left out: it needs commit 324e4f8 of the previous release" in table(results)
+    assert "mixed: left out: the scenario needs commit 324e4f8 of the previous release" in table(
+        results
+    )
     assert exit_status(results, {}) == 0
     assert exit_status(results, {"KEEL_LEAVE_NOTHING_OUT": "1"}) == 1
     assert exit_status([*results, make_result("one", "failed")], {}) == 1
     assert without_history(discover(), lambda: None) == []
 
 
-def test_why_a_scenario_failed_names_its_own_line_and_stays_short():
+def test_the_reason_for_a_failure_names_the_line_and_is_truncated():
     try:
         Report("mesh_join").expect(False, "a and b see each other " + 1000 * ".")
     except Failed as error:
@@ -103,14 +105,14 @@ def test_why_a_scenario_failed_names_its_own_line_and_stays_short():
     assert len(why) == 600
 
 
-def passes(name, _, tell):
-    tell.send(make_result(name))
+def passes(name, _, sender):
+    sender.send(make_result(name))
 
 
-def dies_or_passes(name, run, tell):
+def dies_or_passes(name, run, sender):
     if name == discover()[0].name:
         os.kill(os.getpid(), signal.SIGKILL)
-    passes(name, run, tell)
+    passes(name, run, sender)
 
 
 def exits(*_):
@@ -122,18 +124,18 @@ def never_ends(*_):
 
 
 @cases(
-    "work, seconds, told",
+    "work, seconds, expected",
     {
         "passed": (passes, 60, (make_result("one"), "")),
-        "exit": (exits, 60, (None, "ended with 3")),
-        "hangs": (never_ends, 0.1, (None, "did not end in 0.1 s")),
+        "exit": (exits, 60, (None, "exited with status 3")),
+        "hangs": (never_ends, 0.1, (None, "did not finish in 0.1 s")),
     },
 )
-def test_what_became_of_a_scenarios_process_is_told(work, seconds, told):
-    assert run_in_child(work, "one", 1, seconds) == told
+def test_run_in_child_reports_how_the_process_ended(work, seconds, expected):
+    assert run_in_child(work, "one", 1, seconds) == expected
 
 
-def test_a_scenario_whose_process_dies_is_red_and_the_others_have_their_results():
+def test_a_scenario_whose_process_dies_fails_and_the_others_continue():
     first, second, *_ = discover()
     cleaned = []
     results = run_all(
@@ -147,8 +149,8 @@ def test_a_scenario_whose_process_dies_is_red_and_the_others_have_their_results(
         (second.name, "passed"),
     ]
     assert cleaned == [first.name]
-    told = f"1 passed, 1 failed\n{first.name}: its process ended with -9\n"
-    assert table(results).endswith(told)
+    expected = f"1 passed, 1 failed\n{first.name}: its process exited with status -9\n"
+    assert table(results).endswith(expected)
 
 
 def test_every_scenario_is_required_by_name():

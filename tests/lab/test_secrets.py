@@ -1,4 +1,4 @@
-"""The finder of secrets finds what it should, and nothing else."""
+"""The search for secrets finds each encoding of a secret, and no other data."""
 
 import base64
 
@@ -39,7 +39,7 @@ def test_a_secret_is_found_in_each_form(text, form):
     assert not list(search({"other": OTHER}, [("here", text)]))
 
 
-def test_files_are_searched_wherever_they_stand(tmp_path):
+def test_files_in_subdirectories_are_searched(tmp_path):
     (tmp_path / "a/b").mkdir(parents=True)
     (tmp_path / "a/b/wal").write_bytes(b"put " + SECRET.hex().encode() + b"\0" * 4096)
     (tmp_path / "a/link").symlink_to("/etc/passwd")

@@ -16,7 +16,7 @@ def git(directory, *words):
 
 @pytest.fixture
 def clone(tmp_path):
-    """Two commits, an ignored file, and a file that is no source."""
+    """A clone with two commits, an ignored file, and a file that does not count as a source."""
     root = tmp_path / "clone"
     (root / "tests").mkdir(parents=True)
     git(root, "init")
@@ -44,7 +44,7 @@ def test_an_archive_has_the_same_sources_as_its_clone(clone, tmp_path):
     assert sources.files(unpacked(clone, tmp_path / "archive")) == expected
 
 
-def test_an_archive_inside_another_repository_is_no_clone(clone, tmp_path):
+def test_an_archive_inside_another_repository_is_not_a_clone(clone, tmp_path):
     archive = unpacked(clone, tmp_path / "archive").rename(clone / "ignored.pyc")
     assert Path("code.py") in sources.files(archive)
     with pytest.raises(sources.NoHistory, match="not a git clone"):

@@ -12,12 +12,12 @@ def base(tmp_path, monkeypatch):
     return tmp_path / "run"
 
 
-def test_verbs_on_one_lab_follow_each_other_also_when_one_forgets_it(base):
+def test_the_lock_is_exclusive_even_while_its_file_is_deleted(base):
     inside: list[int] = []
     most: list[int] = []
     together = threading.Barrier(8)
 
-    def verb(number):
+    def command(number):
         together.wait()
         for _ in range(50):
             with state.locked("x"):
@@ -28,7 +28,7 @@ def test_verbs_on_one_lab_follow_each_other_also_when_one_forgets_it(base):
                     state.forget("x")
 
     with ThreadPoolExecutor(8) as pool:
-        list(pool.map(verb, range(8)))
+        list(pool.map(command, range(8)))
     assert max(most) == 1
     with state.locked("x"):
         state.forget("x")
@@ -42,11 +42,11 @@ def test_forgetting_one_lab_leaves_another(base):
     assert [path.name for path in base.iterdir()] == ["other"]
 
 
-def test_a_lab_that_never_was_has_no_state(base):
+def test_an_unknown_lab_has_no_state(base):
     assert state.read("x") is None
     assert not base.exists()
 
 
-def test_a_process_is_known_by_its_start_not_by_its_number_alone():
+def test_only_an_existing_process_has_a_start_time():
     assert state.started(1)
     assert state.started(2**22 + 1) == ""

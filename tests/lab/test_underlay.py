@@ -1,4 +1,4 @@
-"""What on an underlay is WireGuard and what isn't."""
+"""The classification of the packets in a capture of the underlay."""
 
 import struct
 
@@ -45,7 +45,7 @@ def pcap(*packets, link=RAW, order="<"):
         "data": (RAW, ipv4(udp(message(4, 1312))), "data"),
         "frame": (ETHERNET, bytes(12) + b"\x08\x00" + ipv4(udp(message(4, 96))), "data"),
         "arp": (ETHERNET, bytes(12) + b"\x08\x06" + bytes(28), "arp"),
-        "solicitation": (RAW, ipv6(b"\x87" + bytes(23), protocol=58), "neighbours"),
+        "solicitation": (RAW, ipv6(b"\x87" + bytes(23), protocol=58), "neighbor discovery"),
         "ping": (RAW, ipv6(b"\x80" + bytes(7), protocol=58), ""),
         "tcp": (RAW, ipv4(bytes(20), protocol=6), ""),
         "plain words": (RAW, ipv4(udp(b"GET / HTTP/1.1\r\n\r\n")), ""),
@@ -59,7 +59,7 @@ def pcap(*packets, link=RAW, order="<"):
         "nothing": (RAW, b"", ""),
     },
 )
-def test_only_wireguard_between_its_ports_and_neighbour_discovery_may_be_there(link, packet, kind):
+def test_only_wireguard_between_its_ports_and_neighbor_discovery_are_allowed(link, packet, kind):
     assert kind_of(link, packet) == kind
 
 
@@ -84,7 +84,7 @@ def test_a_planted_packet_is_found_among_the_others(tmp_path, order):
         "cut": pcap(b"x" * 40)[:-1],
     },
 )
-def test_what_is_no_capture_is_not_taken_for_a_clean_one(tmp_path, raw):
+def test_an_invalid_capture_is_rejected(tmp_path, raw):
     file = tmp_path / "x.pcap"
     file.write_bytes(raw)
     with pytest.raises(BadCapture):
