@@ -31,7 +31,7 @@ def snapshot(world):
 
 
 def live_on(world):
-    """What clients do after it: 150 keys go, 100 change, two come."""
+    """Change the data as clients would: delete 150 keys, change 100 and create two."""
     api = etcd(world)
     api.write_keys(
         [KeyValue(key=b"key-%04d" % number, value=b"new") for number in range(200, 300)],
@@ -41,7 +41,7 @@ def live_on(world):
 
 
 def refusal(world, file):
-    """The error that the dry run and the restore both end with, before any change."""
+    """Return the error, which must be the same in a dry run and must precede any change."""
     host = world.host("a")
     before = dict(cluster(world).data), host.files.names(host.paths.snapshots)
     planned = typed(world, "a", f"mesh etcd restore {file} --dry-run")

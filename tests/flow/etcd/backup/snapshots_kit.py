@@ -15,7 +15,7 @@ def taken(world, name="a"):
 
 
 def step(world, name="a"):
-    """The tend's part alone, and what it starts."""
+    """Run only the tend's snapshot step, and the unit that the step starts."""
     host = world.host(name)
     try:
         return daily.snapshot_daily(State(host, store.require(host)))
@@ -39,6 +39,6 @@ backup: {backup}
 
 
 def wants(world, backup):
-    """The operator's word on a."""
+    """Set `backup` in the spec of a."""
     world.net.nodes["a"].paths.spec.write_text(SPEC.format(backup=backup))
     return world.spec("a").backup

@@ -1,5 +1,5 @@
-"""Copies of snapshots on whole nodes, into real directories. What systemd, mounts and age do is
-shown by the scenario etcd_copies."""
+"""Copies of snapshots from simulated nodes into real directories. The scenario etcd_copies tests
+systemd, mounts and age."""
 
 import shutil
 import subprocess
@@ -40,8 +40,8 @@ world = given(three_in_a_cluster)
 
 @dataclass
 class Far:
-    """Stands in for systemd-run. A command stores its input in `took`; a directory is written by
-    keel's own program."""
+    """Replaces systemd-run. A command stores its input in `took`. A directory is written by keel's
+    own program."""
 
     directory: Path
     took: dict[str, bytes] = field(default_factory=dict)
@@ -78,7 +78,7 @@ def far(world, tmp_path_factory):
 
 @pytest.fixture
 def key(world):
-    """A private key's file, and its recipient."""
+    """The file of a private key, and the recipient for that key."""
     file = world.net.nodes["a"].root / "home" / "key"
     file.parent.mkdir()
     return file, cli_backup.key.run(world.host("a"), file=file).text
@@ -108,16 +108,18 @@ def test_each_new_one_is_copied_and_none_twice(world, far):
     assert far.files() == {f"{series(world)}-{newest(world).name}": newest(world).read_bytes()}
     assert step(world).result is Result.NOTHING
     assert not plan_command(world.host("a"), cli_backup.copy.run)
-    assert cli_backup.copy.run(world.host("a")).text == ""
+    assert cli_backup.copy.run(world.host("a")).text == (
+        "Nothing to do: the newest snapshot was already copied to every destination."
+    )
     report = now(world)
-    assert report.text.endswith(f"copied to {far.directory}")
+    assert report.text.endswith(f"Copied the snapshot to {far.directory}.")
     assert "on the same file system" in report.notes[0]
     assert len(far.files()) == 2
     assert not plan_command(world.host("a"), partial(cli_backup.now.run, if_due=True))
     assert cli_backup.now.run(world.host("a"), if_due=True).text == ""
 
 
-def test_backup_now_leaves_the_copies_of_the_day_and_of_earlier_days(world, far):
+def test_backup_now_keeps_the_daily_copies(world, far):
     wants(world, f"{{keep: 4, copies: [{far.spec}]}}")
     step(world)
     pass_day(world, hours=5 * 24 + 20)
@@ -128,7 +130,7 @@ def test_backup_now_leaves_the_copies_of_the_day_and_of_earlier_days(world, far)
     assert list(far.files()) == [*days[1:], f"{series(world)}-{newest(world).name}"]
 
 
-def test_behind_a_command_only_the_daily_snapshot_reuses_a_name(world, far):
+def test_at_a_command_destination_only_the_daily_snapshot_reuses_a_name(world, far):
     wants(world, f"{{copies: [{COMMAND}]}}")
     for _ in range(9):
         world.net.clock.sleep(24 * 3600)
@@ -144,7 +146,7 @@ def test_behind_a_command_only_the_daily_snapshot_reuses_a_name(world, far):
     assert week.items() < far.took.items()
 
 
-def test_a_new_cluster_in_the_same_mesh_leaves_the_old_cluster_s_copies(world, far):
+def test_a_new_cluster_in_the_same_mesh_keeps_the_copies_of_the_old_cluster(world, far):
     wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
     now(world)
     old, name = far.files(), series(world)
@@ -158,7 +160,7 @@ def test_a_new_cluster_in_the_same_mesh_leaves_the_old_cluster_s_copies(world, f
     assert len(far.files()) == 2
 
 
-def test_a_snapshot_without_its_note_is_copied_and_prunes_no_cluster_s_copies(world, far):
+def test_a_snapshot_without_its_note_is_copied_and_prunes_no_other_copy(world, far):
     wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
     step(world)
     note = snapshots.path(world.host("a"), daily.take(world.host("a"), world.spec("a")), ".json")
@@ -167,14 +169,14 @@ def test_a_snapshot_without_its_note_is_copied_and_prunes_no_cluster_s_copies(wo
     assert len(far.files()) == 2
 
 
-def test_a_dollar_sign_that_was_doubled_for_systemd_still_arrives_as_one(world, far):
+def test_a_doubled_dollar_sign_reaches_the_command_as_a_single_one(world, far):
     wants(world, '{copies: [{type: command, argv: [/bin/far, "$${d}/$${KEEL_SNAPSHOT}"]}]}')
     step(world)
     call = [one for one in world.net.nodes["a"].proc.calls if one.argv[0] == "systemd-run"][-1]
-    assert call.argv[-1] == "$${d}/$${KEEL_SNAPSHOT}"  # which systemd halves
+    assert call.argv[-1] == "$${d}/$${KEEL_SNAPSHOT}"  # systemd turns $$ into $
 
 
-def test_keel_substitutes_the_name_and_systemd_nothing(world, far):
+def test_keel_substitutes_the_snapshot_name_and_systemd_expands_nothing(world, far):
     words = '"in/${KEEL_SNAPSHOT}", "$KEEL_SNAPSHOT", "${d}/$KEEL_SNAPSHOT"'
     wants(world, f"{{copies: [{{type: command, argv: [/bin/far, {words}]}}]}}")
     step(world)
@@ -183,7 +185,7 @@ def test_keel_substitutes_the_name_and_systemd_nothing(world, far):
     assert call.argv[-3:] == (f"in/{name}", name, "$${d}/$$KEEL_SNAPSHOT")
 
 
-def test_a_snapshot_dated_ahead_keeps_no_later_one_from_being_copied(world, far):
+def test_a_snapshot_dated_in_the_future_does_not_block_later_copies(world, far):
     wants(world, f"{{keep: 1, copies: [{far.spec}]}}")
     node = world.net.nodes["a"]
     node.clock.wrong_by = timedelta(days=3)
@@ -193,11 +195,11 @@ def test_a_snapshot_dated_ahead_keeps_no_later_one_from_being_copied(world, far)
     assert list(far.files()) == [f"{series(world)}-{file.name}"]
 
 
-def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, far):
+def test_a_failed_copy_is_reported_and_retried_every_hour(world, far):
     wants(world, f"{{copies: [{COMMAND}, {far.spec}]}}")
     far.status = 1
     step(world)
-    with pytest.raises(Refused, match="ended with status 1") as caught:
+    with pytest.raises(Refused, match="the command failed with status 1") as caught:
         step(world)
     assert caught.value.rule == "snapshot-not-copied"
     tried = copies.load(world.host("a")).places
@@ -212,33 +214,33 @@ def test_a_place_that_takes_none_is_a_warning_and_is_tried_every_hour(world, far
     assert len(far.took) == len(far.files()) == 1
 
 
-def test_the_command_says_where_the_words_of_a_place_are_and_when_there_is_none(world, far):
+def test_backup_copy_reports_a_missing_destination_and_a_missing_program(world, far):
     host = world.host("a")
-    assert "backup.copies" in cli_backup.copy.run(host).notes[0]
+    assert "backup.copies in the spec has no destination" in cli_backup.copy.run(host).text
     wants(world, f"{{copies: [{COMMAND}]}}")
     far.status = 203
     cause, hint = cli_backup.copy.run(host).notes
-    assert "is missing or cannot be run" in cause
+    assert "a program that is missing or not executable" in cause
     assert "`journalctl -t keel-copy`" in hint
     far.status = 0
     assert cli_backup.copy.run(host).notes == ()
 
 
-def test_a_copy_that_hangs_is_given_up(world, far):
+def test_a_copy_that_hangs_times_out(world, far):
     def hangs(call):
-        raise DeadlinePassed("far", "its end")
+        raise DeadlinePassed("far", "the program to exit")
 
     world.net.nodes["a"].proc.answers["systemd-run",] = hangs
     wants(world, f"{{copies: [{{type: command, argv: [/bin/far, secret]}}, {far.spec}]}}")
     report = cli_backup.copy.run(world.host("a"))
     assert report.exit is Exit.INCOMPLETE
-    assert ["not done in 60 minutes" in note for note in report.notes] == [True, True, False]
+    assert ["timed out after 60 minutes" in note for note in report.notes] == [True, True, False]
     assert "secret" not in report.notes[0]
 
 
 @pytest.mark.parametrize("recipient", ["", f", recipient: 'CQ{41 * 'A'}='"])
-def test_a_copy_that_takes_long_holds_no_snapshot_up(world, far, recipient):
-    """A removal takes one first, and may be urgent."""
+def test_a_slow_copy_does_not_delay_a_snapshot(world, far, recipient):
+    """A removal takes a snapshot first, and may be urgent."""
     node = world.net.nodes["a"]
     wants(world, f"{{copies: [{COMMAND}, {far.spec}]{recipient}}}")
 
@@ -247,17 +249,17 @@ def test_a_copy_that_takes_long_holds_no_snapshot_up(world, far, recipient):
         return far.run(call)
 
     node.proc.answers["systemd-run",] = slow
-    assert cli_backup.copy.run(node.host).text.count("copied to ") == 2
+    assert cli_backup.copy.run(node.host).text.count("Copied the snapshot to ") == 2
     assert not list(node.paths.snapshots.glob("*.sealed"))
 
 
-def test_two_at_once_copy_one_after_the_other(world, far):
-    """The day's own run, and an operator's beside it."""
+def test_a_second_copy_waits_for_the_running_copy(world, far):
+    """The operator runs `backup now` while the daily copy is running."""
     wants(world, f"{{copies: [{far.spec}]}}")
     host, at_work = world.host("a"), ExitStack()
     at_work.enter_context(host.locks.hold(host.paths.copy_lock, what="copying"))
     world.net.clock.after(60.0, at_work.close)
-    assert now(world).text.endswith(f"copied to {far.directory}")
+    assert now(world).text.endswith(f"Copied the snapshot to {far.directory}.")
     assert far.files()
 
 
@@ -282,15 +284,20 @@ def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, far, key):
     assert plan_command(host, decrypt).steps[0].subject == str(opened)
     decrypt(host)
     assert opened.read_bytes() == newest(world).read_bytes()
-    with pytest.raises(Refused, match="there already"):
+    with pytest.raises(Refused, match="already exists"):
         decrypt(host)
     cli_backup.key.run(host, file=home / "other")
     before = set(home.iterdir())
-    with pytest.raises(BadSignature, match="not encrypted for the key in"):
+    with pytest.raises(BadSignature, match="cannot be decrypted with the key in"):
         decrypt(host, key=home / "other", to=home / "no.db")
-    for none in (home / "none", opened, sealed, home):
-        with pytest.raises(BadValue, match="not a key") as caught:
-            decrypt(host, key=none, to=home / "no.db")
+    for not_a_key, cause in (
+        (home / "none", "no such file"),
+        (opened, "not a key file"),
+        (sealed, "not a key file"),
+        (home, "is a directory"),
+    ):
+        with pytest.raises(BadValue, match=cause) as caught:
+            decrypt(host, key=not_a_key, to=home / "no.db")
         assert "--key" in caught.value.remedy()
     whole = sealed.read_bytes()
     for damaged, cause in (
@@ -318,7 +325,7 @@ def test_a_key_may_be_saved_by_any_editor_and_named_by_a_link(world, far, key, e
     assert opened.read_bytes() == newest(world).read_bytes()
 
 
-def test_unencrypted_copies_are_a_warning_until_its_hint_is_followed(world, far, key):
+def test_unencrypted_copies_are_reported_until_the_hint_is_followed(world, far, key):
     others = {"b-saturday.db": b"b", "a-b-saturday.db": b"a-b"}
     for name, data in (others | {"a-saturday.db": b"old"}).items():
         (far.directory / name).write_bytes(data)
@@ -336,17 +343,17 @@ def test_unencrypted_copies_are_a_warning_until_its_hint_is_followed(world, far,
     assert others.items() < far.files().items()
 
 
-def test_unencrypted_copies_behind_a_command_are_mentioned_for_a_week(world, far, key):
+def test_unencrypted_copies_at_a_command_destination_are_mentioned_for_a_week(world, far, key):
     wants(world, f"{{copies: [{COMMAND}]}}")
     assert now(world).notes == ()
     wants(world, f"{{copies: [{COMMAND}], recipient: '{key[1]}'}}")
     step(world)
-    assert "got unencrypted copies" in now(world).notes[0]
+    assert "received unencrypted copies" in now(world).notes[0]
     world.net.clock.sleep(7 * 24 * 3600)
     assert now(world).notes == ()
 
 
-def test_without_age_nothing_leaves_and_the_warning_names_the_package(world, far):
+def test_without_age_nothing_is_copied_and_the_warning_names_the_package(world, far):
     not_found = Completed(returncode=127, stdout=b"", stderr=b"not found")
     world.net.nodes["a"].proc.answers["age",] = not_found
     wants(world, f"{{copies: [{COMMAND}, {far.spec}], recipient: {AGE_RECIPIENT}}}")
@@ -356,8 +363,10 @@ def test_without_age_nothing_leaves_and_the_warning_names_the_package(world, far
     assert not far.files()
 
 
-def test_the_record_of_the_last_release_opens_and_its_copies_stay(world, far, tmp_path_factory):
-    """That release may have written to a share that was not mounted, so the copy is made again."""
+def test_the_copy_record_of_release_0_2_is_read_and_its_copies_are_kept(
+    world, far, tmp_path_factory
+):
+    """keel 0.2 may have written to a share that was not mounted, so the copy is repeated."""
     host, kept = world.host("a"), tmp_path_factory.mktemp("kept")
     with tarfile.open(STATE / "keel-324e4f8.tar.gz") as archive:
         for path in ("var/lib/keel/snapshots/copies.json", "srv/copies/a-saturday.sealed"):
@@ -373,7 +382,7 @@ def test_the_record_of_the_last_release_opens_and_its_copies_stay(world, far, tm
     assert far.files().keys() == {"a-saturday.sealed", f"{series(world)}-{newest(world).name}"}
 
 
-def test_a_user_s_own_files_need_no_root(world, far, key):
+def test_commands_that_use_only_the_user_s_files_do_not_need_root(world, far, key):
     file, public = key
     wants(world, f"{{copies: [{COMMAND}], recipient: '{public}'}}")
     step(world)
@@ -398,10 +407,10 @@ def test_copies_continue_while_the_spec_has_a_typing_error(world, far):
     wants(world, f"{{kep: 3, copies: [{COMMAND}]}}")
     status, _, said = typed(world, "a", "mesh etcd backup now")
     assert (status, len(far.took)) == (0, 1)
-    assert any("the spec is not valid" in line and "kep" in line for line in said)
+    assert any("the spec is invalid" in line and "kep" in line for line in said)
 
 
-def test_status_shows_the_result_of_a_copy_by_hand_at_once(world, far):
+def test_status_shows_the_result_of_a_manual_copy_at_once(world, far):
     wants(world, f"{{copies: [{COMMAND}]}}")
     far.status = 1
     assert typed(world, "a", "mesh etcd backup now")[0] == Exit.INCOMPLETE

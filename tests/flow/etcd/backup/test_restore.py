@@ -1,5 +1,4 @@
-"""`keel mesh etcd restore`: the cluster's keys as a snapshot has them, on the mesh that it is of
-and on a new one."""
+"""`keel mesh etcd restore` restores the keys of a snapshot, in the same mesh or in a new mesh."""
 
 import io
 import itertools
@@ -31,30 +30,38 @@ from tests.raises import raises
 
 world = given(three_in_a_cluster)
 
+UNCHANGED = "Nothing to do: the cluster already has the snapshot's data."
+
 
 def interrupt(world, file, *, after):
-    """The restore dies once this many transactions are written."""
+    """Kill the restore after this many transactions."""
     node, seen = world.net.nodes["a"], itertools.count(1)
     node.effects.crash_on = lambda text: text.startswith("etcd txn") and next(seen) > after
     assert node.dies(lambda: restored(node.host, file))
     node.new_life()
 
 
-def test_every_key_is_as_it_was(world):
+def announced_undo(host):
+    """The snapshot that the last message names as the way to undo the restore."""
+    message = host.console.said[-1]
+    match = re.fullmatch(r"The snapshot (\S+) has the data from before the restore\.", message)
+    return Path(match[1])
+
+
+def test_a_restore_returns_every_key_to_its_value_in_the_snapshot(world):
     held = fill(world)
     file = snapshot(world)
     live_on(world)
     report = cli_restore.restore.run(world.host("a"), file=file, dry_run=False)
-    assert report.text == "restored 150 deleted keys and 100 changed keys; deleted 2 newer keys"
-    assert cluster(world).data == held
-    assert (
-        cli_restore.restore.run(world.host("a"), file=file, dry_run=False).text
-        == "no key was restored: the cluster already has the snapshot's data"
+    assert report.text == (
+        "Restored the snapshot: recreated 150 keys, reverted 100 keys and deleted 2 keys."
     )
+    assert cluster(world).data == held
+    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=False).text == UNCHANGED
 
 
-def test_the_one_that_is_restored_makes_no_room_for_the_snapshot_before_it(world):
-    """A restore that is cut off needs it again."""
+def test_the_file_being_restored_is_not_deleted_to_free_disk_space(world):
+    """An interrupted restore needs that file again."""
     host = world.host("a")
     host.files.remove(host.paths.snapshots)
     fill(world)
@@ -67,7 +74,7 @@ def test_the_one_that_is_restored_makes_no_room_for_the_snapshot_before_it(world
     assert file.exists()
 
 
-def test_one_whose_restore_was_cut_off_outlives_the_days_after(world):
+def test_the_file_of_an_interrupted_restore_is_not_pruned(world):
     fill(world)
     file = snapshot(world)
     live_on(world)
@@ -86,8 +93,8 @@ def test_one_whose_restore_was_cut_off_outlives_the_days_after(world):
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
-def test_of_two_at_once_on_a_node_the_second_is_refused(world, dry_run):
-    """The etcd over the snapshot has one port and one place: it would end under the first."""
+def test_a_second_restore_on_the_same_node_is_refused(world, dry_run):
+    """Both commands would use the same directory for an unpacked snapshot."""
     fill(world)
     file, host = snapshot(world), world.host("a")
     refused = []
@@ -104,22 +111,26 @@ def test_of_two_at_once_on_a_node_the_second_is_refused(world, dry_run):
     assert refused
 
 
-def test_the_dry_run_names_what_is_newer_and_changes_nothing(world):
+def test_a_dry_run_lists_the_newer_keys_and_changes_nothing(world):
     fill(world)
     file = snapshot(world)
     live_on(world)
     before = dict(cluster(world).data)
     lines = cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text.splitlines()
-    assert lines[:2] == [
-        "delete a: created after the snapshot",
-        "delete z\\xff: created after the snapshot",
+    assert lines[:4] == [
+        "Dry run: nothing was changed. This command would:",
+        "  - delete the key a (created after the snapshot)",
+        "  - delete the key z\\xff (created after the snapshot)",
+        "  - revert the key key-0200 (changed after the snapshot)",
     ]
-    assert lines[2] == "set-back key-0200: changed after the snapshot"
-    assert lines[-2] == "set-back 80 more keys: changed after the snapshot"
-    assert lines[-1] == "write-back 150 keys: deleted after the snapshot"
+    assert lines[-2:] == [
+        "  - revert 80 more keys (changed after the snapshot)",
+        "  - recreate 150 keys (deleted after the snapshot)",
+    ]
     assert cluster(world).data == before
     restored(world.host("a"), file)
-    assert cli_restore.restore.run(world.host("a"), file=file, dry_run=True).text == "nothing to do"
+    report = cli_restore.restore.run(world.host("a"), file=file, dry_run=True)
+    assert report.text == "Dry run: nothing was changed. There is nothing to do."
 
 
 def test_a_new_mesh_gets_the_old_data(world, tmp_path):
@@ -131,7 +142,7 @@ def test_a_new_mesh_gets_the_old_data(world, tmp_path):
     assert cluster(other).data == held
 
 
-def test_killed_anywhere_it_goes_on(world):
+def test_a_killed_restore_is_completed_by_running_it_again(world):
     held = fill(world)
     file = snapshot(world)
     live_on(world)
@@ -163,7 +174,7 @@ def test_large_values_are_read_and_written_a_few_at_a_time(world):
     assert cluster(world).data == held
 
 
-def test_writes_are_retried_during_an_election_but_not_for_ever(world):
+def test_writes_are_retried_during_an_election_until_a_timeout(world):
     held = fill(world)
     file = snapshot(world)
     live_on(world)
@@ -175,7 +186,7 @@ def test_writes_are_retried_during_an_election_but_not_for_ever(world):
     assert cluster(world).data == held
 
 
-def test_it_can_be_taken_back(world):
+def test_a_restore_can_be_undone(world):
     fill(world)
     file = snapshot(world)
     live_on(world)
@@ -185,13 +196,13 @@ def test_it_can_be_taken_back(world):
     assert cluster(world).data == before
 
 
-def test_the_snapshot_that_undoes_a_restore_outlasts_later_ones(world):
+def test_the_snapshot_that_undoes_a_restore_is_not_pruned(world):
     fill(world)
     host, file = world.host("a"), snapshot(world)
     live_on(world)
     undo = restored(host, file).undo
     restored(host, file)  # changes nothing
-    (host.paths.snapshots / "20261232T010000Z.db").touch()  # no date
+    (host.paths.snapshots / "20261232T010000Z.db").touch()  # an invalid date
     snapshots.take(host, Backup(keep=1))
     assert (undo.exists(), file.exists()) == (True, False)
 
@@ -203,7 +214,7 @@ def test_after_an_interruption_the_first_snapshot_still_undoes_the_restore(world
     live_on(world)
     before = dict(cluster(world).data)
     interrupt(world, file, after=written)
-    named = Path(host.console.said[-1].split()[-1])
+    named = announced_undo(host)
     interrupt(world, file, after=0)
     for _ in range(3):
         world.net.clock.sleep(86400)
@@ -223,13 +234,13 @@ def test_a_restore_of_another_file_is_undone_by_a_new_snapshot(world):
     host, file = world.host("a"), snapshot(world)
     live_on(world)
     interrupt(world, file, after=1)
-    first = host.console.said[-1].split()[-1]
+    first = str(announced_undo(host))
     other = snapshot(world)
     etcd(world).put(b"later", b"x")
     before = dict(cluster(world).data)
     result = restored(host, other)
     assert result.interrupted is None
-    assert any("was interrupted at" in line and first in line for line in host.console.said)
+    assert any("and was interrupted" in line and first in line for line in host.console.said)
     restored(host, result.undo)
     assert cluster(world).data == before
 
@@ -242,7 +253,7 @@ def test_a_restore_that_dies_after_its_last_write_is_undone_by_the_first_snapsho
     assert node.dies(lambda: restored(node.host, file))
     node.new_life()
     _, out, err = typed(world, "a", f"mesh etcd restore {file}")
-    assert out == "no key was restored: the cluster already has the snapshot's data"
+    assert out == UNCHANGED
     assert typed(world, "a", re.search("`keel (.*)`", err[-1])[1])[0] == 0
     assert cluster(world).data[b"new"] == b"x"
 
@@ -280,18 +291,20 @@ def test_a_lowered_limit_of_operations_is_found_before_the_first_write(world):
 @pytest.mark.parametrize(
     ("used", "free", "hint"), [(63, 0, "etcd.quota_mb to 8"), (1, 62, "keel mesh etcd defrag")]
 )
-def test_a_quota_without_room_on_any_member_is_found_first(world, used, free, hint):
+def test_a_full_quota_on_any_member_is_found_before_the_first_write(world, used, free, hint):
     fill(world)
     file = snapshot(world)
     live_on(world)
     world.etcd.quotas["c"], world.etcd.used, world.etcd.free["c"] = 64 << 20, used << 20, free << 20
     said = refusal(world, file)
-    assert "MB on c, and the quota is 64 MB" in said
+    assert "MB on c, but the quota is 64 MB" in said
     assert hint in said
 
 
-@pytest.mark.parametrize(("name", "problem"), [("a", "a snapshot of etcd"), ("b", "of disk on b")])
-def test_a_full_disk_on_any_member_is_found_first(world, name, problem):
+@pytest.mark.parametrize(
+    ("name", "problem"), [("a", "a new snapshot needs"), ("b", "of disk space on b")]
+)
+def test_a_full_disk_on_any_member_is_found_before_the_first_write(world, name, problem):
     fill(world)
     file = snapshot(world)
     live_on(world)
@@ -300,7 +313,7 @@ def test_a_full_disk_on_any_member_is_found_first(world, name, problem):
 
 
 @pytest.mark.parametrize(("alarm", "hint"), [("full", "etcd defrag"), ("corrupt", "etcd status")])
-def test_an_alarm_is_found_first(world, alarm, hint):
+def test_an_alarm_is_found_before_the_first_write(world, alarm, hint):
     fill(world)
     file = snapshot(world)
     live_on(world)
@@ -315,11 +328,12 @@ def test_a_member_that_is_down_does_not_prevent_a_restore(world):
     world.net.nodes["c"].power_off()
     restored(world.host("a"), file)
     assert cluster(world).data == held
-    assert "c does not answer; its quota is not checked" in world.host("a").console.said
+    messages = world.host("a").console.said
+    assert "Cannot query etcd on c, so the quota of c is not checked." in messages
 
 
 def change_of_leader(world):
-    """A snapshot with an old leader's key. Since then its lease ended, and another one leads."""
+    """Take a snapshot with a leader's key. Then its lease expires, and another client leads."""
     api = etcd(world)
     api.grant_lease(7, 20)
     api.write_keys([KeyValue(key=key, value=b"old", lease=7) for key in (b"lead/7", b"lock")], ())
@@ -332,12 +346,12 @@ def change_of_leader(world):
     return file
 
 
-def test_leased_keys_are_left_alone_and_the_plan_says_so(world):
+def test_leased_keys_are_skipped_and_the_plan_says_so(world):
     file = change_of_leader(world)
     plan = typed(world, "a", f"mesh etcd restore {file} --dry-run")[1].splitlines()
-    assert plan == [
-        "write-back 1 key: deleted after the snapshot",
-        "skip 4 leased keys: --leased-keys includes them",
+    assert plan[1:] == [
+        "  - recreate 1 key (deleted after the snapshot)",
+        "  - skip 4 keys with a lease (see --leased-keys)",
     ]
     _, result = document(world, "a", f"mesh etcd restore {file}")
     assert (result["back"], result["changed"], result["deleted"], result["skipped"]) == (1, 0, 0, 4)
@@ -345,7 +359,7 @@ def test_leased_keys_are_left_alone_and_the_plan_says_so(world):
     assert cluster(world).leases == {9: 20}
 
 
-def test_on_request_leased_keys_come_back_with_their_own_ttl(world):
+def test_on_request_leased_keys_are_restored_with_their_ttl(world):
     file = change_of_leader(world)
     _, _, err = typed(world, "a", f"mesh etcd restore {file} --leased-keys")
     assert cluster(world).leased == {b"lead/7": 7, b"lock": 7}
@@ -374,8 +388,8 @@ def test_the_plan_calls_every_deletion_delete_and_prints_no_control_characters(w
     steps = document(world, "a", f"mesh etcd restore {file} --dry-run")[1]["steps"]
     assert {step["action"] for step in steps} == {"delete"}
     lines = typed(world, "a", f"mesh etcd restore {file} --dry-run")[1].splitlines()
-    assert lines[0].startswith("delete \\x1b[2J\\n: ")
-    assert lines[-1].startswith("delete 31 more keys: ")
+    assert lines[1].startswith("  - delete the key \\x1b[2J\\n (")
+    assert lines[-1].startswith("  - delete 31 more keys (")
 
 
 @pytest.mark.parametrize(
@@ -409,7 +423,7 @@ def test_a_restore_that_deletes_nothing_does_not_ask(world):
         assert typed(world, "a", f"mesh etcd restore {file}")[0] == 0
 
 
-def test_keys_that_are_written_while_the_question_is_open_are_asked_about(world):
+def test_the_question_is_repeated_if_keys_were_created_while_it_was_open(world):
     host, file, asked = world.host("a"), snapshot(world), []
     etcd(world).put(b"first", b"x")
 
@@ -422,7 +436,7 @@ def test_keys_that_are_written_while_the_question_is_open_are_asked_about(world)
     assert asked == [1, 2]
 
 
-def test_json_has_a_key_s_whole_name(world):
+def test_json_has_the_full_name_of_a_key(world):
     file, key = snapshot(world), 300 * "k" + "\n"
     etcd(world).put(key.encode(), b"x")
     _, found = document(world, "a", f"mesh etcd restore {file} --dry-run")

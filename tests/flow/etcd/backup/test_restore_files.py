@@ -1,4 +1,5 @@
-"""The files that people bring to `keel mesh etcd restore`. Real etcd's are in netns/etcd."""
+"""The kinds of file that `keel mesh etcd restore` accepts or refuses. netns/etcd tests files from a
+real etcd."""
 
 import gzip
 import os
@@ -34,7 +35,7 @@ def encrypted(world, file):
 
 
 def strangers(world):
-    """Everything in the directory of snapshots but snapshots and keel's notes."""
+    """The files in the snapshot directory that are neither snapshots nor keel's notes."""
     folder = world.host("a").paths.snapshots
     known = (".db", ".json", "restoring")
     return [name for name in os.listdir(folder) if not name.endswith(known)]
@@ -71,12 +72,12 @@ def test_errors_name_the_encrypted_copy_and_leave_nothing_decrypted(world, broug
     copy, key = encrypted(world, file)
     assert f"{copy} is truncated" in refusal(world, f"{copy} --key {key}")
     encryption.make_key(world.host("a"), other := key.with_name("other"))
-    assert "is not encrypted for the key" in refusal(world, f"{copy} --key {other}")
+    assert "cannot be decrypted with the key" in refusal(world, f"{copy} --key {other}")
     assert strangers(world) == []
 
 
 @pytest.mark.parametrize("command", ["backup now", "restore {} --dry-run"])
-def test_what_a_killed_restore_decrypted_is_removed_by_the_next_command(world, brought, command):
+def test_the_next_command_removes_the_decrypted_copy_of_a_killed_restore(world, brought, command):
     folder = world.host("a").paths.opened_snapshot
     folder.mkdir(parents=True)
     (folder / "snapshot.db").write_bytes(b"secret")
@@ -90,7 +91,7 @@ def test_unpacking_and_decrypting_leave_room_for_etcd(world, brought):
     file.write_bytes(gzip.compress(file.read_bytes() + bytes(8 << 20)))
     machine = world.net.nodes["a"].machine
     machine.free = retention.ETCD_BYTES + (4 << 20)
-    assert "unpacks to more than the 4 MB" in refusal(world, file)
+    assert "needs more than the available 4 MB" in refusal(world, file)
     machine.free = retention.ETCD_BYTES
     assert f"decrypting {copy} needs" in refusal(world, f"{copy} --key {key}")
 
@@ -98,7 +99,7 @@ def test_unpacking_and_decrypting_leave_room_for_etcd(world, brought):
 SPOILED = {
     "empty": (lambda raw: b"", "is empty"),
     "cut in the header": (lambda raw: raw[:40], "is truncated"),
-    "cut anywhere": (lambda raw: raw[:10_001], "is truncated: it has 10001 of"),
+    "cut anywhere": (lambda raw: raw[:10_001], "the file has 10001 of"),
     "cut after a page": (lambda raw: raw[:16_384], "is truncated"),
     "cut in the checksum": (lambda raw: raw[:-5], "is truncated"),
     "cut gzip": (lambda raw: gzip.compress(raw)[:-100], "is truncated"),
@@ -117,14 +118,14 @@ def test_a_bad_file_is_refused_with_its_cause(world, brought, spoil, cause):
     assert cause in refusal(world, f"{file} --without-checksum")
 
 
-def test_what_is_no_file_is_refused_with_its_cause(world, tmp_path):
+def test_a_path_that_is_not_a_regular_file_is_refused_with_its_cause(world, tmp_path):
     os.mkfifo(tmp_path / "pipe")
     assert "No such file" in refusal(world, tmp_path / "missing")
-    assert "name member/snap/db" in refusal(world, tmp_path)
+    assert "that file is member/snap/db" in refusal(world, tmp_path)
     assert "not a regular file" in refusal(world, tmp_path / "pipe")
 
 
-def test_no_damage_to_a_bare_database_ends_in_anything_but_a_refusal(world, tmp_path):
+def test_damage_to_a_bare_database_raises_no_error_other_than_a_refusal(world, tmp_path):
     raw = boltdb.database({b"a": b"1", b"b": b"2"}, {b"b": -5}, {-5: 20})
     file, host, refused = tmp_path / "db", world.host("a"), 0
     file.write_bytes(raw)
@@ -148,7 +149,7 @@ def test_a_page_that_refers_to_itself_is_refused(world, tmp_path):
     assert "referenced twice" in refusal(world, f"{file} --without-checksum")
 
 
-def test_a_gzipped_encrypted_copy_is_refused_with_what_to_do(world, tmp_path):
+def test_a_gzipped_encrypted_copy_is_refused_with_a_hint(world, tmp_path):
     file = tmp_path / "copy.age.gz"
     file.write_bytes(gzip.compress(b"age-encryption.org/v1\n" + bytes(100)))
-    assert "unpack it with `gunzip`" in refusal(world, file)
+    assert "unpack the file with `gunzip`" in refusal(world, file)

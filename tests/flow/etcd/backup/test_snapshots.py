@@ -1,5 +1,5 @@
-"""Snapshots of the etcd cluster's data: one a day on every member, in turn; seven kept; one more
-before a member goes."""
+"""Snapshots of etcd's data. Each member takes one a day and keeps seven. A removal takes
+another."""
 
 import errno
 import json
@@ -32,7 +32,7 @@ DAY = 24 * 3600.0
 world = given(three_in_a_cluster)
 
 
-def test_every_member_takes_one_a_day_and_no_two_at_once(world):
+def test_every_member_takes_a_daily_snapshot_at_a_different_time(world):
     begun = {name: len(taken(world, name)) for name in "abc"}
     assert begun == {"a": 1, "b": 1, "c": 1}
     pass_day(world)
@@ -44,7 +44,7 @@ def test_every_member_takes_one_a_day_and_no_two_at_once(world):
     )
 
 
-def test_seven_are_kept_with_what_has_to_be_there_once_they_are_restored(world):
+def test_seven_snapshots_are_kept_with_their_revision_and_number_of_keys(world):
     host = world.host("a")
     etcd = host.etcd_at(LOCALHOST)
     for number in range(9):
@@ -59,7 +59,7 @@ def test_seven_are_kept_with_what_has_to_be_there_once_they_are_restored(world):
     assert len(names) == 2 * 7  # the snapshots and their notes
 
 
-def test_one_that_is_not_what_etcd_sent_is_never_kept(world):
+def test_a_snapshot_with_a_wrong_checksum_is_not_kept(world):
     before = taken(world)
     for spoil in (lambda raw: bytes([raw[0] ^ 1]) + raw[1:], lambda raw: raw[:-512]):
         world.etcd.spoil_snapshot = spoil
@@ -69,21 +69,21 @@ def test_one_that_is_not_what_etcd_sent_is_never_kept(world):
     assert taken(world) == before
 
 
-def test_one_that_etcd_itself_cannot_read_is_never_kept(world):
+def test_a_snapshot_that_etcdutl_cannot_read_is_refused(world):
     host = world.host("a")
     proc = world.net.nodes["a"].proc
     proc.answers["etcdutl", "snapshot", "status"] = b'{"revision":0,"totalKey":0}'
     note = snapshots.load_note(host, daily.take(host, world.spec("a")))
     assert note.revision == host.etcd_at(LOCALHOST).count_keys().revision
     proc.answers["etcdutl", "snapshot", "status"] = b"{}"
-    with pytest.raises(Refused, match="does not say"):
+    with pytest.raises(Refused, match="etcdutl did not report a revision"):
         daily.take(host, world.spec("a"))
 
 
-def test_a_failure_is_a_warning_until_one_succeeds(world):
+def test_a_failure_is_a_warning_until_a_snapshot_succeeds(world):
     world.net.nodes["a"].machine.free = 100 << 20
     pass_day(world)
-    with pytest.raises(Refused, match="needs 512 MB of free disk"):
+    with pytest.raises(Refused, match="needs 512 MB of disk space"):
         step(world)
     world.tend("a")
     seen, etcd = status.collect_all(State(world.host("a"), spec=world.spec("a")))
@@ -101,11 +101,11 @@ def test_on_a_full_disk_the_snapshot_s_own_refusal_is_raised(world, monkeypatch)
     host, spec = world.host("a"), world.spec("a")
     world.net.nodes["a"].machine.free = 0
     monkeypatch.setattr(host.files, "write", write)
-    with pytest.raises(Refused, match="needs 512 MB of free disk"):
+    with pytest.raises(Refused, match="needs 512 MB of disk space"):
         daily.take(host, spec)
 
 
-def test_one_that_failed_is_tried_again_after_an_hour_and_not_with_each_pass(world):
+def test_a_failed_snapshot_is_retried_after_an_hour(world):
     node = world.net.nodes["a"]
     node.machine.free = 100 << 20
     pass_day(world)
@@ -121,7 +121,7 @@ def test_one_that_failed_is_tried_again_after_an_hour_and_not_with_each_pass(wor
     assert again.time > failure.time
 
 
-def test_while_etcd_calls_data_corrupt_no_old_one_goes(world):
+def test_no_snapshot_is_pruned_during_a_corruption_alarm(world):
     host = world.host("a")
     for _ in range(7):
         daily.take(host, world.spec("a"))
@@ -132,8 +132,8 @@ def test_while_etcd_calls_data_corrupt_no_old_one_goes(world):
     assert set(kept) < set(taken(world))
 
 
-def test_of_bad_data_none_is_taken(world):
-    """The newest is what an operator restores."""
+def test_a_member_with_corrupt_data_takes_no_snapshot(world):
+    """An operator would restore the newest snapshot."""
     before = taken(world)
     world.etcd.corrupt.add("a")
     world.etcd.check()
@@ -142,7 +142,7 @@ def test_of_bad_data_none_is_taken(world):
     assert taken(world) == before
 
 
-def test_what_a_cut_off_taking_left_goes_with_the_next(world):
+def test_the_next_snapshot_removes_the_file_of_an_interrupted_snapshot(world):
     node = world.net.nodes["a"]
     before = taken(world)
     node.effects.crash_on = lambda text: text.startswith("run etcdutl")
@@ -156,7 +156,7 @@ def test_what_a_cut_off_taking_left_goes_with_the_next(world):
     assert "notes of the operator" in names
 
 
-def test_what_a_cut_off_taking_left_keeps_no_room_from_the_next(world):
+def test_the_file_of_an_interrupted_snapshot_is_removed_before_the_space_check(world):
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda text: text.startswith("run etcdutl")
     assert node.dies(lambda: daily.take(node.host, world.spec("a")))
@@ -170,7 +170,7 @@ def test_a_dry_run_that_is_refused_leaves_nothing_behind(world):
     host = world.host("a")
     host.files.remove(host.paths.snapshots)
     world.net.nodes["a"].machine.free = 100 << 20
-    with pytest.raises(Refused, match="needs 512 MB of free disk"):
+    with pytest.raises(Refused, match="needs 512 MB of disk space"):
         world.plan("a", daily.take)
     assert host.load(daily.Failure, host.paths.snapshot_failure) is None
     assert not host.files.exists(host.paths.snapshots)
@@ -181,25 +181,28 @@ def test_a_member_is_removed_only_after_a_snapshot(world):
     world.remove("a", "c")
     assert len(taken(world)) == len(before) + 1
     lines = world.net.nodes["a"].console.said
-    assert any(text.startswith("etcd's current data is in ") for text in lines)
+    assert any(text.startswith("Saved etcd's data to ") for text in lines)
 
 
-def test_a_removal_goes_on_without_one_and_says_so(world):
+def test_a_removal_continues_if_the_snapshot_fails_and_reports_that(world):
     world.net.nodes["a"].machine.free = 100 << 20
     world.remove("a", "c")
     lines = world.net.nodes["a"].console.said
-    assert any("no snapshot of etcd was taken first, the last is of " in text for text in lines)
+    (note,) = [text for text in lines if text.startswith("Continuing without a new snapshot")]
+    assert "The newest snapshot is from 20" in note
     assert world.loaded("a").view.by_address(world.loaded("c").address) is None
 
 
-def test_a_node_without_an_etcd_has_nothing_to_keep(fresh):
+def test_a_node_without_etcd_takes_no_snapshot(fresh):
     fresh.mesh("ab")
-    assert step(fresh).text == "no etcd runs here yet"
+    assert step(fresh).text == (
+        "no snapshot is due, because this node has not joined an etcd cluster"
+    )
     daily.before_change(fresh.host("a"))
     assert not fresh.host("a").files.exists(fresh.host("a").paths.snapshots)
 
 
-def test_a_member_that_does_not_serve_takes_none(world):
+def test_a_member_without_a_leader_takes_no_daily_snapshot(world):
     pass_day(world)
     before = taken(world)
     for name in "bc":
@@ -209,24 +212,27 @@ def test_a_member_that_does_not_serve_takes_none(world):
     assert taken(world) == before
 
 
-def test_etcd_s_users_keep_it_from_taking_one_and_there_is_a_way_by_hand(world):
+def test_with_user_authentication_the_refusal_names_a_manual_command(world):
     world.etcd.users = True
     with raises(Refused, "snapshot-etcd-auth") as caught:
         cli_backup.now.run(world.host("a"), if_due=False)
-    assert "`etcdctl --user root snapshot save FILE`" in caught.value.remedy()
+    assert (
+        '`eval "$(keel mesh etcd env)"; etcdctl --user root snapshot save FILE`'
+        in caught.value.remedy()
+    )
 
 
-def test_without_a_leader_what_this_member_holds_is_better_than_nothing(world):
+def test_without_a_leader_backup_now_takes_a_snapshot_and_warns(world):
     for name in "bc":
         world.net.nodes[name].power_off()
     report = cli_backup.now.run(world.host("a"), if_due=False)
-    assert "the newest writes may be missing" in "".join(report.notes)
+    assert "may lack the cluster's newest writes" in "".join(report.notes)
     world.net.nodes["a"].units.stop("etcd.service")
     with pytest.raises(EtcdError):
         daily.take(world.host("a"), world.spec("a"))
 
 
-def test_the_commands(world):
+def test_backup_now_prints_a_path_that_backup_list_shows(world):
     host = world.host("a")
     (step_,) = plan_command(host, partial(cli_backup.now.run, if_due=False)).steps
     assert step_.action == "take-snapshot"
@@ -243,17 +249,17 @@ def test_the_commands(world):
     json.dumps(found.document)
 
 
-def test_the_spec_says_how_many_stay(world):
+def test_the_spec_sets_the_number_of_snapshots_to_keep(world):
     wants(world, "{keep: 2}")
     for _ in range(3):
         daily.take(world.host("a"), world.spec("a"))
     assert len(taken(world)) == 2
-    world.net.nodes["a"].paths.spec.write_text("{")  # nobody knows how many are wanted
+    world.net.nodes["a"].paths.spec.write_text("{")  # the limits are unknown
     daily.take(world.host("a"), world.spec("a"))
     assert len(taken(world)) == 3
 
 
-def test_a_failure_dated_ahead_holds_no_snapshot_back(world):
+def test_a_failure_dated_in_the_future_does_not_delay_the_next_snapshot(world):
     node = world.net.nodes["a"]
     node.clock.wrong_by, node.machine.free = timedelta(days=3), 0
     with raises(Refused, "snapshot-no-room"):
@@ -263,5 +269,5 @@ def test_a_failure_dated_ahead_holds_no_snapshot_back(world):
     assert node.host.load(daily.Failure, node.host.paths.snapshot_failure) is None
 
 
-def test_a_member_compared_with_itself_differs_in_nothing(world):
+def test_a_member_compared_with_itself_has_no_differences(world):
     assert list(compare.with_member(world.host("a"), world.loaded("a"), "a")) == []

@@ -1,4 +1,4 @@
-"""The CRL on its way to every member: never lower, never absent, nobody's but the signer's."""
+"""Every member receives the newest CRL, always keeps a CRL, and accepts only the signer's CRLs."""
 
 from datetime import timedelta
 
@@ -40,7 +40,7 @@ def installed(world, name):
     return found.reveal() if found else b""
 
 
-def test_a_new_crl_is_with_every_member_and_its_etcd_after_one_exchange(world):
+def test_a_new_crl_is_installed_on_every_member_after_one_exchange(world):
     number = issue(world)
     world.settle()
     world.tend("a")
@@ -50,7 +50,7 @@ def test_a_new_crl_is_with_every_member_and_its_etcd_after_one_exchange(world):
     assert world.tend_step("b", "crl").result is Result.NOTHING
 
 
-def test_it_passes_on_through_others_while_the_signer_is_cut_off(world):
+def test_other_members_forward_the_crl_while_the_signer_is_cut_off(world):
     world.net.cut("a", "c")
     number = issue(world)
     world.settle()
@@ -60,7 +60,7 @@ def test_it_passes_on_through_others_while_the_signer_is_cut_off(world):
     assert crl(world, "c").number == number
 
 
-def test_a_lower_one_and_a_strangers_are_not_taken(world):
+def test_an_older_crl_and_a_foreign_crl_are_ignored(world):
     number = issue(world, above=OLD)
     world.tend_step("a", "crl")
     world.settle()
@@ -74,14 +74,14 @@ def test_a_lower_one_and_a_strangers_are_not_taken(world):
 
 
 def strangers_record(world, name, number):
-    """What a member tells of a CRL that no root of this mesh signed."""
+    """A member's record of a CRL that no root of this mesh signed."""
     node, now = world.loaded(name), world.host(name).clock.now()
     stranger = crls.new_crl(pki.root(now=now), (), number=number, now=now)
     body = CrlRecord(mesh=node.mesh, ed25519=node.key, generation=1, number=number, der=stranger)
     return dsse.encode(dsse.seal(CRL, body, node.identity.signing))
 
 
-def test_a_member_that_tells_of_a_higher_number_keeps_no_crl_of_the_signer_back(world):
+def test_a_foreign_crl_with_a_higher_number_does_not_block_the_signer_s_crl(world):
     host = world.host("a")
     with store.locked(host):
         store.merge_into(host, world.loaded("a"), (strangers_record(world, "b", OLD),))
@@ -92,7 +92,7 @@ def test_a_member_that_tells_of_a_higher_number_keeps_no_crl_of_the_signer_back(
 
 
 @pytest.mark.parametrize("late", [True, False], ids=["the older one", "the newer one"])
-def test_a_grant_brings_its_crl_unless_a_newer_one_is_held(world, late):
+def test_the_crl_in_a_grant_is_stored_unless_the_member_has_a_newer_crl(world, late):
     a, b = world.host("a"), world.host("b")
     files.next_key(b, "intermediate", Algorithm.P256)
     request = enrol.enrolment(b, world.loaded("b"))
@@ -111,7 +111,7 @@ def test_a_grant_brings_its_crl_unless_a_newer_one_is_held(world, late):
 
 
 @pytest.mark.parametrize("damage", [None, b"", b"\n-----BEGIN X509 CRL-----\n", b"\x30\x03\x02"])
-def test_a_copy_that_is_damaged_or_gone_is_made_good_from_another(world, damage):
+def test_a_damaged_or_missing_crl_is_restored_from_the_roster(world, damage):
     number = issue(world)
     world.settle()
     host = world.host("b")
@@ -124,7 +124,7 @@ def test_a_copy_that_is_damaged_or_gone_is_made_good_from_another(world, damage)
     assert installed(world, "b") == crl(world, "b").der
 
 
-def test_before_any_record_tells_of_one_the_copy_that_etcd_reads_makes_it_good(world):
+def test_without_a_roster_record_the_crl_is_restored_from_etcd_s_copy(world):
     host, before = world.host("b"), crl(world, "b")
     assert not [one for one in world.loaded("b").roster.entries.values() if one.kind == CRL]
     host.paths.etcd_crl.unlink()
@@ -132,7 +132,7 @@ def test_before_any_record_tells_of_one_the_copy_that_etcd_reads_makes_it_good(w
     assert crl(world, "b") == before
 
 
-def test_without_any_copy_the_failure_is_told(world):
+def test_a_member_without_any_copy_of_the_crl_reports_a_failure(world):
     host = world.host("b")
     host.paths.etcd_crl.unlink()
     (host.paths.etcd_config / "crl.der").unlink()
@@ -140,7 +140,7 @@ def test_without_any_copy_the_failure_is_told(world):
     assert "crl-missing" in failed(world, "b")
 
 
-def test_the_signer_signs_the_next_with_a_third_of_its_time_left(world):
+def test_the_signer_renews_the_crl_when_a_third_of_its_life_is_left(world):
     before = crl(world, "a")
     world.net.clock.leap(19.5 * DAY)
     assert world.tend_step("a", "crl").result is Result.NOTHING
@@ -152,18 +152,18 @@ def test_the_signer_signs_the_next_with_a_third_of_its_time_left(world):
         assert crl(world, name).next_update > before.next_update
 
 
-def test_no_crl_is_signed_by_a_clock_that_differs(world):
+def test_a_signer_with_a_wrong_clock_signs_no_crl(world):
     world.net.clock.leap(21 * DAY)
     world.net.nodes["a"].clock.wrong_by = timedelta(minutes=10)
     world.sync("a")
-    assert world.tend_step("a", "crl").waiting[0].waiting_for == "the clock"
+    assert world.tend_step("a", "crl").waiting[0].waiting_for == "a correct clock"
 
 
 @pytest.mark.lives
 @pytest.mark.parametrize("ago", [20, 730], ids=["days", "years"])
-def test_under_clocks_that_are_all_before_the_root_the_crl_stands_and_can_be_replaced(world, ago):
-    """A host that gives all its machines one wrong time; nobody contradicts it, once they have
-    found one another again: WireGuard remembers a later time of each."""
+def test_the_crl_is_kept_and_can_be_replaced_while_all_clocks_predate_the_root(world, ago):
+    """A hypervisor gives all its machines the same wrong time. The members need some rounds to
+    reconnect, because WireGuard remembers a later time for each peer."""
     before = crl(world, "a")
     for name in "abc":
         world.net.nodes[name].clock.wrong_by = -timedelta(days=ago)
@@ -183,7 +183,7 @@ def test_under_clocks_that_are_all_before_the_root_the_crl_stands_and_can_be_rep
     assert failed(world, "a") == []
 
 
-def test_a_crl_that_no_record_carries_is_told_as_a_failure(world):
+def test_a_crl_that_is_too_large_for_a_record_is_reported_as_a_failure(world):
     host = world.host("a")
     before = host.files.read(host.paths.ledger)
     line = files.load_ledger(host).lines[0]
@@ -204,7 +204,7 @@ def test_a_crl_that_no_record_carries_is_told_as_a_failure(world):
     assert "crl-too-large" in failed(world, "a")
 
 
-def test_a_node_without_a_root_has_no_crl_to_tend(tmp_path):
+def test_a_node_without_a_root_skips_the_crl_step(tmp_path):
     made = World(tmp_path)
     made.node("a", mode="local")
     made.create("a")
@@ -213,7 +213,7 @@ def test_a_node_without_a_root_has_no_crl_to_tend(tmp_path):
     assert made.tend_step("a", "crl").result is Result.NOTHING
 
 
-def test_a_crl_that_the_last_release_had_not_published_yet_reaches_all(world):
+def test_a_crl_that_release_0_1_stored_but_did_not_publish_reaches_every_member(world):
     host = world.host("a")
     der = crls.new_crl(State(host).authority, (), number=9, now=host.clock.now())
     host.paths.etcd_crl.write_bytes(der)

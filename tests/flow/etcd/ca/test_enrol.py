@@ -1,4 +1,4 @@
-"""A joiner's request for its certificate comes to the signer by two ways."""
+"""A new node requests its certificate from the signer directly, and through its inviter."""
 
 from contextlib import ExitStack
 from datetime import timedelta
@@ -32,7 +32,7 @@ from tests.records import replace
 @given
 @arranged
 def world(scratch):
-    """a holds the root and b is its member; c and d have no token yet. x cannot run etcd."""
+    """a is the signer, and b and x are members. x cannot run etcd. c and d have not joined."""
     made = World(scratch)
     for name in "abcd":
         made.node(name)
@@ -58,13 +58,13 @@ def queued(world, name):
     ]
 
 
-def hastens(world, name):
+def retries_fast(world, name):
     return world.net.nodes[name].units.unit(FAST_TIMER).active
 
 
-@pytest.mark.parametrize("named", [True, False], ids=["its token named", "no token named"])
-def test_a_joiner_takes_from_the_signer_the_root_that_is_vouched_for(world, named):
-    """The signer is neither its inviter nor its trust root, and its inviter is off."""
+@pytest.mark.parametrize("named", [True, False], ids=["token with the root", "token without"])
+def test_a_new_node_accepts_the_signer_s_root_only_if_its_token_names_that_root(world, named):
+    """The signer is neither the inviter nor a trust root of c, and the inviter is offline."""
     world.net.cut("a", "c")
     token = world.invite("b")
     world.join("c", token if named else replace(token, root=None))
@@ -79,32 +79,32 @@ def test_a_joiner_takes_from_the_signer_the_root_that_is_vouched_for(world, name
     assert granted(world, "c") is named
 
 
-def test_one_that_cannot_run_etcd_relays_as_well_and_vouches_for_the_root(world):
-    """The token of x names no root, and the signer is no trust root of c: by itself c is granted
-    what it may not believe."""
+def test_an_inviter_without_etcd_forwards_the_grant_and_vouches_for_the_root(world):
+    """A token from x names no root, and the signer is not a trust root of c. So c must reject the
+    grant that it receives directly."""
     world.net.lose("request", source="x", path="/v1/etcd", count=1)
     world.admit("c", "x")
     world.tend("c")
     assert "grant-root-unknown" in failed(world, "c")
-    assert hastens(world, "x")
+    assert retries_fast(world, "x")
     world.tend("x")
     assert granted(world, "c")
     world.timers("c", "x")
     assert "grant-root-unknown" not in failed(world, "c")
-    assert not hastens(world, "x")
+    assert not retries_fast(world, "x")
     world.rest("a", "b", "c")
     assert len(world.etcd.births()) == 1
 
 
 @pytest.mark.lives
-def test_while_the_signer_is_off_both_say_so_and_ask_again_in_seconds(world):
+def test_while_the_signer_is_offline_both_nodes_report_the_wait_and_retry_fast(world):
     token = world.invite("b")
     world.net.nodes["a"].power_off()
     world.join("c", token)
     world.settle()
     (own,) = status_of(world, "c").waiting
     (relayed,) = status_of(world, "b").waiting
-    assert (own.what, own.waiting_for, own.why) == ("a certificate", "a", "no answer")
+    assert (own.what, own.waiting_for, own.why) == ("this node's certificate", "a", "no answer")
     assert (relayed.what, relayed.waiting_for) == ("the certificate of c", "a")
     since = own.since
     assert since is not None
@@ -113,8 +113,8 @@ def test_while_the_signer_is_off_both_say_so_and_ask_again_in_seconds(world):
     assert (waits.result, waits.open) == (Result.WAITING, True)
     assert world.tend_step("b", "relay").open
     assert status_of(world, "c").waiting[0].since == since
-    assert hastens(world, "b")
-    assert hastens(world, "c")
+    assert retries_fast(world, "b")
+    assert retries_fast(world, "c")
     assert queued(world, "c")[0][2] > 1
     world.boot("a")
     world.rest("a", "b", "c")
@@ -122,11 +122,11 @@ def test_while_the_signer_is_off_both_say_so_and_ask_again_in_seconds(world):
     assert queued(world, "b") == queued(world, "c") == []
     for name in "bc":
         world.timers(name)
-        assert not hastens(world, name)
+        assert not retries_fast(world, name)
 
 
-def test_a_signer_that_has_not_heard_of_the_joiner_hears_of_it_with_the_request(world):
-    """No roster reaches a, and c cannot: b's request brings the chain of admissions along."""
+def test_the_signer_learns_of_a_new_node_from_the_forwarded_request(world):
+    """a receives no roster, and c cannot reach a. The request of b contains the admissions."""
     world.net.cut("a", "c")
     world.net.lose("request", source="b", path="/v1/roster", count=99)
     world.join("c", world.invite("b"))
@@ -136,7 +136,7 @@ def test_a_signer_that_has_not_heard_of_the_joiner_hears_of_it_with_the_request(
     assert names == {"a", "b", "c", "x"}
 
 
-def test_a_request_of_one_that_left_is_dropped(world):
+def test_the_request_of_a_node_that_left_is_dropped(world):
     world.net.nodes["a"].power_off()
     world.admit("c", "b")
     assert queued(world, "b") == [(Wanted.RELAY, "c", 1)]
@@ -148,7 +148,7 @@ def test_a_request_of_one_that_left_is_dropped(world):
     assert world.tend_step("b", "relay").result is Result.NOTHING
 
 
-def test_a_joiner_that_is_off_gets_its_grant_when_it_is_back(world):
+def test_a_new_node_that_was_offline_gets_its_grant_when_it_returns(world):
     world.net.cut("a", "c")
     world.join("c", world.invite("b"))
     world.net.nodes["c"].power_off()
@@ -157,13 +157,13 @@ def test_a_joiner_that_is_off_gets_its_grant_when_it_is_back(world):
     assert (waits.what, waits.waiting_for) == ("the certificate of c", "c")
     world.net.nodes["c"].power_on()
     world.up("c")
-    world.sync("c")  # who was away asks first who is still a member
+    world.sync("c")  # a node that was offline first updates its list of members
     world.timers("b")
     assert granted(world, "c")
     assert queued(world, "b") == []
 
 
-def test_after_a_day_the_slow_timer_is_enough(world):
+def test_the_fast_retries_stop_after_a_day(world):
     token = world.invite("b")
     world.net.nodes["a"].power_off()
     world.join("c", token)
@@ -171,11 +171,11 @@ def test_after_a_day_the_slow_timer_is_enough(world):
     world.net.clock.sleep(23 * 3600)
     for name in "bc":
         world.timers(name)
-        assert hastens(world, name)
+        assert retries_fast(world, name)
     world.net.clock.sleep(3600)
     for name in "bc":
         world.timers(name)
-        assert not hastens(world, name)
+        assert not retries_fast(world, name)
         assert status_of(world, name).waiting[0].waiting_for == "a"
 
 
@@ -192,28 +192,29 @@ def put(world, name, subject, envelope):
     files.save_queue(host, enqueue(queue, entry))
 
 
-def test_what_the_signer_refuses_for_good_is_relayed_once(world):
+def test_a_request_that_is_refused_permanently_is_not_forwarded_again(world):
     put(world, "x", world.loaded("b").key, b"no envelope")
     assert "a refused the request of b" in world.tend_step("x", "relay").text
     assert queued(world, "x") == []
 
 
-def test_while_no_signer_is_known_nothing_is_hastened(fresh):
+def test_there_are_no_fast_retries_while_no_signer_is_known(fresh):
     fresh.node("x", mode="cloud")
     fresh.create("x")
     fresh.admit("c", "x")
     assert queued(fresh, "x") == [(Wanted.RELAY, "c", 0)]
-    assert fresh.tend_step("x", "relay").text == "no signer of the etcd root is known here yet"
-    assert not hastens(fresh, "x")
+    assert fresh.tend_step("x", "relay").text == "no signer is known yet"
+    assert not retries_fast(fresh, "x")
     assert enrol.pending_requests(State(fresh.host("x"), fresh.loaded("x"))) == ()
 
 
-def test_a_damaged_queue_keeps_nobody_from_joining(world):
+def test_a_damaged_queue_does_not_prevent_a_join(world):
     queue = world.net.nodes["b"].paths.etcd_queue
     queue.write_bytes(b"{")
     world.admit("c", "b")
     assert {member.display for member in world.loaded("c").view.members} == set("abcx")
-    assert any("is not relayed" in text for text in world.net.nodes["b"].console.said)
+    messages = world.net.nodes["b"].console.said
+    assert any("cannot forward the certificate request of c" in text for text in messages)
 
 
 def bring(world, giver, taker, grant):
@@ -223,7 +224,7 @@ def bring(world, giver, taker, grant):
     return rpc.call(world.host(giver), node, taken, enrol.GRANT, body, TakeGrantAnswer).body
 
 
-def test_a_grant_that_a_member_brings_is_judged_and_one_that_is_held_stays(world):
+def test_a_delivered_grant_is_verified_and_never_replaces_an_existing_grant(world):
     world.net.cut("a", "c")
     world.net.lose("request", source="b", path="/v1/etcd", count=1)
     world.admit("c", "b")
@@ -241,8 +242,8 @@ def test_a_grant_that_a_member_brings_is_judged_and_one_that_is_held_stays(world
     assert not granted(world, "c")
 
 
-def test_the_channels_service_says_what_is_installed_now(world):
-    """It runs on while the overlay's package comes and goes."""
+def test_the_channel_reports_whether_the_etcd_package_is_currently_installed(world):
+    """The channel keeps running while keel-overlay-etcd is installed or removed."""
     node = world.loaded("a")
     found = []
     for installed in (True, False, True):
@@ -252,7 +253,7 @@ def test_the_channels_service_says_what_is_installed_now(world):
     assert found == [Capability.ETCD, Capability.NONE, Capability.ETCD]
 
 
-def test_one_that_is_reserved_for_another_takes_no_first_root_from_its_inviter(world):
+def test_a_node_reserved_by_another_member_rejects_a_first_root_from_its_inviter(world):
     world.net.cut("a", "c")
     world.join("c", world.invite("b"))
     world.kicks.clear()
@@ -273,7 +274,7 @@ def replace_by(key):
     return SigningKey(key[::-1])
 
 
-def test_who_joins_while_the_signer_grants_to_enough_others_is_a_member_and_granted_later(world):
+def test_a_join_succeeds_while_the_signer_is_busy_and_the_grant_follows(world):
     host, handlers, clock = world.host("a"), etcd.doors(), world.net.clock
     world.net.nodes["a"].handler = lambda path, source, body: dispatch.receive(
         host, world.spec("a"), handlers, path, source, body
@@ -286,7 +287,7 @@ def test_who_joins_while_the_signer_grants_to_enough_others_is_a_member_and_gran
             )
         joined = world.join("c", token)
     assert joined.etcd.grant is None
-    assert "too many join messages" in (joined.etcd.note or "")
+    assert "too many join requests" in (joined.etcd.note or "")
     world.settle()
     world.timers("a", "c")
     assert granted(world, "c")

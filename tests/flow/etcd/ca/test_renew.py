@@ -1,4 +1,4 @@
-"""Renewal on whole nodes: new keys, no restart, and what etcd really shows."""
+"""Certificates are renewed with new keys, and etcd serves them without a restart."""
 
 from datetime import timedelta
 
@@ -41,7 +41,7 @@ def leaf(world, name):
     return found
 
 
-def test_a_leaf_is_renewed_with_a_new_key_and_etcd_shows_it_without_a_restart(world):
+def test_a_leaf_is_renewed_with_a_new_key_and_served_without_a_restart(world):
     before, running = leaf(world, "b"), world.etcd.processes["b"]
     days(world, 19)
     assert tend(world, "b")["renewal"].result is Result.NOTHING
@@ -59,19 +59,19 @@ def test_a_leaf_is_renewed_with_a_new_key_and_etcd_shows_it_without_a_restart(wo
     assert host.overlay.laid("member.pem") == etcdpki.encode_credential(after.member)
 
 
-def test_what_is_renewed_on_disk_but_not_served_is_a_failure_until_it_is(world):
+def test_a_renewed_certificate_is_a_failure_until_etcd_serves_it(world):
     world.etcd.stuck["b"] = certs.der(leaf(world, "b").member.leaf)
     days(world, 22)
     assert tend(world, "b")["served"].result is Result.FAILED
     assert failed(world, "b") == ["renewal-not-served"]
     (drift,) = certificates(world, "b")
-    assert "etcd still shows another certificate" in drift
+    assert "etcd does not serve this node's newest certificate" in drift
     world.etcd.stuck.clear()
     assert tend(world, "b")["served"].result is Result.NOTHING
     assert failed(world, "b") == []
 
 
-def test_old_keys_go_once_the_new_ones_were_seen(world):
+def test_old_keys_are_removed_once_etcd_serves_the_new_certificate(world):
     host = world.host("b")
     for _ in range(3):
         days(world, 22)
@@ -81,13 +81,13 @@ def test_old_keys_go_once_the_new_ones_were_seen(world):
     assert names == (str(newest - 1), str(newest))
 
 
-def test_a_cluster_that_is_off_says_nothing_of_what_it_shows(world):
+def test_the_check_of_the_served_certificate_is_skipped_while_etcd_is_down(world):
     world.host("b").units.stop("etcd.service")
     world.net.nodes["b"].units.on_start["etcd.service"] = lambda: None
-    assert "no handshake" in tend(world, "b")["served"].text
+    assert "does not complete a TLS handshake" in tend(world, "b")["served"].text
 
 
-@pytest.mark.parametrize("name", ["a", "b"], ids=["the signer's own", "another's"])
+@pytest.mark.parametrize("name", ["a", "b"], ids=["the signer's own", "another member's"])
 def test_an_intermediate_is_renewed_by_the_signer_under_a_new_key(world, name):
     before = files.load_intermediate(world.host(name))
     days(world, 270)
@@ -100,7 +100,7 @@ def test_an_intermediate_is_renewed_by_the_signer_under_a_new_key(world, name):
     assert found["served"].result is Result.NOTHING
 
 
-def test_a_signer_that_is_away_is_waited_for_a_day_and_told_after_it(world):
+def test_a_renewal_waits_a_day_for_the_signer_and_then_fails(world):
     world.net.cut("a", "b")
     held = files.load_intermediate(world.host("b"))
     until_due(world, "b", held[1].certificate)
@@ -115,7 +115,7 @@ def test_a_signer_that_is_away_is_waited_for_a_day_and_told_after_it(world):
     assert failed(world, "b") == []
 
 
-def test_while_the_signer_is_away_leaves_are_renewed_and_a_key_waits_for_its_grant(world):
+def test_without_the_signer_leaves_are_renewed_and_the_new_key_waits_for_its_grant(world):
     world.net.cut("a", "b")
     days(world, 270)
     tend(world, "b")
@@ -129,12 +129,12 @@ def test_while_the_signer_is_away_leaves_are_renewed_and_a_key_waits_for_its_gra
     assert found[1].key == Secret(waiting)
 
 
-def test_nothing_is_renewed_by_a_clock_that_differs(world):
+def test_a_member_with_a_wrong_clock_renews_nothing(world):
     before = leaf(world, "b").number
     until_due(world, "b", leaf(world, "b").member.leaf)
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     found = tend(world, "b")["renewal"]
-    assert (found.result, found.waiting[0].waiting_for) == (Result.WAITING, "the clock")
+    assert (found.result, found.waiting[0].waiting_for) == (Result.WAITING, "a correct clock")
     assert leaf(world, "b").number == before
 
 
@@ -142,7 +142,7 @@ AHEAD = timedelta(days=300)
 
 
 def boots_unheard(world, wrong_by):
-    """The signer, of whose leaf a third is left, comes back where nobody hears it."""
+    """Boot the signer when its leaf is due for renewal, with no link to another member."""
     until_due(world, "a", leaf(world, "a").member.leaf)
     world.net.nodes["a"].power_off()
     world.net.cut("a", "b")
@@ -153,18 +153,18 @@ def boots_unheard(world, wrong_by):
 
 
 @pytest.mark.lives
-def test_a_signer_that_hears_nobody_renews_nothing_by_the_clock_it_booted_with(world):
+def test_a_signer_renews_nothing_until_its_clock_is_confirmed_after_a_boot(world):
     before, crl = leaf(world, "a").number, files.load_crl(world.host("a"))
     boots_unheard(world, AHEAD)
     world.sync("a")
     for _ in range(2):
         results = tend(world, "a")
-        assert "no member was heard" in results["renewal"].text
-        assert "no member was heard" in results["crl"].text
+        assert "no other member has responded since the boot" in results["renewal"].text
+        assert "no other member has responded since the boot" in results["crl"].text
     assert leaf(world, "a").number == before
     assert files.load_crl(world.host("a")) == crl
     why, remedy = clock_check.explain_clock(world.host("a"))
-    assert "no member was heard" in why
+    assert "neither a member nor NTP has confirmed the time" in why
     assert "--accept-clock" in remedy
     world.net.heal()
     world.net.nodes["a"].clock.wrong_by = timedelta()
@@ -181,7 +181,7 @@ VOUCHED = {
 
 
 @pytest.mark.parametrize("who", VOUCHED)
-def test_a_clock_that_somebody_vouched_for_since_the_boot_renews(world, who):
+def test_the_renewal_continues_once_the_clock_is_confirmed(world, who):
     boots_unheard(world, timedelta())
     assert tend(world, "a")["renewal"].result is Result.WAITING
     VOUCHED[who](world)
@@ -190,8 +190,8 @@ def test_a_clock_that_somebody_vouched_for_since_the_boot_renews(world, who):
 
 @pytest.mark.lives
 def test_no_certificate_outlives_its_issuer(world):
-    """The signer never comes back: at the end the leaf ends with its intermediate, and is not
-    renewed over and over for that."""
+    """The signer stays unreachable. The last leaf expires with its intermediate certificate, and is
+    not renewed repeatedly."""
     world.net.cut("a", "b")
     for _ in range(26):
         days(world, 14)
@@ -209,16 +209,16 @@ def certificates(world, name):
     return [one.now for one in found if one.name == "etcd.certificates"]
 
 
-def test_diff_shows_a_certificate_that_ends_within_a_week(world):
+def test_diff_shows_a_certificate_that_expires_within_a_week(world):
     assert certificates(world, "b") == []
     days(world, 23.5)
     (drift,) = certificates(world, "b")
-    assert "the member certificate ends 2026-01-31" in drift
+    assert "the member certificate expires at 2026-01-31" in drift
     tend(world, "b")
     assert certificates(world, "b") == []
 
 
-def test_without_a_signer_an_intermediate_waits(world):
+def test_a_late_renewal_reports_that_no_signer_is_known(world):
     days(world, 270)
     host, node = world.host("b"), world.loaded("b")
     host.paths.signer_statement.unlink()
@@ -226,19 +226,19 @@ def test_without_a_signer_an_intermediate_waits(world):
     alone = replace(node, roster=replace(node.roster, entries=entries))
     with pytest.raises(Refused) as caught:
         renew.renew(State(host, alone))
-    assert "no signer of the etcd root is known here yet" in caught.value.summary()
+    assert "no signer is known yet" in caught.value.summary()
 
 
 ROOTS = {
-    "made by a clock that ran ahead": (-400, "root-not-valid", "begins", "keel mesh doctor"),
+    "not valid yet": (-400, "root-not-valid", "is not valid before", "keel mesh doctor"),
     "valid": (100, None, "", ""),
-    "near its end": (3600, "root-ends", "ends", "rotate-ca"),
-    "ended": (3700, "root-not-valid", "ended", "replace-ca-now"),
+    "expires soon": (3600, "root-ends", "expires at", "rotate-ca"),
+    "expired": (3700, "root-not-valid", "expired at", "replace-ca-now"),
 }
 
 
 @pytest.mark.parametrize("when", ROOTS)
-def test_a_root_at_a_time_at_which_it_is_not_valid_is_no_renewal_s_to_mend(world, when):
+def test_the_warning_about_an_invalid_or_expiring_root_does_not_advise_a_renewal(world, when):
     days_on, code, words, remedy = ROOTS[when]
     world.net.nodes["b"].clock.wrong_by = timedelta(days=days_on)
     found = warned(world, "b")
@@ -248,5 +248,6 @@ def test_a_root_at_a_time_at_which_it_is_not_valid_is_no_renewal_s_to_mend(world
         assert words in one["text"]
         assert remedy in one["remedy"]
         assert "tend" not in one["remedy"]
-    assert "root" not in [one["text"].split()[1] for one in found if "certificate-" in one["code"]]
+    expiring = [one["text"] for one in found if one["code"] == "certificate-ends"]
+    assert not any("root certificate" in text for text in expiring)
     assert not any("root certificate" in text for text in certificates(world, "b"))

@@ -1,4 +1,4 @@
-"""Revocation: who is obeyed, what the CRL comes to, and what waits for the signer."""
+"""Which requests revoke a member, what the CRL lists, and what waits for the signer."""
 
 from datetime import timedelta
 
@@ -32,7 +32,7 @@ from tests.records import replace
 @given
 @arranged
 def world(scratch):
-    """a founded and holds the root; b and c were let in by a, d by b; all were granted."""
+    """a is the founder and the signer. a admitted b and c, and b admitted d. All have a grant."""
     made = World(scratch)
     for name in "abcd":
         made.node(name)
@@ -72,7 +72,7 @@ def client_ports(world, name):
 # --- the signer's ledger and CRL
 
 
-def test_every_intermediate_ever_granted_is_revoked_under_the_next_number(world):
+def test_the_next_crl_lists_every_certificate_of_a_revoked_member(world):
     host = world.host("a")
     subject = world.loaded("c")
     (first,) = granted_to(files.load_ledger(host), subject.key)
@@ -87,7 +87,7 @@ def test_every_intermediate_ever_granted_is_revoked_under_the_next_number(world)
     assert not chain(world, "b")
 
 
-def test_what_has_ended_long_ago_by_a_time_that_was_vouched_for_is_left_out(world):
+def test_an_entry_leaves_the_crl_30_days_after_its_expiry_by_a_confirmed_time(world):
     host, node, subject = world.host("a"), world.loaded("a"), world.loaded("c")
     (first,) = granted_to(files.load_ledger(host), subject.key)
     now, ports = host.clock.now(), client_ports(world, "c")
@@ -107,13 +107,13 @@ def test_what_has_ended_long_ago_by_a_time_that_was_vouched_for_is_left_out(worl
     assert {one.serial for one in crl(world).revoked} == kept
 
 
-def test_revoked_twice_it_is_one_line_and_one_number(world):
+def test_revoking_a_member_twice_adds_one_line_and_one_crl(world):
     assert [revoke(world, "c"), revoke(world, "c")] == [2, 2]
     lines = files.load_ledger(world.host("a")).lines
     assert [one.event for one in lines].count(Event.REVOKED) == 1
 
 
-def test_the_next_crl_loses_no_serial_though_the_ledger_did(world):
+def test_the_next_crl_keeps_revocations_that_the_ledger_has_lost(world):
     host = world.host("a")
     before = host.paths.ledger.read_bytes()
     revoke(world, "c")
@@ -125,19 +125,19 @@ def test_the_next_crl_loses_no_serial_though_the_ledger_did(world):
 
 
 def noted(world, name):
-    """The signer was killed with the line in its ledger, and no CRL yet."""
+    """Leave the state of a signer that was killed between the ledger's line and the CRL."""
     node, host = world.loaded(name), world.host("a")
     revocation.append_revocation(host, node.address, node.key, Reason.KEY_COMPROMISE)
 
 
-def test_a_kill_between_the_line_and_the_crl_is_made_good_by_the_step(world):
+def test_the_tend_publishes_a_revocation_that_was_interrupted(world):
     noted(world, "c")
     assert tend_step(world, "a").result is Result.DONE
     assert crl(world).number == 2
     assert chain(world, "c")
 
 
-def test_the_roster_s_copy_counts_when_it_is_newer_and_the_root_s_own(world):
+def test_the_next_crl_is_numbered_above_a_newer_crl_in_the_roster(world):
     host = world.host("a")
     found = State(host).authority
     node = world.loaded("a")
@@ -155,7 +155,7 @@ def test_the_roster_s_copy_counts_when_it_is_newer_and_the_root_s_own(world):
         assert revocation.issue(host, node, above=20) == 21
 
 
-def test_with_no_crl_left_a_new_one_has_all_that_the_ledger_revoked(world):
+def test_a_lost_crl_is_rebuilt_from_the_ledger(world):
     noted(world, "c")
     host = world.host("a")
     host.paths.etcd_crl.unlink()
@@ -171,11 +171,11 @@ def test_only_the_signer_revokes(world):
     assert (refused.value.rule, refused.value.exit) == ("not-the-holder", Exit.REFUSED)
 
 
-# --- a removal is the request
+# --- a removal authorizes the revocation
 
 
 @pytest.mark.parametrize("fault", ["malformed", "signature", "other-mesh", "not-yours", "old"])
-def test_a_request_is_refused_by_its_fault(world, fault):
+def test_an_invalid_request_is_refused_with_the_matching_rule(world, fault):
     host, b, d = world.host("b"), world.loaded("b"), world.loaded("d")
     body = Revocation(
         mesh=MeshId("0" * 32) if fault == "other-mesh" else b.mesh,
@@ -192,20 +192,22 @@ def test_a_request_is_refused_by_its_fault(world, fault):
     request = Revoke(revocation=raw, records=tuple(world.loaded("b").roster.raws.values()))
     with raises(PeerError, f"revocation-{fault}"):
         rpc.call(host, b, world.member("b", "a"), revocation.REVOKE, request, RevokeAnswer)
-    world.settle()  # no refusal keeps the pass from revoking a removed member
+    world.settle()  # the signer's pass revokes a removed member in spite of the refusal
     assert chain(world, "d") == (fault == "old")
 
 
-def test_nothing_waits_for_the_revocation_of_what_was_never_granted(world):
+def test_a_removal_does_not_wait_to_revoke_a_member_without_certificates(world):
     host, key = world.host("a"), world.loaded("d").key.encode()
     lines = host.files.read(host.paths.ledger).splitlines(keepends=True)
     host.files.write(host.paths.ledger, b"".join(line for line in lines if key not in line))
     sign(world, "b", "d")
     said = finish(world, "b", "d").holds
-    assert said[-1] == "etcd: the signer revoked nothing: nothing was ever granted to that node"
+    assert said[-1] == (
+        "the signer did not revoke the etcd certificates of d: no certificate was issued to d"
+    )
 
 
-def test_whoever_brings_the_removal_is_obeyed_at_once(world):
+def test_the_signer_revokes_at_once_if_the_request_contains_the_removal(world):
     subject = world.loaded("d").key
     sign(world, "b", "d")
     signer = world.net.nodes["a"]
@@ -216,11 +218,11 @@ def test_whoever_brings_the_removal_is_obeyed_at_once(world):
     assert chain(world, "d")
     left = revocation.ask_signer(world.host("b"), world.loaded("b"), world.loaded("c").key)
     assert isinstance(left, Waiting)
-    assert "no removal of that node" in left.why
+    assert "the signer does not know that c was removed" in left.why
     assert not chain(world, "c")
 
 
-def test_a_signer_that_cannot_be_asked_does_it_once_it_hears_of_the_removal(world):
+def test_an_unreachable_signer_revokes_when_it_receives_the_removal(world):
     sign(world, "b", "d")
     world.net.cut("a", "b")
     host, node, subject = world.host("b"), world.loaded("b"), world.loaded("d").key
@@ -238,7 +240,7 @@ def test_a_signer_that_cannot_be_asked_does_it_once_it_hears_of_the_removal(worl
     assert chain(world, "d")
 
 
-def test_the_pass_that_revokes_installs_and_tells_it_as_well(world):
+def test_the_pass_that_revokes_also_installs_and_publishes_the_crl(world):
     sign(world, "b", "d")
     world.sync("b")
     world.kicks.clear()
@@ -251,11 +253,11 @@ def test_the_pass_that_revokes_installs_and_tells_it_as_well(world):
     assert installed.reveal() == found.der
 
 
-def test_with_a_wrong_clock_nobody_is_revoked(world):
+def test_a_signer_with_a_wrong_clock_revokes_no_member(world):
     sign(world, "b", "d")
     world.sync("b")
     world.net.nodes["a"].clock.wrong_by = timedelta(seconds=600)
     world.sync("a")
     found = tend_step(world, "a")
-    assert (found.result, found.waiting[0].waiting_for) == (Result.WAITING, "the clock")
+    assert (found.result, found.waiting[0].waiting_for) == (Result.WAITING, "a correct clock")
     assert not chain(world, "d")

@@ -33,7 +33,7 @@ world = given(three_voters)
 
 
 def shown(world, name):
-    """On the client port and on the peer port."""
+    """The certificates that etcd serves on the client port and on the peer port."""
     return world.host(name).etcd_at(world.loaded(name).address).served()
 
 
@@ -47,14 +47,14 @@ def signed(world, name):
     return held[1]
 
 
-def test_every_member_serves_clients_by_the_root_s_own_and_peers_by_its_leaf(world):
+def test_etcd_serves_a_certificate_of_the_root_to_clients_and_its_leaf_to_peers(world):
     for name in FOUNDERS:
         held = signed(world, name)
         assert held.leaf.issuer == files.load_roots(world.host(name))[0].subject
         assert shown(world, name) == (certs.der(held.leaf), own(world, name))
 
 
-def test_its_serial_is_revoked_with_its_member(world):
+def test_the_certificate_is_revoked_with_its_member(world):
     serial = certs.serial_of(signed(world, "c").leaf)
     assert serial not in {one.serial for one in crl(world).revoked}
     world.remove("a", "c")
@@ -66,7 +66,7 @@ def test_its_serial_is_revoked_with_its_member(world):
 
 
 @pytest.mark.parametrize("name", ["a", "b"])
-def test_it_is_renewed_under_a_new_key_before_it_ends(world, name):
+def test_the_certificate_is_renewed_with_a_new_key_before_it_expires(world, name):
     before = signed(world, name)
     days(world, 270)
     world.timers(*FOUNDERS)
@@ -76,7 +76,7 @@ def test_it_is_renewed_under_a_new_key_before_it_ends(world, name):
     assert shown(world, name)[0] == certs.der(after.leaf)
 
 
-def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_again(world):
+def test_a_certificate_of_an_untrusted_root_is_not_installed_and_is_replaced(world):
     host, node = world.host("b"), world.loaded("b")
     number, held = files.load_server(host) or (0, None)
     foreign = etcdpki.sign_leaf(
@@ -96,14 +96,14 @@ def test_one_of_a_root_that_nobody_trusts_is_not_installed_and_is_asked_for_agai
     assert shown(world, "b")[0] == certs.der(signed(world, "b").leaf)
 
 
-def test_a_signer_of_the_last_release_is_not_asked(world):
+def test_a_signer_that_is_too_old_gets_no_request(world):
     age(world, "a", CREDENTIALS, told="b")
     found = client_port.renew(State(world.host("b"), world.loaded("b")))
     assert found.result is Result.NOTHING
-    assert "a keel that does not sign it yet" in found.text
+    assert "keel on the signer a is too old" in found.text
 
 
-def test_a_member_without_one_goes_on_with_its_leaf(world):
+def test_without_the_certificate_etcd_serves_the_member_s_leaf(world):
     host = world.host("b")
     host.files.remove(host.paths.etcd / "server")
     world.net.cut("a", "b")
@@ -111,19 +111,20 @@ def test_a_member_without_one_goes_on_with_its_leaf(world):
     assert shown(world, "b") == (own(world, "b"), own(world, "b"))
 
 
-def test_nothing_is_asked_for_by_a_clock_that_differs_or_that_nobody_vouched_for(world):
+def test_nothing_is_requested_while_the_clock_is_wrong_or_unconfirmed(world):
     host = world.host("b")
     host.files.remove(host.paths.etcd / "server")
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     world.sync("b")
-    assert client_port.renew(State(host, world.loaded("b"))).waiting[0].waiting_for == "the clock"
+    found = client_port.renew(State(host, world.loaded("b")))
+    assert found.waiting[0].waiting_for == "a correct clock"
     world.net.nodes["b"].clock.wrong_by = timedelta()
     world.net.nodes["b"].power_off()
     world.net.cut("a", "b")
     world.net.cut("b", "c")
     world.boot("b")
     found = client_port.renew(State(world.host("b"), world.loaded("b")))
-    assert "no member was heard" in found.waiting[0].why
+    assert "no other member has responded since the boot" in found.waiting[0].why
 
 
 def ask(world, request):
@@ -133,8 +134,8 @@ def ask(world, request):
     return answer.body.certificate
 
 
-def test_what_the_signer_refuses_stops_nothing(world):
-    """A disk that was put back: its next key was signed, and that certificate revoked."""
+def test_a_refusal_by_the_signer_leaves_the_current_certificate_in_place(world):
+    """As on a restored disk: the member's next key was already certified, and then revoked."""
     host, before = world.host("b"), signed(world, "b")
     with store.locked(host):
         _, key = files.next_key(host, "server", Algorithm.P256)
@@ -151,8 +152,8 @@ def test_what_the_signer_refuses_stops_nothing(world):
     assert signed(world, "b") == before
 
 
-def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
-    """A signer that was cut off asks again with the same key; this one answers with c's."""
+def test_an_answer_with_another_member_s_certificate_is_rejected(world):
+    """The ledger makes the signer answer the request of b with the certificate of c."""
     host, before = world.host("b"), signed(world, "b")
     with store.locked(host):
         number, key = files.next_key(host, "server", Algorithm.P256)

@@ -1,4 +1,4 @@
-"""Certificates for programs: asked for on a member, renewed for ever, revoked with it."""
+"""Certificates for programs are requested on a member, renewed, and revoked with that member."""
 
 import json
 import stat
@@ -37,6 +37,7 @@ from tests.records import replace
 
 MADE = "mesh etcd credentials patroni --owner postgres"
 RELOAD = "systemctl reload patroni"
+REVOKED = "Revoked the certificates of patroni."
 FILES = ("ca.pem", "cert.pem", "key.pem")
 world = given(three_voters)
 
@@ -47,7 +48,7 @@ def provide(world, at, name="patroni", run=RELOAD):
 
 
 def installed(world, at, name="patroni"):
-    """As the program reads it, checked; and that nobody else can."""
+    """Verify the program's files and their permissions, and return the credential."""
     host, node = world.host(at), world.loaded(at)
     place = host.paths.installed_credential(name)
     assert set(host.files.names(place)) - {"command"} == set(FILES)
@@ -64,19 +65,19 @@ def installed(world, at, name="patroni"):
 
 
 def commands(world, at):
-    """Those that were run for programs."""
+    """The --run commands that were run on this member."""
     calls = world.net.nodes[at].proc.calls
     return [one.argv[-1] for one in calls if one.argv[0] == "systemd-run"]
 
 
 def export(world, directory, name="laptop"):
-    """b makes files for use elsewhere."""
+    """Create files on b for use on another machine."""
     host, node = world.host("b"), world.loaded("b")
     credential_commands.export(host, node, name, home(world) / directory)
 
 
 def rule_of(act):
-    """By which it is refused."""
+    """The rule by which `act` is refused."""
     with pytest.raises((Refused, PeerError)) as refused:
         act()
     error = refused.value
@@ -84,13 +85,13 @@ def rule_of(act):
 
 
 def kept(world, at):
-    """What the tend comes to about programs."""
+    """The result of the tend's step for programs."""
     world.sync(at)
     return world.tend_step(at, "programs")
 
 
 def home(world):
-    """Where b's operator writes what is to be taken elsewhere."""
+    """The directory on b that receives exported files."""
     found = world.net.nodes["b"].root / "root"
     found.mkdir(exist_ok=True)
     return found
@@ -102,8 +103,8 @@ def revoked(world):
 
 @pytest.mark.lives
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_a_program_gets_its_files_and_keeps_them_for_ever(world, at):
-    """On the signer and on another member: another certificate every month, the same key."""
+def test_a_program_s_certificate_is_installed_and_renewed_every_month(world, at):
+    """On the signer and on another member, the same key gets a new certificate every month."""
     assert isinstance(provide(world, at), ListedProgram)
     first = installed(world, at)
     assert kept(world, at).result is Result.NOTHING
@@ -122,7 +123,7 @@ def test_a_program_gets_its_files_and_keeps_them_for_ever(world, at):
     assert commands(world, at) == [RELOAD] * 3
 
 
-def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(world):
+def test_repeating_the_command_changes_nothing_unless_run_differs(world):
     assert typed(world, "b", f"{MADE} --run true")[0] == 0
     before = installed(world, "b")
     status, out, _ = typed(world, "b", MADE)
@@ -132,13 +133,16 @@ def test_typed_again_it_is_already_so_and_a_new_command_replaces_the_old_one(wor
         [f"{place}/cert.pem", f"{place}/key.pem", f"{place}/ca.pem"],
     )
     assert installed(world, "b") == before
-    assert (place / "command").read_text() == "true"  # where the channel's process can't write
+    assert (place / "command").read_text() == "true"  # the channel cannot write to this directory
     assert stat.S_IMODE((place / "command").stat().st_mode) == 0o400
-    assert typed(world, "b", f"{MADE} --dry-run") == (0, "nothing to do", [])
-    assert typed(world, "b", f"{MADE} --run date --dry-run")[1].startswith(f"write {place}: ")
+    unchanged = "Dry run: nothing was changed. There is nothing to do."
+    assert typed(world, "b", f"{MADE} --dry-run") == (0, unchanged, [])
+    assert typed(world, "b", f"{MADE} --run date --dry-run")[1].splitlines()[1:] == [
+        f"  - install the certificate, its key and the roots in {place} for user postgres"
+    ]
 
 
-def test_whatever_is_not_as_it_has_to_be_is_installed_again(world):
+def test_missing_or_altered_files_are_installed_again(world):
     provide(world, "b")
     before, place = installed(world, "b"), world.host("b").paths.installed_credential("patroni")
     (place / "key.pem").unlink()
@@ -163,20 +167,20 @@ def test_a_lost_key_is_replaced_together_with_its_certificate(world):
     assert commands(world, "b") == [RELOAD]
 
 
-def test_a_user_that_is_gone_is_told_and_stops_no_other(world):
+def test_a_deleted_user_is_reported(world):
     provide(world, "b")
     world.net.nodes["b"].proc.answers["id", "-u"] = Completed(returncode=1, stdout=b"", stderr=b"")
     days(world, 31)
-    assert "no user called postgres" in kept(world, "b").text
+    assert "no user named postgres" in kept(world, "b").text
     assert failed(world, "b") == ["no-such-user"]
 
 
-def test_a_command_that_fails_is_told_and_run_again(world):
+def test_a_failed_run_command_is_reported_and_retried(world):
     provide(world, "b")
     proc = world.net.nodes["b"].proc
     proc.answers[("systemd-run",)] = Completed(returncode=1, stdout=b"", stderr=b"")
     days(world, 31)
-    assert "ended with status 1" in kept(world, "b").text
+    assert "its --run command exited with status 1" in kept(world, "b").text
     assert failed(world, "b") == ["credential-command"]
     _, status = document(world, "b", "mesh status")
     (told,) = [one for one in status["warnings"] if one["code"] == "credential-command"]
@@ -184,17 +188,17 @@ def test_a_command_that_fails_is_told_and_run_again(world):
     assert "journalctl -u keel-credential-patroni" in told["remedy"]
 
     def hangs(call):
-        raise DeadlinePassed("sh", "its end")
+        raise DeadlinePassed("sh", "the program to exit")
 
     proc.answers[("systemd-run",)] = hangs
-    assert "was not done in 30 s" in kept(world, "b").text
+    assert "timed out after 30 s" in kept(world, "b").text
     del proc.answers[("systemd-run",)]
     assert kept(world, "b").result is Result.DONE
     assert failed(world, "b") == []
     assert commands(world, "b") == [RELOAD] * 3
 
 
-def test_commands_that_hang_leave_time_for_the_rest_of_a_pass(world):
+def test_a_pass_runs_at_most_three_commands_and_takes_turns(world):
     for number in range(5):
         provide(world, "b", f"p{number}", f"tell p{number}")
     proc = world.net.nodes["b"].proc
@@ -210,8 +214,8 @@ def test_commands_that_hang_leave_time_for_the_rest_of_a_pass(world):
 
 
 @pytest.mark.parametrize(("run", "expected"), [(None, []), ("echo $HOME", ["echo $$HOME"])])
-def test_its_command_reaches_the_shell_as_it_was_typed(world, run, expected):
-    """systemd makes one $ of two. Without a command nothing is run."""
+def test_the_run_command_reaches_the_shell_unchanged(world, run, expected):
+    """systemd turns $$ into $. Without --run, nothing is run."""
     provide(world, "b", run=run)
     days(world, 31)
     assert kept(world, "b").result is Result.DONE
@@ -219,11 +223,11 @@ def test_its_command_reaches_the_shell_as_it_was_typed(world, run, expected):
     assert commands(world, "b") == expected
 
 
-def test_while_the_signer_is_away_the_timer_goes_on_with_it(world):
+def test_the_tend_retries_while_the_signer_is_unreachable(world):
     world.net.cut("a", "b")
     status, out, _ = typed(world, "b", MADE)
     assert status == 0
-    assert out.startswith("the certificate of patroni waits for a: ")
+    assert out.startswith("Not finished yet: the certificate of patroni is waiting for a: ")
     assert not world.host("b").paths.installed_credentials.exists()
     assert kept(world, "b").result is Result.WAITING
     world.net.heal()
@@ -235,17 +239,17 @@ def test_while_the_signer_is_away_the_timer_goes_on_with_it(world):
     assert installed(world, "b") == first
 
 
-def test_without_a_signer_it_is_reported_why(tmp_path):
+def test_a_removed_signer_is_given_as_the_reason_for_the_wait(tmp_path):
     world = without_signer(tmp_path)
     found = provide(world, "b")
     assert isinstance(found, Waiting)
-    assert "the signer, a, was removed" in found.why
+    assert "the signer a was removed" in found.why
     found = credential_commands.revoke(world.host("b"), world.loaded("b"), "patroni")
     assert isinstance(found, Waiting)
     assert found.waiting_for == "a signer"
 
 
-def test_one_of_a_root_that_nobody_trusts_is_asked_for_again(world):
+def test_a_certificate_of_an_untrusted_root_is_replaced(world):
     provide(world, "b")
     host, node = world.host("b"), world.loaded("b")
     note = files.load_credential(host, "patroni")
@@ -265,22 +269,22 @@ def test_one_of_a_root_that_nobody_trusts_is_asked_for_again(world):
     assert installed(world, "b").leaf != foreign
 
 
-def test_a_signer_of_the_last_release_is_not_asked(world):
+def test_a_signer_that_is_too_old_gets_no_request(world):
     age(world, "a", CREDENTIALS, told="b")
     found = provide(world, "b")
     assert isinstance(found, Waiting)
-    assert "upgrade it there" in found.why
+    assert found.why == "keel on a is too old to sign this certificate, and must be upgraded"
 
 
-def test_nothing_is_asked_for_by_a_clock_that_differs_or_that_nobody_vouched_for(world):
+def test_nothing_is_requested_while_the_clock_is_wrong_or_unconfirmed(world):
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     world.sync("b")
     elsewhere = f"mesh etcd credentials laptop --out {home(world) / 'laptop'}"
-    assert "waits for the clock: " in typed(world, "b", f"{MADE} --dry-run")[1]
+    assert "is waiting for a correct clock: " in typed(world, "b", f"{MADE} --dry-run")[1]
     assert typed(world, "b", f"{elsewhere} --dry-run") == typed(world, "b", elsewhere)
     found = provide(world, "b")
     assert isinstance(found, Waiting)
-    assert found.waiting_for == "the clock"
+    assert found.waiting_for == "a correct clock"
     world.net.nodes["b"].clock.wrong_by = timedelta()
     world.net.nodes["b"].power_off()
     world.net.cut("a", "b")
@@ -288,17 +292,17 @@ def test_nothing_is_asked_for_by_a_clock_that_differs_or_that_nobody_vouched_for
     world.boot("b")
     found = provide(world, "b")
     assert isinstance(found, Waiting)
-    assert "no member was heard" in found.why
+    assert "no other member has responded since the boot" in found.why
 
 
 # --- for use elsewhere
 
 
-def test_for_use_elsewhere_it_is_written_to_a_new_directory_once(world):
+def test_out_writes_to_a_new_directory_and_never_overwrites(world):
     to, command = home(world) / "laptop", "mesh etcd credentials laptop --out"
     status, out, _ = typed(world, "b", f"{command} {to} --dry-run")
     assert (status, to.exists()) == (0, False)
-    assert f"write {to}: " in out
+    assert f"  - write the certificate, its key and the roots to {to}," in out
     status, out, _ = typed(world, "b", f"{command} {to}")
     assert status == 0
     assert sorted(one.name for one in to.iterdir()) == list(FILES)
@@ -310,12 +314,12 @@ def test_for_use_elsewhere_it_is_written_to_a_new_directory_once(world):
     assert [one for one in whole if key in one.read_bytes()] == [to / "key.pem"]
     status, _, err = typed(world, "b", f"{command} {to}")
     assert status == 3
-    assert "is there already" in err[0]
-    assert "if a command that was cut off wrote this one, it is whole" in err[1]
+    assert f"{to} already exists" in err[0]
+    assert "created the directory, its files are complete" in err[1]
     assert (to / "key.pem").read_bytes() == key
 
 
-def test_its_end_is_told_in_time_and_the_next_one_ends_that(world):
+def test_an_expiring_credential_is_reported_until_it_is_renewed(world):
     export(world, "first")
     days(world, 350)
     world.timers(*FOUNDERS)
@@ -333,7 +337,7 @@ def told(world):
     return [one for one in status["warnings"] if one["code"] == "credential-ends"]
 
 
-def test_a_program_that_nobody_could_renew_for_eleven_months_is_told(world):
+def test_a_certificate_that_was_not_renewed_for_eleven_months_is_reported(world):
     provide(world, "b")
     world.net.cut("a", "b")
     days(world, 340)
@@ -341,32 +345,32 @@ def test_a_program_that_nobody_could_renew_for_eleven_months_is_told(world):
     (program,) = status_of(world, "b").programs
     assert (program.name, program.owner) == ("patroni", "postgres")
     _, status = document(world, "b", "mesh status")
-    assert "the patroni certificate ends" in " ".join(one["text"] for one in status["warnings"])
+    assert any("patroni certificate expires at" in one["text"] for one in status["warnings"])
 
 
-def test_one_that_etcd_does_not_take_is_not_handed_over(world):
+def test_a_certificate_that_etcd_rejects_is_not_exported(world):
     before, process = home(world), world.etcd.processes["b"]
     line, process.accepts = f"mesh etcd credentials laptop --out {before}/laptop", frozenset()
     status, _, err = typed(world, "b", line)
     assert (status, list(before.iterdir())) == (3, [])
-    assert "etcd on this member does not take the new certificate" in err[0]
+    assert "a test request to the local etcd with the new certificate failed" in err[0]
     world.net.nodes["b"].units.stop(ETCD_UNIT)
     status, out, err = typed(world, "b", line)
     assert (status, len(out.splitlines()), len(list((before / "laptop").iterdir()))) == (0, 3, 3)
-    assert err[0].startswith("keel: it was not tried: ")
+    assert err[0].startswith("keel: The new files could not be tested against the local etcd: ")
 
 
-def test_nothing_is_written_while_the_signer_is_away(world):
+def test_nothing_is_exported_while_the_signer_is_unreachable(world):
     world.net.cut("a", "b")
     host = world.host("b")
     assert rule_of(lambda: export(world, "laptop")) == "credential-not-now"
     assert not (home(world) / "laptop").exists()
     assert host.files.names(host.paths.credentials) == ()
-    host.files.make_dir(host.paths.credentials / "laptop")  # cut off before anything was promised
+    host.files.make_dir(host.paths.credentials / "laptop")  # left by an interrupted command
     assert kept(world, "b").result is Result.NOTHING
 
 
-# --- the end of one
+# --- revocation
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
@@ -379,30 +383,32 @@ def test_revoked_it_is_in_the_crl_and_its_files_are_gone(world, at):
     assert len(serials) == 2
     place = world.host(at).paths.installed_credential("patroni")
     status, out, _ = typed(world, at, "mesh etcd credentials patroni --revoke --dry-run")
-    assert (status, out.splitlines()[1].split(":")[0]) == (0, f"remove {place}")
-    assert typed(world, at, "mesh etcd credentials patroni --revoke")[1] == "patroni revoked"
+    assert (status, out.splitlines()[-1]) == (0, f"  - remove {place}")
+    assert typed(world, at, "mesh etcd credentials patroni --revoke")[1] == REVOKED
     assert not place.exists()
     assert serials <= revoked(world)
     before = crl(world).number
     status, _, err = typed(world, at, "mesh etcd credentials patroni --revoke")
     assert (status, crl(world).number) == (3, before)
-    assert "got no certificate for patroni" in err[0]
+    assert "knows no certificate for patroni" in err[0]
     provide(world, at)
     provide(world, at, "haproxy")
     assert typed(world, at, "mesh etcd credentials haproxy --revoke")[0] == 0
     assert certs.serial_of(installed(world, at).leaf) not in revoked(world)
 
 
-def test_while_the_signer_is_away_its_files_go_and_the_rest_follows(world):
+def test_revoke_removes_the_files_at_once_and_waits_for_an_unreachable_signer(world):
     provide(world, "b")
     serial = certs.serial_of(installed(world, "b").leaf)
     world.net.cut("a", "b")
     status, out, _ = typed(world, "b", "mesh etcd credentials patroni --revoke")
     assert status == 0
-    assert out.startswith("the revocation of patroni's certificate waits for a: ")
+    assert out.startswith(
+        "Not finished yet: the revocation of the certificates of patroni is waiting for a: "
+    )
     assert not world.host("b").paths.installed_credential("patroni").exists()
     assert rule_of(lambda: provide(world, "b")) == "credential-not-now"
-    assert "unreachable" not in typed(world, "b", "mesh etcd credentials")[1]
+    assert document(world, "b", "mesh etcd credentials")[1]["credentials"] == []
     kept(world, "b")
     assert not world.host("b").paths.credential_key("patroni").exists()
     world.net.heal()
@@ -412,8 +418,8 @@ def test_while_the_signer_is_away_its_files_go_and_the_rest_follows(world):
     assert world.host("b").files.names(world.host("b").paths.credentials) == ()
 
 
-def test_what_is_forgotten_here_can_still_be_revoked(world):
-    """A disk that was put back knows nothing of it; the signer does."""
+def test_a_certificate_that_the_member_has_forgotten_can_be_revoked(world):
+    """A restored disk has no record of the program, but the signer has."""
     provide(world, "b")
     serial = certs.serial_of(installed(world, "b").leaf)
     world.host("b").files.remove(world.host("b").paths.credentials)
@@ -423,27 +429,27 @@ def test_what_is_forgotten_here_can_still_be_revoked(world):
     assert serial in revoked(world)
 
 
-def test_one_that_the_signer_has_forgotten_is_revoked_all_the_same(world):
+def test_a_certificate_that_the_signer_has_forgotten_can_be_revoked(world):
     provide(world, "b")
     serial, ledger = certs.serial_of(installed(world, "b").leaf), world.host("a").paths.ledger
     lines = ledger.read_bytes().splitlines(keepends=True)
-    ledger.write_bytes(b"".join(lines[:-1]))  # it signs by an older copy
-    assert typed(world, "b", "mesh etcd credentials patroni --revoke")[:2] == (0, "patroni revoked")
+    ledger.write_bytes(b"".join(lines[:-1]))  # an older copy of the ledger
+    assert typed(world, "b", "mesh etcd credentials patroni --revoke")[:2] == (0, REVOKED)
     assert serial in revoked(world)
 
 
-def test_they_go_with_their_member(world):
+def test_a_removed_member_s_certificates_are_revoked_and_deleted(world):
     provide(world, "c")
     serial = certs.serial_of(installed(world, "c").leaf)
     world.remove("a", "c")
     world.settle()
     assert serial in revoked(world)
-    world.host("c").paths.told_removed.touch()  # as a member tells it that it meets
+    world.host("c").paths.told_removed.touch()  # as if a member had reported the removal to c
     world.tend("c")
     assert not world.host("c").paths.installed_credentials.exists()
 
 
-def test_a_node_that_leaves_takes_none_along(world):
+def test_a_node_that_leaves_deletes_the_files_of_its_programs(world):
     provide(world, "b")
     world.leave("b")
     assert not world.host("b").paths.installed_credentials.exists()
@@ -473,31 +479,33 @@ def test_the_list_has_all_members_programs(world):
     assert "PRIVATE" not in json.dumps(found)
 
 
-def test_without_the_signer_it_has_this_member_s_own(world):
+def test_without_the_signer_the_list_has_only_the_local_programs(world):
     provide(world, "b")
     world.net.cut("a", "b")
     status, out, err = typed(world, "b", "mesh etcd credentials")
     assert (status, len(out.splitlines())) == (0, 2)
-    assert err[0].startswith("keel: only this member's own: the list waits for a: ")
+    assert err[0].startswith(
+        "keel: Only this node's certificates are shown, because the full list is waiting for a: "
+    )
 
 
-# --- what is refused
+# --- refusals
 
 
-def test_bad_options_are_refused_with_what_is_meant(world):
+def test_invalid_options_are_refused_with_the_reason(world):
     for line, expected in {
-        "--revoke": "name the program",
-        "patroni --owner postgres --revoke": "choose one of",
-        "patroni --run true": "--run goes with --owner",
-        "patroni --revoke --passphrase-file words": "--passphrase-file with --bundle",
-        "Patroni! --owner postgres": "a name has 1 to 63 of",
+        "--revoke": "the NAME of the program is missing",
+        "patroni --owner postgres --revoke": "use only one of",
+        "patroni --run true": "--run can only be used with --owner",
+        "patroni --revoke --passphrase-file words": "can only be used with --bundle",
+        "Patroni! --owner postgres": "a name must have 1 to 63",
     }.items():
         status, _, err = typed(world, "b", f"mesh etcd credentials {line}")
         assert status == 2
         assert expected in err[0]
 
 
-def test_a_name_is_either_a_program_s_here_or_used_elsewhere(world):
+def test_a_name_cannot_be_used_with_both_owner_and_out(world):
     provide(world, "b")
     assert rule_of(lambda: export(world, "patroni", "patroni")) == "credential-here"
     export(world, "laptop")
@@ -509,7 +517,7 @@ def test_a_user_that_does_not_exist_and_a_node_outside_the_cluster_are_refused(w
     assert rule_of(lambda: provide(world, "b")) == "no-such-user"
     del world.net.nodes["b"].proc.answers["id", "-u"]
     status, _, err = typed(world, "b", "mesh etcd credentials patroni --owner 1000")
-    assert (status, err[0]) == (3, "keel: error: this machine has no user called 1000")
+    assert (status, err[0]) == (3, "keel: error: this machine has no user named 1000")
     world.create("e")
     host = world.host("e")
     host.files.remove(host.paths.etcd / "intermediate")
@@ -517,7 +525,7 @@ def test_a_user_that_does_not_exist_and_a_node_outside_the_cluster_are_refused(w
 
 
 def ask(world, name, key):
-    """As b asks, whatever it holds."""
+    """Send a request from b to the signer, regardless of the files on b."""
     host, node = world.host("b"), world.loaded("b")
     signer = node.view.by_key(world.loaded("a").key)
     assert signer is not None
@@ -531,25 +539,25 @@ def refused_by_signer(world, name, key):
     return rule_of(lambda: ask(world, name, key))
 
 
-def test_the_signer_gives_the_same_one_again_and_a_bounded_number(world, monkeypatch):
+def test_the_signer_repeats_its_answer_and_limits_the_number_of_programs(world, monkeypatch):
     assert ask(world, "p0", "0") == ask(world, "p0", "0")
     assert refused_by_signer(world, "p0", "") == "credential-request"
     assert refused_by_signer(world, "p1", "0") == "credential-key"
     for number in range(1, 8):
         ask(world, f"p{number}", f"{number}")
     assert refused_by_signer(world, "p8", "8") == "credential-too-many"
-    assert isinstance(provide(world, "c", "p8"), ListedProgram)  # each member has its own bound
+    assert isinstance(provide(world, "c", "p8"), ListedProgram)  # the limit is per member
     world.net.clock.sleep(600)
     assert rule_of(lambda: provide(world, "b", "p8")) == "credential-too-many"
     assert kept(world, "b").result is Result.FAILED
 
 
-def test_revoked_ones_count_until_they_end(world):
+def test_revoked_certificates_count_toward_the_limit(world):
     host, node = world.host("a"), world.loaded("a")
     me = node.view.by_key(node.key)
     assert me is not None
     with store.locked(host):
-        for number in range(credential_signing.MAX_UNEXPIRED - 1):  # and its client port's
+        for number in range(credential_signing.MAX_UNEXPIRED - 1):  # the client port has one
             request = etcdpki.new_request(pki.key(f"{number}"), node.address)
             credential_signing.sign(host, me, "p", request)
         credential_signing.revoke(host, node, me, "p")
@@ -560,7 +568,7 @@ def test_revoked_ones_count_until_they_end(world):
     assert refused_by_signer(world, "p", "0") == "credential-key"
 
 
-def test_an_answer_that_is_another_s_certificate_is_not_taken(world):
+def test_an_answer_with_another_member_s_certificate_is_rejected(world):
     """The signer's ledger says that b's key was given c's certificate."""
     provide(world, "c")
     provide(world, "b")
@@ -591,16 +599,16 @@ def test_a_signer_whose_ledger_lost_a_program_learns_of_it_at_its_next_boot(worl
     assert serial in {line.serial for line in files.load_ledger(a.host).lines}
 
 
-def test_a_damaged_note_is_set_aside_and_asks_for_the_command_again(world):
+def test_a_damaged_note_is_reported_and_repaired_by_repeating_the_command(world):
     provide(world, "b", run="echo \udce9")  # not UTF-8
     world.host("b").paths.credential_note("patroni").write_bytes(b"")
-    assert "patroni is lost" in world.tend_step("b", "programs").text
+    assert "keel has lost its record of patroni" in world.tend_step("b", "programs").text
     provide(world, "b", run=None)
-    assert world.tend_step("b", "programs").text == "patroni: each has its files"
+    assert world.tend_step("b", "programs").text == "no files need to be updated for patroni"
     installed(world, "b")
 
 
-def test_status_does_without_the_trusted_roots_and_the_note_of_an_export(world):
+def test_status_works_without_the_trust_file_and_with_a_damaged_export_note(world):
     world.host("a").paths.signer_exported.write_bytes(b"{")
     world.host("a").paths.etcd_trust.unlink()
     assert status_of(world, "a").status.leader

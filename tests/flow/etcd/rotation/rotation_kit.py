@@ -21,7 +21,7 @@ def phase(world):
 
 
 def until(world, wanted, names="abc"):
-    """The phases on the way to this one, as the fast timer goes."""
+    """Run the fast timer until the `wanted` phase, and return the phases that were seen."""
     seen = [phase(world)]
     for _ in range(30):
         if seen[-1] is wanted:
@@ -43,7 +43,7 @@ def accepted(world, name):
 
 
 def issuer(world, name):
-    """The generation of the root above what the member's etcd shows."""
+    """The generation of the root that issued the member's intermediate certificate."""
     granted = files.load_intermediate(world.host(name))
     return certs.parse_root_name(granted[1].certificate.issuer)[1]
 
@@ -59,8 +59,8 @@ def start(world):
 
 
 def switching(world, before=RotationPhase.DISTRIBUTING):
-    """The new root signs, if only programs' certificates, and nobody but the signer has heard of
-    it: no pass that a message would start comes."""
+    """Advance until the new root signs, possibly only for programs. Only the signer knows that,
+    because the passes that messages would start are dropped."""
     while phase(world) is before:
         world.sync("a")
         for name in "bca":
@@ -77,7 +77,7 @@ def drop_old(world):
 
 
 def refused(act, world):
-    """The rule by which it is refused; nothing is decided then."""
+    """Return the rule by which `act` is refused. The signing record must not change."""
     before = files.load_signing_record(world.host("a"))
     with pytest.raises(Refused) as caught:
         act(world)
@@ -86,7 +86,7 @@ def refused(act, world):
 
 
 def age(world, name="b", lacks=ROTATION, *, told="a"):
-    """One member holds what another one of an older release says of itself."""
+    """Make `name` look like an older release to the member `told`."""
     host, node, older = world.host(told), world.loaded(told), world.loaded(name)
     raw = self_record.newest_of(node, older.key) or b""
     record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
@@ -97,7 +97,7 @@ def age(world, name="b", lacks=ROTATION, *, told="a"):
 
 
 def fingerprint(world, directory):
-    """What openssl prints of the first root among the files that a program elsewhere reads."""
+    """The fingerprint that openssl prints for the first root in an exported ca.pem."""
     file = world.host("b").paths.root / directory / "ca.pem"
     argv = ["openssl", "x509", "-noout", "-fingerprint", "-sha256", "-in", str(file)]
     return subprocess.run(argv, check=True, capture_output=True, text=True).stdout.strip()

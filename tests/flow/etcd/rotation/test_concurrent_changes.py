@@ -1,4 +1,4 @@
-"""What else happens while the signer asks the members how far a rotation is."""
+"""Commands and failures that occur while the signer asks the members for their progress."""
 
 import pytest
 
@@ -19,11 +19,11 @@ world = given(three_in_a_cluster)
 
 
 def idle(_):
-    """Nothing was begun."""
+    """No rotation has started."""
 
 
 def ready(world):
-    """The signer's next pass has the new root sign."""
+    """Advance until the signer's next pass would switch to the new root."""
     start(world)
     for _ in range(30):
         if signer.fetch_status(world.host("a"), world.loaded("a")).action is Action.SWITCH:
@@ -31,7 +31,7 @@ def ready(world):
         world.sync("a")
         for name in "bc":
             world.tend(name)
-            world.kicks.clear()  # who is done has the signer look
+            world.kicks.clear()  # a member that is done would start a pass on the signer
         member.follow(State(world.host("a"), world.loaded("a")))
     raise AssertionError("the members did not follow")
 
@@ -50,7 +50,7 @@ def hand_over(world):
 
 
 def while_asked(world, act):
-    """Do it as soon as b is asked something; the record that a has then."""
+    """Run `act` when b receives its next request. The returned list then gets the record of a."""
     node, decided = world.net.nodes["b"], []
     answer = node.handler
 
@@ -75,20 +75,20 @@ def while_asked(world, act):
         (switched, drop_old, hand_over),
     ],
 )
-def test_what_was_decided_meanwhile_stands(world, before, first, then):
+def test_a_concurrent_decision_is_not_overwritten(world, before, first, then):
     before(world)
     decided = while_asked(world, then)
     if first is advance:
         first(world)
     else:
-        with pytest.raises(Refused, match="another command was faster"):
+        with pytest.raises(Refused, match="changed while this command was running"):
             first(world)
     assert decided == [files.load_signing_record(world.host("a"))]
     assert len(signers(world, "abc")) == 1
 
 
-def test_without_a_leader_nobody_says_who_has_to_be_ready(world):
-    """The way back begins all the same."""
+def test_without_a_leader_the_rotation_waits_for_etcd_s_member_list(world):
+    """A rollback can still start."""
     ready(world)
     for name in "bc":
         world.net.nodes[name].power_off()
@@ -96,10 +96,10 @@ def test_without_a_leader_nobody_says_who_has_to_be_ready(world):
     roll_back(world)
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))
     assert standing.phase is RotationPhase.ROLLING_BACK
-    assert [one.waiting_for for one in standing.waiting] == ["etcd's list"]
+    assert [one.waiting_for for one in standing.waiting] == ["etcd's member list"]
 
 
-def test_a_signer_without_an_etcd_asks_the_members_all_the_same(world):
+def test_a_signer_that_runs_no_etcd_still_waits_for_the_members(world):
     start(world)
     world.net.nodes["c"].power_off()
     world.admit("d")
@@ -112,7 +112,7 @@ def test_a_signer_without_an_etcd_asks_the_members_all_the_same(world):
     assert "c" in [one.waiting_for for one in standing.waiting]
 
 
-def test_an_export_from_before_it_began_leads_back(world):
+def test_an_export_from_before_the_rotation_starts_a_rollback(world):
     older = export(world)
     ready(world)
     gone(world)
@@ -121,18 +121,18 @@ def test_an_export_from_before_it_began_leads_back(world):
     assert (record.signs, record.direction) == (1, Direction.BACK)
 
 
-def test_a_newer_root_does_not_sign_before_its_time(world):
-    """All that is left of the signer's disk is the key that nobody was to see yet."""
+def test_a_successor_does_not_sign_with_the_new_root_before_the_switch(world):
+    """The signer's disk has only the key of the new root, which some members may not trust yet."""
     ready(world)
     gone(world)
     paths = world.host("a").paths
     (paths.generation(1) / "root.key").unlink()
-    with pytest.raises(Refused, match="the key of no root"):
+    with pytest.raises(Refused, match="no key of a root that b can sign with"):
         replace(world, "b", paths.etcd, None)
 
 
-def test_the_way_back_goes_on_with_the_next_signer(world):
-    """It has heard of it, and not followed yet."""
+def test_a_rollback_continues_on_the_next_signer(world):
+    """The next signer has received the rollback's record, but has not applied it yet."""
     ready(world)
     roll_back(world)
     world.sync("b")
@@ -141,7 +141,7 @@ def test_the_way_back_goes_on_with_the_next_signer(world):
     assert record.direction is Direction.BACK
 
 
-def test_the_signer_before_tells_no_more_how_far_it_is(world):
+def test_the_previous_signer_stops_reporting_the_rotation(world):
     start(world)
     advance(world)
     assert member.load_summary(world.host("a")) is not None

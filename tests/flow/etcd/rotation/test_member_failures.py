@@ -37,7 +37,7 @@ def five_in_a_cluster(scratch):
 
 
 def ended(world, names, number):
-    """Everybody lives by that root alone."""
+    """Assert that every member uses only this root, and that the cluster is intact."""
     for name in names:
         assert (trusted(world, name), issuer(world, name)) == ([number], number)
         assert failed(world, name) == []
@@ -46,7 +46,7 @@ def ended(world, names, number):
 
 
 def without_c(world, during):
-    """c is off for a while, and the rotation waits for it."""
+    """Take c offline for a while, and assert that the rotation waits for c."""
     assert phase(world) is during
     world.net.nodes["c"].power_off()
     world.timers("a", "b", seconds=7.0, rounds=2)
@@ -58,7 +58,7 @@ def without_c(world, during):
     world.boot("c")
 
 
-def test_a_member_is_off_in_each_phase_of_a_rotation_and_of_the_way_back(world):
+def test_each_phase_of_a_rotation_and_of_a_rollback_waits_for_an_offline_member(world):
     use_elsewhere(world, "first")
     start(world)
     without_c(world, RotationPhase.DISTRIBUTING)
@@ -84,8 +84,8 @@ def test_a_member_is_off_in_each_phase_of_a_rotation_and_of_the_way_back(world):
     ended(world, "abc", 2)
 
 
-def test_five_members_of_which_some_come_and_go_while_all_renew(tmp_path):
-    """In `distributing`, and once more in `switched`."""
+def test_a_rotation_survives_joins_removals_and_renewals_among_five_members(tmp_path):
+    """The members change in the phase `distributing`, and again in `switched`."""
     world = five_in_a_cluster(tmp_path)
     start(world)
     assert change(world, "abcde", joins="f", goes="e") is RotationPhase.DISTRIBUTING
@@ -101,7 +101,7 @@ def test_five_members_of_which_some_come_and_go_while_all_renew(tmp_path):
 
 
 def change(world, names, *, joins, goes):
-    """One joins, one is removed for good, and every leaf is due."""
+    """Admit one member and remove another, at a time when every leaf is due for renewal."""
     world.net.clock.leap(21 * 86400.0)
     world.node(joins)
     world.join(joins, world.invite("b"))
@@ -115,8 +115,8 @@ def change(world, names, *, joins, goes):
     return found
 
 
-def test_damaged_files_are_had_again_from_the_others(world):
-    """Each while both roots are trusted."""
+def test_damaged_files_are_restored_from_the_other_members(world):
+    """Each file is damaged while both roots are trusted."""
     start(world)
     until(world, RotationPhase.SWITCHED)
     paths = world.host("b").paths
@@ -131,12 +131,12 @@ def test_damaged_files_are_had_again_from_the_others(world):
 
 
 @pytest.mark.parametrize("during", [RotationPhase.DISTRIBUTING, RotationPhase.SWITCHED])
-def test_without_the_new_roots_key_there_is_the_way_back(world, during):
+def test_a_rollback_works_without_the_key_of_the_new_root(world, during):
     start(world)
     until(world, during)
     (world.host("a").paths.generation(2) / "root.key").unlink()
     if during is RotationPhase.SWITCHED:
-        with pytest.raises(StateCorrupt, match="missing beside its certificate"):
+        with pytest.raises(StateCorrupt, match="although the key's certificate exists"):
             drop_old(world)
     roll_back(world)
     until(world, RotationPhase.IDLE)

@@ -1,4 +1,5 @@
-"""Another root at once: a stolen key, or certificates that ended long ago."""
+"""`replace-ca-now` replaces the root at once, after a theft or when all certificates have
+expired."""
 
 import pytest
 
@@ -31,7 +32,7 @@ def replace_now(world):
 
 
 def is_replaced(world, number, names="abc"):
-    """That root alone counts on each, and etcd is the one that it was."""
+    """Assert that every member trusts only this root, and that the cluster is still the same."""
     for name in names:
         assert (trusted(world, name), issuer(world, name)) == ([number], number)
         assert accepted(world, name) == {
@@ -52,7 +53,7 @@ def is_replaced(world, number, names="abc"):
     ],
 )
 def test_from_any_phase(world, wanted):
-    """What was revoked stays so, and a program goes on."""
+    """The data is kept, the CRL's number rises, and a program's renewal does not fail."""
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
     b = world.host("b")
     credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
@@ -64,7 +65,7 @@ def test_from_any_phase(world, wanted):
         drop_old(world)
     replace_now(world)
     assert phase(world) is RotationPhase.DROPPING
-    replace_now(world)  # typed again it goes on with the same root
+    replace_now(world)  # a repeated command continues with the same root
     until(world, RotationPhase.IDLE)
     world.timers()
     is_replaced(world, 2 if wanted is RotationPhase.IDLE else 3)
@@ -75,9 +76,9 @@ def test_from_any_phase(world, wanted):
 
 
 @pytest.mark.parametrize("days", [400, 3800, -400])
-def test_without_a_leader_when_no_certificate_is_valid(world, days):
-    """All ended long ago, after ten years the root as well; or clocks that ran ahead made them. c
-    comes back after the others."""
+def test_the_root_is_replaced_without_a_leader_when_no_certificate_is_valid(world, days):
+    """The certificates have expired, after ten years including the root, or were issued while the
+    clocks were ahead. c boots after the other members."""
     for name in "abc":
         world.net.nodes[name].power_off()
     world.net.clock.leap(days * 86400.0)
@@ -93,22 +94,22 @@ def test_without_a_leader_when_no_certificate_is_valid(world, days):
     is_replaced(world, 2)
 
 
-def test_nobody_restarts_without_a_certificate_of_the_new_root(world):
-    """b hears of it, and then the signer is cut off."""
+def test_no_member_restarts_etcd_without_a_certificate_of_the_new_root(world):
+    """b receives the signing record, and then loses its link to the signer."""
     etcd = world.etcd.processes["b"]
     replace_now(world)
     world.sync("a")
     world.net.cut("a", "b")
     world.tend("b")
     why = member.progress(world.host("b")).why or ""
-    assert "this member's certificate is of another root" in why
+    assert "the intermediate certificate is not from root g2 yet" in why
     assert world.etcd.processes["b"] is etcd
     world.net.heal()
     until(world, RotationPhase.IDLE)
 
 
-def test_it_wants_the_signers_name(world):
-    assert "make-root" in typed(world, "a", "mesh etcd replace-ca-now --dry-run")[1]
+def test_the_command_needs_the_signer_s_name_as_confirmation(world):
+    assert "  - create root g2," in typed(world, "a", "mesh etcd replace-ca-now --dry-run")[1]
     for word, name in ((None, "a"), ("b", "a"), ("b", "b")):
         with pytest.raises(Refused) as caught:
             signer.replace_now(world.host(name), world.loaded(name), typed=word)

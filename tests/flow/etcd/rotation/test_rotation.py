@@ -1,4 +1,4 @@
-"""Replacing etcd's root: from start to idle, with whole nodes."""
+"""Rotations of etcd's root on simulated nodes, from `start` to the phase `idle`."""
 
 import pytest
 
@@ -49,7 +49,7 @@ pytestmark = pytest.mark.lives
 world = given(three_in_a_cluster)
 
 
-def test_a_whole_rotation(world):
+def test_a_rotation_replaces_the_root_and_keeps_the_cluster(world):
     a = world.host("a")
     signer.start(a, world.loaded("a"))
     assert until(world, RotationPhase.SWITCHED)[0] is RotationPhase.DISTRIBUTING
@@ -68,7 +68,7 @@ def test_a_whole_rotation(world):
 
 
 def kinds(world, name):
-    """Of all keys that prove something of this member: its own, and those of its program."""
+    """The key types of the member's roots, its own certificates and its program's certificate."""
     host = world.host(name)
     granted, leaves, server = (
         files.load_intermediate(host),
@@ -84,9 +84,9 @@ def kinds(world, name):
     return {certs.algorithm_of(one) for one in (*files.load_roots(host), *held)}
 
 
-def test_to_rsa_and_back(world):
-    """Also for a program, and for one that joins without knowing what keys the root has. A rotation
-    that is thrown away in between stays with the kind that there is."""
+def test_a_rotation_changes_the_key_type_to_rsa_and_back(world):
+    """This includes a program, and a node that joins without knowing the root's key type. A
+    rotation without --algorithm keeps the key type."""
     a, b = world.host("a"), world.host("b")
     credential_commands.provide(b, world.loaded("b"), "patroni", "postgres", None)
 
@@ -113,13 +113,13 @@ def test_to_rsa_and_back(world):
 @pytest.mark.parametrize(
     "wanted", [RotationPhase.DISTRIBUTING, RotationPhase.SWITCHING, RotationPhase.SWITCHED]
 )
-def test_the_way_back(world, wanted):
+def test_a_rollback_returns_to_the_old_root(world, wanted):
     start(world)
     if wanted is RotationPhase.SWITCHING:
         switching(world)
     until(world, wanted)
     roll_back(world)
-    roll_back(world)  # already so is fine
+    roll_back(world)  # repeating the command is allowed
     assert until(world, RotationPhase.IDLE)[0] is RotationPhase.ROLLING_BACK
     for name in "abc":
         assert (trusted(world, name), issuer(world, name)) == ([1], 1)
@@ -127,14 +127,14 @@ def test_the_way_back(world, wanted):
     paths = world.host("a").paths
     assert not (paths.generation(2) / "root.key").exists()
     assert refused(roll_back, world) == "rotation-none"
-    start(world)  # the number of a root is used once
+    start(world)  # a root's number is never used again
     assert trusted(world, "a") == [3, 1]
     until(world, RotationPhase.SWITCHED)
 
 
-def test_what_the_new_root_signed_opens_nothing_after_the_way_back(world):
-    """A program's certificate from before is good again, but a newer one was signed since: the way
-    back ends all the same, and the next rotation renews it with the same key."""
+def test_a_rollback_revokes_the_certificates_of_the_new_root(world):
+    """The program's first certificate is still valid, but a newer one was signed. The rollback
+    still finishes, and the next rotation certifies the same key again."""
     credential_commands.provide(world.host("b"), world.loaded("b"), "patroni", "postgres", None)
     start(world)
     until(world, RotationPhase.SWITCHED)
@@ -149,7 +149,7 @@ def test_what_the_new_root_signed_opens_nothing_after_the_way_back(world):
 
 
 @pytest.mark.parametrize("inviter", ["a", "b"])
-def test_one_that_joins_meanwhile_takes_part(world, inviter):
+def test_a_node_that_joins_during_a_rotation_takes_part(world, inviter):
     start(world)
     world.settle()
     world.admit("d", inviter)
@@ -161,19 +161,19 @@ def test_one_that_joins_meanwhile_takes_part(world, inviter):
     assert trusted(world, "d") == [2]
 
 
-def test_a_member_that_the_signer_cannot_reach_says_what_it_lacks(world):
+def test_a_member_that_cannot_reach_the_signer_reports_its_outdated_certificate(world):
     start(world)
     switching(world)
     world.sync("a")
     world.net.cut("a", "b")
     world.timers("c", "b")
     why = member.progress(world.host("b")).why or ""
-    assert "this member's certificate is of another root" in why
+    assert "the intermediate certificate is not from root g2 yet" in why
     world.net.heal()
     until(world, RotationPhase.SWITCHED)
 
 
-def test_it_begins_on_the_signer_alone_and_once(world):
+def test_a_rotation_starts_only_on_the_signer_and_only_once(world):
     with pytest.raises(Refused, match="a is the signer"):
         signer.start(world.host("b"), world.loaded("b"))
     assert refused(drop_old, world) == "rotation-none"
@@ -207,17 +207,17 @@ def alarm(world):
         (age, "rotation-older-keel"),
     ],
 )
-def test_what_would_stop_it_half_way_keeps_it_from_beginning(world, happens, rule):
+def test_a_rotation_does_not_start_if_it_could_not_finish(world, happens, rule):
     happens(world)
     assert refused(start, world) == rule
 
 
-def test_an_older_keel_that_came_meanwhile_is_waited_for_and_not_asked(world):
+def test_a_rotation_waits_for_the_upgrade_of_a_member_that_is_too_old(world):
     start(world)
     age(world)
     left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
     (why,) = [one.why for one in left if one.waiting_for == "b"]
-    assert why == "its keel knows no second root: upgrade it there"
+    assert why == "keel on b is too old for a rotation, and must be upgraded"
 
 
 def test_an_etcd_that_was_started_with_older_roots_since_is_restarted(world):
@@ -230,7 +230,7 @@ def test_an_etcd_that_was_started_with_older_roots_since_is_restarted(world):
     assert len(accepted(world, "c")) == 2
 
 
-def test_who_is_done_has_the_signer_look(world):
+def test_a_member_that_is_done_starts_a_pass_on_the_signer(world):
     start(world)
     world.sync("a")
     world.tend("a")
@@ -247,11 +247,13 @@ def test_the_leader_restarts_last(world):
     (leader,) = [name for name, own in statuses.items() if own.leader == own.member_id]
     signer_record.follow(world.host(leader))
     left = member.follow(State(world.host(leader), world.loaded(leader)))
-    assert left.text.endswith("its etcd restarts first")
+    (wait,) = left.waiting
+    assert wait.waiting_for in set("abc") - {leader}
+    assert wait.why == f"etcd on {wait.waiting_for} must restart first"
 
 
-def test_a_record_that_comes_amid_a_pass_is_followed_by_it(world):
-    """After the pass has installed etcd's files."""
+def test_a_signing_record_that_arrives_during_a_pass_is_applied_in_that_pass(world):
+    """The record arrives after the pass has installed etcd's files."""
     start(world)
     until(world, RotationPhase.SWITCHED)
     drop_old(world)
@@ -268,21 +270,21 @@ def test_without_a_cluster_there_is_nothing_to_rotate(fresh):
 
 
 def programs(world):
-    """Of what the rotation waits for."""
+    """What the rotation is waiting for."""
     left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
     return [(one.what, one.waiting_for, one.remedy) for one in left]
 
 
 def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
-    """One of c's own, by itself; b's, which is used elsewhere, by a person who makes new files and
-    says that they are in place."""
+    """keel renews the program on c. The operator creates and acknowledges new files for the
+    exported certificate of b."""
     c = world.host("c")
     credential_commands.provide(c, world.loaded("c"), "patroni", "postgres", None)
     use_elsewhere(world, "first")
     old = fingerprint(world, "first")
     start(world)
     assert refused(lambda one: acknowledge(one, old), world) == "rotation-none"
-    with pytest.raises(Refused, match="keel keeps the files of patroni on this member"):
+    with pytest.raises(Refused, match="patroni needs no acknowledgment"):
         credential_gate.acknowledge(c, "patroni", old)
     switching(world)
     assert ("the certificate of patroni", "c", "") in programs(world)
@@ -300,23 +302,23 @@ def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
     assert typed(world, "a", "mesh etcd rotate-ca --follow")[1].splitlines()[-1] == f"  b# {wanted}"
     words = wanted.removeprefix("keel ")
     dry = typed(world, "b", f"{words} --dry-run")[1]
-    assert dry == "acknowledge copies: its new files are in place"
+    assert dry.splitlines()[1:] == ["  - record that copies uses its new files"]
     assert phase(world) is RotationPhase.AWAITING_CREDENTIALS
-    assert typed(world, "b", words)[:2] == (0, "copies has its new files")
+    assert typed(world, "b", words)[:2] == (0, "Acknowledged that copies uses its new files.")
     until(world, RotationPhase.SWITCHED)
     drop_old(world)
     until(world, RotationPhase.IDLE)
     assert failed(world, "b") == []
 
 
-def test_what_is_acknowledged_counts_for_one_root_and_one_rotation(world):
-    """On the way back it is needed again, of the old root; and of the next one as well."""
+def test_an_acknowledgment_counts_for_one_root_and_one_rotation(world):
+    """A rollback needs a new acknowledgment for the old root, and so does the next rotation."""
     use_elsewhere(world, "first")
     start(world)
     until(world, RotationPhase.AWAITING_CREDENTIALS)
     use_elsewhere(world, "second")
     acknowledge(world, fingerprint(world, "second"))
-    use_elsewhere(world, "third")  # by the same root: those in place go on
+    use_elsewhere(world, "third")  # the same root, so the acknowledgment still counts
     until(world, RotationPhase.SWITCHED)
     roll_back(world)
     for wanted, directory in (
@@ -339,7 +341,7 @@ def test_what_is_acknowledged_counts_for_one_root_and_one_rotation(world):
     until(world, RotationPhase.SWITCHED)
 
 
-def test_a_program_elsewhere_is_waited_for_until_it_is_revoked(world):
+def test_a_rotation_waits_for_an_exported_certificate_until_it_is_revoked(world):
     use_elsewhere(world, "first")
     start(world)
     until(world, RotationPhase.AWAITING_CREDENTIALS)
@@ -351,7 +353,7 @@ def test_a_program_elsewhere_is_waited_for_until_it_is_revoked(world):
     until(world, RotationPhase.SWITCHED)
 
 
-def test_a_program_that_does_not_take_its_files_is_waited_for(world):
+def test_a_rotation_waits_for_a_program_whose_run_command_fails(world):
     b = world.net.nodes["b"]
     credential_commands.provide(b.host, world.loaded("b"), "patroni", "postgres", "false")
     b.proc.answers["systemd-run",] = Completed(returncode=1, stdout=b"", stderr=b"")
@@ -360,12 +362,12 @@ def test_a_program_that_does_not_take_its_files_is_waited_for(world):
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))
     assert standing.phase is RotationPhase.DISTRIBUTING
     assert standing.waiting[0].text == (
-        "the rotation of etcd's root waits for b: it waits for patroni: its command has yet to"
-        " succeed: `journalctl -u keel-credential-patroni` there"
+        "the rotation of etcd's root is waiting for b: b is waiting for patroni (the --run command"
+        " of patroni has not succeeded yet. See `journalctl -u keel-credential-patroni` on b)"
     )
 
 
-def test_the_command_shows_the_plan_and_then_where_it_stands(world):
+def test_rotate_ca_shows_the_plan_and_then_the_current_phase(world):
     def shown(words=""):
         status, found = document(world, "a", f"mesh etcd rotate-ca {words}")
         assert status == 0
@@ -377,7 +379,7 @@ def test_the_command_shows_the_plan_and_then_where_it_stands(world):
     assert shown("start")["phase"] == "distributing"
     _, out, err = typed(world, "a", "mesh etcd rotate-ca")
     assert "phase: distributing" in out
-    assert "waits for b: it has not followed yet" in out
+    assert "waiting for b: b has not finished this phase yet" in out
     assert "--follow" in err[-1]
     before = disks(world)
     assert document(world, "a", "mesh etcd rotate-ca start --dry-run")[0] == Exit.REFUSED
@@ -392,15 +394,18 @@ def test_the_command_shows_the_plan_and_then_where_it_stands(world):
     assert shown("rollback")["phase"] == "rolling-back"
     until(world, RotationPhase.IDLE)
     _, out, _ = typed(world, "a", "mesh etcd rotate-ca --follow")
-    assert out.startswith("no rotation is open: root g1 signs again, as before the last rotation\n")
+    assert out.startswith(
+        "No rotation is in progress. The last rotation was rolled back."
+        " Root g1 signs all certificates.\n"
+    )
 
 
 def waits(world):
     found = warned(world)
-    return [one["text"].partition(" since ")[0] for one in found if "rotate-ca" in one["remedy"]]
+    return [one["text"].partition(". ")[0] for one in found if "rotate-ca" in one["remedy"]]
 
 
-def test_one_that_waits_or_is_forgotten_is_told(world):
+def test_a_delayed_or_unfinished_rotation_is_a_warning(world):
     start(world)
     until(world, RotationPhase.SWITCHED)
     assert waits(world) == []
@@ -408,7 +413,7 @@ def test_one_that_waits_or_is_forgotten_is_told(world):
     world.net.clock.sleep(3600)
     world.net.nodes["c"].power_off()
     world.timers("a", "b")
-    assert waits(world) == ["the rotation of etcd's root waits for c"]
+    assert waits(world) == ["the root rotation is waiting for c"]
     record = files.load_signing_record(world.host("a"))
     assert status_json(world.host("a"))["rotation"] == {
         "phase": "switching",
@@ -420,15 +425,15 @@ def test_one_that_waits_or_is_forgotten_is_told(world):
     until(world, RotationPhase.SWITCHED)
     world.net.clock.sleep(7 * 86400)
     world.timers()
-    assert waits(world) == ["etcd trusts two roots"]
+    assert waits(world) == ["the root rotation is not finished"]
     drop_old(world)
     until(world, RotationPhase.IDLE)
     world.timers()
     assert waits(world) == []
 
 
-def test_a_member_that_asks_how_far_it_is_has_no_pass_run_while_none_is_open(world):
-    """Whoever wants passes may have them no oftener than the fast timer would."""
+def test_a_progress_request_starts_no_pass_while_no_rotation_is_open(world):
+    """Otherwise any member could make the signer run passes without limit."""
     host, node = world.host("b"), world.loaded("b")
     signer = node.view.by_key(world.loaded("a").key)
     world.kicks.clear()

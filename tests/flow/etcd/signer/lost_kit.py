@@ -6,7 +6,7 @@ from tests.flow.world import World
 
 
 def vote_out(world, name, voters):
-    """Each types it; the last one's word removes it for all."""
+    """Each voter runs the removal. The vote that makes a majority removes the member."""
     for voter in voters:
         assert typed(world, voter, f"mesh remove --lost {name} --confirm {name}")[0] == 0
         world.settle()
@@ -14,7 +14,7 @@ def vote_out(world, name, voters):
 
 @arranged
 def without_signer(scratch):
-    """Of four members of a cluster the signer is off for good, and the others voted it out."""
+    """A cluster of four whose signer is permanently lost, and was removed by votes."""
     world = World(scratch)
     world.cluster("abcd", spare="e")
     world.timers(*"abcd")

@@ -35,7 +35,7 @@ def move(world, source, target):
 
 
 def signs_for_all(world, name, names):
-    """It grants, renews and revokes, and everybody obeys it."""
+    """Assert that all members accept `name` as the signer, and that it signs and revokes."""
     rounds(world, names, 3)
     assert signers(world, names) == [name]
     for one in names:
@@ -68,18 +68,18 @@ def gone(world):
     world.net.clock.sleep(60)
 
 
-# --- as typed
+# --- the command line
 
 
 def exported(world, name="a"):
-    """By a script."""
+    """Run `signer export` as a script would, with the passphrase in a file."""
     root = world.net.nodes[name].root
     (root / "words").write_text("four random words are easy\nand not these\n")
     line = f"mesh etcd signer export {root}/keys --passphrase-file {root}/words"
     return typed(world, name, line)
 
 
-# --- a certificate from an export, with nobody to ask
+# --- a certificate from an export, without the signer
 
 
 def offline(world, name, *options):

@@ -7,7 +7,7 @@ from keel.mesh.node import store
 
 
 def decide(world, name, signs, *generations):
-    """The node signs with the root of this generation from now on; these are trusted."""
+    """Make the node sign with the root `signs`, and trust the roots `generations`."""
     host, node = world.host(name), world.loaded(name)
     with store.locked(host):
         for number in generations:
@@ -19,7 +19,7 @@ def decide(world, name, signs, *generations):
 
 
 def told(world, *names):
-    """Who has to hear it has heard it."""
+    """Run a pass on each member, and deliver all messages."""
     for name in names or "abc":
         world.tend(name)
     world.settle()

@@ -1,4 +1,4 @@
-"""The signer was removed: what every member says of it, at once, and what none advises."""
+"""What members report after the signer was removed, and which advice they must not give."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -17,58 +17,59 @@ from tests.raises import raises
 
 pytestmark = pytest.mark.lives
 
-WRONG = ("keel mesh leave", "form` makes one", "a node that is gone", "sync`, then this again")
-"""Advice that would cost something here, or that nobody can follow."""
+WRONG = ("keel mesh leave", "`keel mesh etcd form` to ", "`keel mesh sync`, then")
+"""Advice that is harmful or useless after the signer was removed."""
 
 
 world = given(without_signer)
 
 
-def test_what_is_reported_after_one_vote_can_be_typed(fresh):
-    """--vote is refused for the signer, and --lost for one that is back."""
+def test_the_hints_after_one_vote_name_commands_that_work(fresh):
+    """--vote is refused for the signer, and --lost is refused for a member that responds."""
     fresh.cluster("abc")
     fresh.off("a")
     _, _, err = typed(fresh, "b", "mesh remove --lost a --confirm a")
-    assert "keel: hint: for all: the same removal on more than half of the members" in err
+    assert "keel: hint: run `keel mesh remove --lost a --confirm a` on more members" in err
     (blocked,) = [one for one in warned(fresh, "b") if one["code"] == "member-blocked"]
     assert "`keel mesh remove --lost a --confirm a`" in blocked["remedy"]
     assert "--vote" not in blocked["remedy"]
     fresh.boot("a")
     status, _, err = typed(fresh, "c", "mesh remove --lost a --confirm a")
     assert status == 3
-    assert "it answered just now" in err[-2]
+    assert "a is responding" in err[-2]
     assert "--lost" not in err[-1]
 
 
 def end(world, name):
-    """When the certificate ends that only a signer renews."""
+    """The expiry of the member's intermediate certificate, which only a signer can renew."""
     granted = files.load_intermediate(world.host(name))
     return f"{granted[1].certificate.not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
 
 
-def test_every_member_says_that_nobody_grants_and_until_when_it_lasts(world):
+def test_every_member_reports_the_lost_signer_and_the_first_expiry(world):
     first = min("bcd", key=lambda one: (end(world, one), one))
     for name in "bcd":
         (found,) = warned(world, name)
         assert (found["code"], found["severity"]) == ("signer-lost", "critical")
         assert found["text"] == (
-            "the signer, a, was removed: nobody can grant, renew or revoke a certificate any more;"
-            f" the first one ends {end(world, first)}, that of {first}"
+            "the signer, a, was removed from the mesh. Until it is replaced, no node can join etcd,"
+            " and the certificates that it issued cannot be renewed or revoked."
+            f" The certificate of {first} expires first, at {end(world, first)}"
         )
         assert "docs/trouble.md" in found["remedy"]
         assert typed(world, name, "mesh status --check")[0] == 1
     etcd = document(world, "b", "mesh etcd status")[1]["etcd"]
     assert (etcd["holder"], etcd["holder_removed"]) == (None, "a")
     out = typed(world, "b", "mesh etcd status")[1]
-    assert out.startswith("etcd: voter, signer <none>: a was removed\n")
+    assert out.startswith("etcd: voter, signer <none> (a was removed)\n")
     for other in "cd":
         world.net.cut("b", other)
     (found,) = [one for one in warned(world, "b") if one["code"] == "signer-lost"]
-    assert f"ends {end(world, 'b')}, that of b" in found["text"]
+    assert f"The certificate of b expires first, at {end(world, 'b')}" in found["text"]
 
 
 def advice(world, name, line):
-    """All that a command says, which names nothing that would cost something."""
+    """Return a command's status and output, which must contain no harmful advice."""
     status, out, err = typed(world, name, line)
     text = "\n".join((out, *err))
     assert [wrong for wrong in WRONG if wrong in text] == []
@@ -81,34 +82,34 @@ def joined(world):
     return world
 
 
-def test_who_joins_then_hears_it_with_the_answer(world):
+def test_a_join_reports_that_the_signer_was_removed(world):
     path = world.scratch() / "token"
     path.write_bytes(world.make_invite("b").token.reveal())
     status, text = advice(world, "e", f"mesh join --token-file {path}")
     assert status == 0
-    why = "the signer, a, was removed, and nobody else has the key"
-    assert f"keel: etcd: a certificate waits for a signer: {why}" in text
+    why = "the signer a was removed from the mesh, and no member has replaced it"
+    assert f"this node's certificate is waiting for a signer: {why}" in text
 
 
-def test_who_joined_then_waits_for_nobody_and_no_command_sends_anybody_on(world):
+def test_no_command_gives_useless_advice_to_a_node_that_joined_without_a_signer(world):
     joined(world)
     (found,) = warned(world, "e")
     assert found["code"] == "signer-lost"
-    assert "the first one ends" in found["text"]
+    assert "expires first, at " in found["text"]
     assert document(world, "e", "mesh etcd status")[1]["etcd"]["waiting"] == []
     for name in "be":
         for line in ("mesh etcd form", "mesh etcd form --dry-run"):
             status, text = advice(world, name, line)
-            assert (status, "nobody can grant a certificate any more" in text) == (3, True)
-        assert "another node holds the root" not in advice(world, name, "mesh etcd tend")[1]
+            assert (status, "no member can issue certificates" in text) == (3, True)
+        assert "is waiting for a:" not in advice(world, name, "mesh etcd tend")[1]
     for line in ("mesh status", "mesh etcd recover --replace"):
         advice(world, "e", line)
     lose(world, "d")
     status, text = advice(world, "d", "mesh etcd recover --replace")
-    assert (status, "the signer, a, was removed" in text) == (3, True)
+    assert (status, "the signer a was removed" in text) == (3, True)
     world.net.lose("request", source="e", path="/v1/etcd", count=99)
     (found,) = warned(world, "e")
-    assert found["text"].endswith("; when the first one ends no member says just now")
+    assert found["text"].endswith(". No member reported when its certificate expires")
 
 
 def days(world, count):
@@ -116,8 +117,8 @@ def days(world, count):
     world.timers(*"bcd", rounds=3)
 
 
-def test_a_renewal_that_nobody_can_grant_is_no_failure_beside_it(world):
-    """The date is told already; the last week says once more that it comes."""
+def test_a_renewal_without_a_signer_is_not_reported_as_a_second_failure(world):
+    """signer-lost already has the date. certificate-ends repeats it in the last week."""
     days(world, 300)
     assert [one["code"] for one in warned(world, "b")] == ["signer-lost"]
     days(world, 60)
@@ -127,18 +128,18 @@ def test_a_renewal_that_nobody_can_grant_is_no_failure_beside_it(world):
 
 
 @pytest.mark.parametrize("option", ["", " --dry-run"])
-def test_what_the_loss_of_a_signer_costs_is_reported_before(fresh, option):
+def test_removing_the_signer_first_prints_the_consequences(fresh, option):
     fresh.mesh("abc")
     fresh.net.nodes["a"].power_off()
     before = fresh.loaded("b").roster
     typed(fresh, "b", f"mesh remove --lost a{option}")
     (text,) = [one for one in fresh.net.nodes["b"].console.said if "signer" in one]
-    assert "nobody else can grant, renew or revoke a certificate of etcd's" in text
+    assert "no etcd certificate can be granted, renewed or revoked" in text
     assert fresh.loaded("b").roster == before
 
 
 def test_without_a_cluster_nothing_is_lost_and_a_new_root_can_be_made(fresh):
-    """Nobody but the signer ever had a certificate."""
+    """Only the signer ever had a certificate."""
     for name in "abcd":
         fresh.node(name, mode="cloud_advanced" if name == "a" else "cloud")
     fresh.create("a")
@@ -158,7 +159,7 @@ def test_without_a_cluster_nothing_is_lost_and_a_new_root_can_be_made(fresh):
     assert fresh.formed("bcd")
 
 
-def test_a_signer_that_is_only_silent_is_waited_for(fresh):
+def test_the_warning_about_an_offline_signer_says_what_stops_working(fresh):
     fresh.cluster("abcd")
     fresh.timers(*"abcd")
     fresh.off("a")
@@ -166,16 +167,18 @@ def test_a_signer_that_is_only_silent_is_waited_for(fresh):
     (found,) = warned(fresh, "b")
     assert found["code"] == "member-down"
     assert found["text"].endswith(
-        "; it is the signer: until it is back nobody comes into the cluster, and no certificate is"
-        f" revoked; this node renews its own until {end(fresh, 'b')}"
-        "; if it is gone for good, `keel mesh etcd signer replace` here"
+        ". This member is the signer. While the signer is down, no node can join etcd and no"
+        " certificate is revoked. This node can renew its own certificates without the signer"
+        f" until {end(fresh, 'b')}"
     )
-    vote_out(fresh, "a", "b")  # one vote of three that are needed
+    assert "If a is permanently lost, run `keel mesh etcd signer replace" in found["remedy"]
+    vote_out(fresh, "a", "b")  # one of the three votes that are needed
     found = next(one for one in warned(fresh, "b") if one["code"] == "member-blocked")
-    assert "; it is the signer: until it is back nobody comes into the cluster" in found["text"]
+    assert ". This member is the signer" in found["text"]
+    assert "While the signer is down" not in found["text"]  # the block is only on this node
 
 
-def test_who_has_a_certificate_and_no_cluster_joins_again_for_a_new_root(fresh):
+def test_without_a_cluster_a_member_of_the_old_root_must_join_again(fresh):
     for name in "abcd":
         fresh.node(name, mode="cloud_advanced" if name in "ab" else "cloud")
     fresh.create("a")
@@ -194,7 +197,8 @@ def test_who_has_a_certificate_and_no_cluster_joins_again_for_a_new_root(fresh):
         who = "this node" if name == "b" else "b"
         assert (status, err[0]) == (
             3,
-            f"keel: error: {who} trusts the etcd root of a signer that was removed",
+            "keel: error: cannot form the cluster: the etcd root of a removed signer is trusted"
+            f" on {who}",
         )
     fresh.leave("b")
     fresh.settle()
@@ -206,7 +210,7 @@ def test_who_has_a_certificate_and_no_cluster_joins_again_for_a_new_root(fresh):
     assert fresh.formed("bcd")
 
 
-def test_a_member_without_etcd_hears_of_the_signer_only_where_there_is_a_cluster(fresh):
+def test_a_member_without_etcd_is_warned_that_the_cluster_s_signer_is_down(fresh):
     fresh.cluster("abc")
     fresh.node("x", mode="cloud")
     fresh.join("x", fresh.invite("b"))
@@ -217,7 +221,7 @@ def test_a_member_without_etcd_hears_of_the_signer_only_where_there_is_a_cluster
     assert found["text"].endswith("and no certificate is revoked")
 
 
-def test_without_a_cluster_a_signer_that_is_off_keeps_nobody_waiting(fresh):
+def test_without_a_cluster_the_warning_does_not_mention_the_signer(fresh):
     fresh.node("a")
     fresh.create("a")
     for name in "xy":
@@ -229,12 +233,12 @@ def test_without_a_cluster_a_signer_that_is_off_keeps_nobody_waiting(fresh):
     assert "signer" not in found["text"]
 
 
-# --- the old signer, on again
+# --- the old signer is started again
 
 
 @arranged
 def old_signer_on(scratch):
-    """It knows nothing of its removal, and hears nobody."""
+    """The old signer runs again. It does not know of its removal, and reaches no member."""
     world = without_signer(scratch)
     world.boot("a")
     world.timers(rounds=12)
@@ -250,7 +254,7 @@ def token_of(world, inviter):
 @given
 @arranged
 def told(scratch):
-    """A member's invite tells it."""
+    """The old signer has learned of its removal from an attempt to join."""
     world = old_signer_on(scratch)
     tell(world)
     return world
@@ -260,26 +264,28 @@ def tell(world):
     status, _, err = typed(world, "a", f"mesh join --token-file {token_of(world, 'b')}")
     assert (status, err[0]) == (
         3,
-        "keel: error: a node with this key was removed from the mesh for good",
+        "keel: error: this node's key was removed from the mesh, and cannot be admitted again",
     )
-    assert "`keel mesh leave` here moves its keys and state below /var/lib/keel/left" in err[1]
-    assert "the key of etcd's root is among them, perhaps the only copy: keep it" in err[1]
+    assert "run `keel mesh leave` on this node" in err[1]
+    assert "moves the keys and the state to /var/lib/keel/left" in err[1]
+    assert "Keep those files, because they may include the only copy of etcd's root key" in err[1]
 
 
 deaf = given(old_signer_on)
 
 
-def test_the_old_signer_that_hears_nobody_is_sent_where_it_hears_the_truth(deaf):
+def test_the_isolated_old_signer_is_advised_to_try_a_join(deaf):
     (found,) = [one for one in warned(deaf, "a") if one["code"] == "all-silent"]
-    way = "`keel mesh invite` there and `keel mesh join` here"
+    way = "`keel mesh invite` there and `keel mesh join` on this node"
     assert way in found["remedy"]
     status, _, err = typed(deaf, "a", "mesh leave --yes")
-    assert (status, way in err[1]) == (3, True)
+    assert status == 3
+    assert "`keel mesh invite` on that member and `keel mesh join` on this node" in err[1]
 
 
-def test_once_it_was_told_it_says_one_thing_everywhere(told):
+def test_the_removed_signer_gives_the_same_refusal_for_every_command(told):
     (found,) = warned(told, "a")
-    text = "this node was removed from the mesh: no member hears or answers it"
+    text = "this node was removed from the mesh"
     assert (found["code"], found["text"]) == ("node-removed", text)
     for line in (
         "mesh create",
@@ -304,7 +310,7 @@ def test_once_it_was_told_it_says_one_thing_everywhere(told):
         ), line
 
 
-def test_once_it_was_told_nothing_starts_its_etcd(told):
+def test_the_removed_signer_does_not_start_etcd(told):
     step, _ = told.tend("a")
     assert step.name == "removed"
     assert typed(told, "a", "spec apply")[0] in (0, 3)
@@ -313,14 +319,14 @@ def test_once_it_was_told_nothing_starts_its_etcd(told):
     assert told.host("a").units.state("etcd.service").active == "failed"
 
 
-def test_it_lets_nobody_in_by_an_invite_that_it_made_before(deaf):
+def test_the_removed_signer_admits_no_node_with_an_earlier_invite(deaf):
     early = deaf.invite("a")
     tell(deaf)
     with raises(Refused, "join-inviter-removed"):
         deaf.join("e", early)
 
 
-def test_who_has_not_heard_of_the_removal_is_granted_nothing_by_it(fresh):
+def test_a_signer_that_knows_of_its_removal_grants_nothing(fresh):
     fresh.mesh("ab")
     fresh.host("a").paths.told_removed.touch()
     host, node = fresh.host("b"), fresh.loaded("b")
@@ -334,14 +340,14 @@ def everything_below(root):
     return {one.read_bytes() for one in root.rglob("*") if one.is_file()}
 
 
-def test_it_leaves_with_all_it_has_and_says_where_the_key_lies(told):
+def test_the_removed_signer_leaves_without_losing_a_file_and_names_the_key_s_path(told):
     paths = told.host("a").paths
     key = (paths.generation(1) / "root.key").read_bytes()
     before = everything_below(paths.etcd) | everything_below(paths.etcd_data)
     status, out, err = typed(told, "a", "mesh leave --yes")
-    assert (status, out.endswith(" left")) == (0, True)
-    (text,) = [line for line in err if "the key of etcd's root is in " in line]
-    place = Path(text.split(" is in ")[1].split(": keep it")[0])
+    assert (status, out) == (0, "Removed a (this node) from the mesh.")
+    (text,) = [line for line in err if "the key of etcd's root certificate is in " in line]
+    place = Path(text.split(" is in ")[1].split(". Keep it")[0])
     assert (place / "g1" / "root.key").read_bytes() == key
     assert before <= everything_below(paths.root / "var/lib")
     token = token_of(told, "b")
@@ -352,7 +358,7 @@ def test_it_leaves_with_all_it_has_and_says_where_the_key_lies(told):
     assert {one.display for one in told.loaded("c").view.members} == set("abcd")
 
 
-def test_a_member_that_listens_takes_the_word_of_its_removal_back(fresh):
+def test_a_false_report_of_a_removal_is_discarded_when_a_member_responds(fresh):
     fresh.mesh("abc")
     fresh.host("b").paths.told_removed.touch()
     assert [one["code"] for one in warned(fresh, "b")] == ["node-removed"]
@@ -360,7 +366,7 @@ def test_a_member_that_listens_takes_the_word_of_its_removal_back(fresh):
     assert warned(fresh, "b") == []
 
 
-def test_the_last_member_leaves_with_the_key_and_hears_where_it_is(fresh):
+def test_the_last_member_keeps_the_root_key_after_an_interrupted_leave(fresh):
     fresh.mesh("a")
     node = fresh.net.nodes["a"]
     node.effects.crash_on = lambda text: "rename var/lib/keel/mesh " in f"{text} "

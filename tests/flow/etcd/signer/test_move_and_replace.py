@@ -1,4 +1,4 @@
-"""Another member signs: moved by the signer's word, or replaced from an export when it is gone."""
+"""The signer is moved to another member, or replaced from an export after it is lost."""
 
 import dataclasses
 import re
@@ -59,7 +59,7 @@ world = given(three_voters)
 
 
 @pytest.mark.lives
-def test_moved_it_signs_on_with_all_that_was_signed(world):
+def test_a_move_keeps_the_ledger_and_restarts_no_etcd(world):
     running = dict(world.etcd.processes)
     before = files.load_ledger(world.host("a"))
     assert move(world, "a", "b") is None
@@ -84,7 +84,7 @@ def test_the_old_signer_may_leave(world):
     signs_for_all(world, "b", "bcd")
 
 
-def test_an_answer_that_was_lost_is_asked_for_again(world):
+def test_a_move_can_be_repeated_after_a_lost_answer(world):
     world.net.lose("reply", source="a", path="/v1/etcd")
     with pytest.raises(PeerError):
         move(world, "a", "b")
@@ -92,7 +92,7 @@ def test_an_answer_that_was_lost_is_asked_for_again(world):
     assert files_kept(world, "b")
     world.net.clock.sleep(4000)
     world.timers("b")
-    assert not files_kept(world, "b")  # nobody came back to it
+    assert not files_kept(world, "b")  # the staged files have expired
     world.net.lose("reply", source="a", path="/v1/etcd", skip=PIECES)
     found = move(world, "a", "b")
     assert isinstance(found, Waiting)
@@ -103,7 +103,7 @@ def test_an_answer_that_was_lost_is_asked_for_again(world):
 
 
 PIECES = 1
-"""Of the files of a signer that has granted three."""
+"""The number of messages that the files of a signer with three grants need."""
 
 
 def files_kept(world, name):
@@ -111,8 +111,8 @@ def files_kept(world, name):
 
 
 @pytest.mark.lives
-def test_who_hears_too_late_that_it_signs_gets_the_files_once_more(world):
-    """It was off while its record began to count, and dropped what it had kept for an hour."""
+def test_a_new_signer_whose_staged_files_expired_receives_them_again(world):
+    """b was offline when its record took effect, and discarded the staged files after an hour."""
     world.net.lose("request", source="a", path="/v1/etcd", skip=PIECES)
     assert isinstance(move(world, "a", "b"), Waiting)
     world.off("b", seconds=5000)
@@ -128,8 +128,8 @@ def test_who_hears_too_late_that_it_signs_gets_the_files_once_more(world):
     signs_for_all(world, "b", FOUNDERS)
 
 
-def test_it_signs_at_once_though_another_member_is_off(world):
-    """What was signed is known of the signer before, which gave all that it had."""
+def test_the_new_signer_signs_at_once_although_another_member_is_offline(world):
+    """The previous signer has handed over everything that was signed."""
     world.net.nodes["c"].power_off()
     world.kicks.clear()
     world.net.clock.sleep(60)
@@ -137,7 +137,7 @@ def test_it_signs_at_once_though_another_member_is_off(world):
     signs_for_all(world, "b", "ab")
 
 
-def test_what_an_operator_keeps_beside_the_keys_is_no_key(world):
+def test_an_operator_s_directory_beside_the_keys_is_ignored(world):
     roots = world.host("a").paths.roots
     shutil.copytree(roots / "g1", roots / "g1.bak")
     assert export(world).exists()
@@ -145,18 +145,19 @@ def test_what_an_operator_keeps_beside_the_keys_is_no_key(world):
     assert signers(world) == ["b"]
 
 
-def test_refused_is_who_cannot_sign(world):
+def test_signer_commands_are_refused_on_other_members(world):
     for line in ("signer move c", "signer export /keys", "rotate-ca"):
         status, _, err = typed(world, "b", f"mesh etcd {line} --dry-run")
-        assert (status, err[1]) == (3, "keel: hint: type the same on a, the signer")
-    assert typed(world, "b", "mesh etcd signer move a --dry-run")[1] == "nothing to do"
+        assert (status, err[1]) == (3, "keel: hint: run this command on a")
+    out = typed(world, "b", "mesh etcd signer move a --dry-run")[1]
+    assert out == "Dry run: nothing was changed. There is nothing to do."
     assert move(world, "b", "a") is None
     for source, target, rule in (("a", "a", "signer-here"), ("b", "c", "not-the-holder")):
         with raises(Refused, rule):
             move(world, source, target)
 
 
-def test_replaced_from_an_export_everything_renews_and_grows_again(world):
+def test_a_signer_replaced_from_an_export_learns_of_newer_certificates(world):
     file = export(world)
     host, node = world.host("c"), world.loaded("c")
     credential_commands.provide(host, node, "patroni", "postgres", None)  # since the export
@@ -169,7 +170,7 @@ def test_replaced_from_an_export_everything_renews_and_grows_again(world):
 
 
 @pytest.mark.lives
-def test_a_program_that_ended_since_the_export_stays_ended(world):
+def test_a_certificate_revoked_after_the_export_stays_revoked(world):
     host, node = world.host("c"), world.loaded("c")
     credential_commands.provide(host, node, "patroni", "postgres", None)
     file = export(world)
@@ -182,7 +183,7 @@ def test_a_program_that_ended_since_the_export_stays_ended(world):
 
 
 @pytest.mark.lives
-def test_an_export_may_be_older_than_what_the_next_signer_was_given(world):
+def test_an_export_may_be_older_than_the_successor_s_own_certificates(world):
     file = export(world)
     host, node = world.host("b"), world.loaded("b")
     credential_commands.provide(host, node, "patroni", "postgres", None)
@@ -202,11 +203,11 @@ def test_an_export_may_be_older_than_what_the_next_signer_was_given(world):
 
 
 RENEWED_WEEKS = 40
-"""After which each member has its second intermediate."""
+"""After this time, each member has its second intermediate certificate."""
 
 
-def test_a_program_is_taken_back_by_the_name_that_was_signed_alone(world):
-    """Whatever a member says: a line of the ledger that nobody can read would stop the signer."""
+def test_a_reported_certificate_is_recovered_only_under_its_signed_name(world):
+    """A member's report is not trusted, because an unreadable ledger line would stop the signer."""
     file = export(world)
     host, node = world.host("c"), world.loaded("c")
     credential_commands.provide(host, node, "patroni", "postgres", None)
@@ -223,7 +224,7 @@ def test_a_program_is_taken_back_by_the_name_that_was_signed_alone(world):
 
 
 @pytest.mark.lives
-def test_the_old_machine_does_no_harm_and_can_be_used_again(world):
+def test_a_replaced_signer_that_returns_stops_signing_and_can_remove_its_keys(world):
     file = export(world)
     gone(world)
     replace(world, "b", file)
@@ -234,15 +235,16 @@ def test_the_old_machine_does_no_harm_and_can_be_used_again(world):
     assert signers(world) == ["b"]
     _, status = document(world, "a", "mesh status")
     (told,) = [one for one in status["warnings"] if one["code"] == "signer-moved"]
-    assert told["text"].startswith("b signs now")
-    assert typed(world, "a", "mesh etcd signer move b")[:2] == (0, "b signs now")
+    assert told["text"].startswith("b has replaced this node as the signer")
+    assert typed(world, "a", "mesh etcd signer move b")[:2] == (0, "The signer is now b.")
     assert world.host("a").files.names(world.host("a").paths.roots) == ()
     signs_for_all(world, "b", FOUNDERS)
 
 
 @pytest.mark.lives
-def test_what_the_old_one_revoked_while_it_was_cut_off_stays_revoked(world):
-    """It goes on signing for whom it reaches, until it hears who signs now."""
+def test_a_revocation_by_the_isolated_old_signer_is_kept(world):
+    """The old signer continues to sign for the members that it reaches, until it learns of its
+    successor."""
     file = export(world)
     world.net.partition("a", "bc")
     replace(world, "b", file)
@@ -256,7 +258,7 @@ def test_what_the_old_one_revoked_while_it_was_cut_off_stays_revoked(world):
 
 
 def ended(world, signs, name):
-    """The serial of a program's certificate on that member, revoked at once."""
+    """Create and revoke a program's certificate on that member, and return its serial."""
     host, node = world.host(name), world.loaded(name)
     made = credential_commands.provide(host, node, "haproxy", "haproxy", None)
     assert isinstance(made, ListedProgram)
@@ -268,7 +270,7 @@ def ended(world, signs, name):
 
 def test_exported_it_is_one_file_that_nobody_reads_without_the_words(world):
     root = world.net.nodes["a"].root
-    assert "its keys were exported: never" in typed(world, "a", "mesh etcd signer")[1]
+    assert "has not exported the current root's key" in typed(world, "a", "mesh etcd signer")[1]
     assert typed(world, "a", f"mesh etcd signer export {root}/keys --dry-run")[0] == 0
     assert not (root / "keys").exists()
     assert exported(world)[:2] == (0, f"{root}/keys")
@@ -278,7 +280,7 @@ def test_exported_it_is_one_file_that_nobody_reads_without_the_words(world):
     assert b"grants" not in whole
     assert exported(world)[0] == 3
     assert (root / "keys").read_bytes() == whole
-    assert "its keys were exported: 20" in typed(world, "a", "mesh etcd signer")[1]
+    assert "The keys were last exported at 20" in typed(world, "a", "mesh etcd signer")[1]
     gone(world)
     for file, words, rule in (
         ("keys", b"another passphrase", "passphrase-wrong"),
@@ -289,28 +291,33 @@ def test_exported_it_is_one_file_that_nobody_reads_without_the_words(world):
             replace(world, "b", root / file, Secret(words))
     assert signers(world, "bc") == []
     line = f"mesh etcd signer replace --from {root}/keys"
-    assert typed(world, "b", f"{line} --dry-run")[1].startswith("sign this node: with the same")
+    assert typed(world, "b", f"{line} --dry-run")[1].splitlines()[1:] == [
+        "  - make this node the signer instead of a, with the same root"
+    ]
     status, out, err = typed(world, "b", f"{line} --passphrase-file {root}/words")
-    assert (status, out) == (0, "this node signs now")
-    assert err == ["keel: hint: if a is gone for good, `keel mesh remove a`"]
+    assert (status, out) == (0, "Made this node the signer instead of a.")
+    assert err == ["keel: hint: if a is permanently lost, run `keel mesh remove a`"]
 
 
 def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
     exported(world)
-    world.node("x")  # in no mesh
+    world.node("x")  # not in any mesh
     for name in "bx":
         place = world.net.nodes[name].root / "backup"
-        assert offline(world, name, "--dry-run")[:2] == (
+        status, out, _ = offline(world, name, "--dry-run")
+        assert (status, out.splitlines()[1:]) == (
             0,
-            f"write {place}: certificate for a week, key and roots",
+            [f"  - write a certificate that is valid for a week, its key and the roots to {place}"],
         )
-        status, out, (text,) = offline(world, name)
+        status, out, (validity, origin, fingerprint) = offline(world, name)
         assert (status, out.splitlines()) == (
             0,
             [f"{place}/cert.pem", f"{place}/key.pem", f"{place}/ca.pem"],
         )
         root = certs.fingerprint(files.load_roots(world.host("a"))[0])
-        assert text.startswith(f"keel: by root g1, {root}, as exported 2026-01-01T")
+        assert validity.startswith("keel: Created a certificate that is valid until 2026-01-08T")
+        assert origin.startswith("keel: Signed with root g1 from the export of 2026-01-01T")
+        assert fingerprint == f"keel: The root's fingerprint is {root}."
         (leaf,) = certs.parse_pem_certificates((place / "cert.pem").read_bytes(), most=1)
         credential = Credential(leaf=leaf, chain=(), key=Secret((place / "key.pem").read_bytes()))
         now, address = world.host("a").clock.now(), world.loaded("a").address
@@ -324,14 +331,14 @@ def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
             program="backup.offline",
         )
         assert timedelta(days=6) < leaf.not_valid_after_utc - now <= timedelta(days=7)
-        assert offline(world, name)[0] == 3  # it is there already
+        assert offline(world, name)[0] == 3  # the directory already exists
 
 
 @pytest.mark.parametrize(
     ("file", "expected"),
-    [("", "is a directory"), ("words", "is no export"), ("none", "is not there")],
+    [("", "is a directory"), ("words", "is not an export"), ("none", "does not exist")],
 )
-def test_another_file_than_an_export_makes_none(world, file, expected):
+def test_bundle_refuses_a_file_that_is_not_an_export(world, file, expected):
     root = world.net.nodes["a"].root
     exported(world)
     line = f"mesh etcd credentials backup --bundle {root}/{file} --passphrase-file {root}/words"
@@ -341,18 +348,18 @@ def test_another_file_than_an_export_makes_none(world, file, expected):
     assert "`keel mesh etcd signer export`" in err[1]
 
 
-def test_an_export_that_is_older_than_the_root_makes_none(world):
+def test_bundle_refuses_an_export_that_is_older_than_the_root(world):
     exported(world)
     decide(world, "a", 2, 2, 1)
     told(world)
     status, _, err = offline(world, "b")
     assert (status, err[0].partition(" has the key ")[2]) == (
         3,
-        "of root g1, and root g2 signs now, as this machine knows",
+        "of root g1, but according to this machine root g2 signs",
     )
 
 
-def test_after_a_week_it_is_told_until_there_is_an_export(world):
+def test_a_missing_export_is_a_warning_after_a_week(world):
     def told():
         codes = [one["code"] for one in document(world, "a", "mesh status")[1]["warnings"]]
         return "signer-unexported" in codes
@@ -365,11 +372,11 @@ def test_after_a_week_it_is_told_until_there_is_an_export(world):
     assert not told()
 
 
-def test_it_is_reported_who_signs_and_until_when_all_works_without_it(world):
+def test_the_signer_command_shows_the_signer_and_the_first_expiry(world):
     status, out, _ = typed(world, "b", "mesh etcd signer")
     lines = out.splitlines()
-    assert (status, lines[0]) == (0, "a signs with root g1, and answers")
-    assert lines[1].startswith("if it is lost, etcd serves until 20")
+    assert (status, lines[:2]) == (0, ["The signer is a, with root g1.", "The signer responds."])
+    assert re.fullmatch(r"Without a signer, the certificate of [abc] expires first: 20.*", lines[2])
     world.net.clock.sleep(0.5)
     move(world, "a", "c")
     rounds(world)
@@ -378,8 +385,8 @@ def test_it_is_reported_who_signs_and_until_when_all_works_without_it(world):
     assert found["since"]
     world.off("c")
     printed = typed(world, "b", "mesh etcd signer")[1].splitlines()
-    assert printed[0] == "c signs with root g1, and does not answer"
-    assert re.fullmatch(r"since 20[0-9T:-]+Z", printed[1])
+    assert printed[:2] == ["The signer is c, with root g1.", "The signer does not respond."]
+    assert re.fullmatch(r"The signer or the roots last changed at 20[0-9T:-]+Z\.", printed[2])
 
 
 def test_without_a_root_there_is_no_signer(tmp_path):
@@ -391,14 +398,14 @@ def test_without_a_root_there_is_no_signer(tmp_path):
         replace(world, "a", tmp_path)
 
 
-def test_what_is_missing_is_named(world, tmp_path):
+def test_invalid_arguments_are_refused_with_the_reason(world, tmp_path):
     for line, expected in {
-        "move": "`move` needs a member",
-        "export": "`export` needs a new file",
-        "replace keys": "--from keys",
-        "replace --passphrase-file words": "--passphrase-file goes with",
-        "export keys --from other": "--from goes with `replace`",
-        "export keys": "no terminal to ask for the passphrase",
+        "move": "`move` needs the name of a member",
+        "export": "`export` needs the name of a new file",
+        "replace keys": "To read the keys from keys, use --from",
+        "replace --passphrase-file words": "--passphrase-file can only be used with",
+        "export keys --from other": "--from can only be used with `replace`",
+        "export keys": "cannot prompt for the passphrase without a terminal",
         f"export keys --passphrase-file {tmp_path}/none": "No such file",
     }.items():
         status, _, err = typed(world, "a", f"mesh etcd signer {line}")
@@ -406,7 +413,7 @@ def test_what_is_missing_is_named(world, tmp_path):
         assert expected in err[0]
 
 
-def test_a_short_passphrase_and_a_signer_that_answers_are_refused(world):
+def test_a_short_passphrase_and_the_replacement_of_a_responding_signer_are_refused(world):
     host, node = world.host("a"), world.loaded("a")
     with raises(Refused, "passphrase-short"):
         signer_export.export(
@@ -417,30 +424,32 @@ def test_a_short_passphrase_and_a_signer_that_answers_are_refused(world):
             replace(world, name, host.paths.etcd, None)
 
 
-def test_moved_by_hand_it_says_what_it_does_and_goes_on(world):
+def test_signer_move_prints_its_plan_and_resumes_after_a_lost_answer(world):
     status, out, _ = typed(world, "a", "mesh etcd signer move b --dry-run")
-    assert (status, [line.split()[0] for line in out.splitlines()]) == (
-        0,
-        ["hand-over", "sign-over", "destroy"],
-    )
+    roots = world.host("a").paths.roots
+    remove_key = f"  - remove this node's copy of the root's key from {roots}"
+    assert status == 0
+    assert out.splitlines()[1:] == [
+        "  - send the root's key and the list of signed certificates to b",
+        "  - make b the signer",
+        remove_key,
+    ]
     assert signers(world) == ["a"]
     world.net.lose("reply", source="a", path="/v1/etcd", skip=PIECES)
     status, out, err = typed(world, "a", "mesh etcd signer move b")
-    assert (status, out.split(" waits ")[0]) == (
-        0,
-        f"the end of the keys at {world.host('a').paths.roots}",
-    )
-    assert err == ["keel: hint: `keel mesh etcd signer move b` again"]
+    assert status == 0
+    assert out.startswith(f"Not finished yet: the removal of the keys in {roots} is waiting for b:")
+    assert err == ["keel: hint: run `keel mesh etcd signer move b` again"]
     out = typed(world, "a", "mesh etcd signer move b --dry-run")[1]
-    assert out.startswith(f"destroy {world.host('a').paths.roots}")
-    assert typed(world, "a", "mesh etcd signer move b")[:2] == (0, "b signs now")
+    assert out.splitlines()[1:] == [remove_key]
+    assert typed(world, "a", "mesh etcd signer move b")[:2] == (0, "The signer is now b.")
 
 
-# --- what one does not take from the other
+# --- what the old and the new signer reject from each other
 
 
 def offered(world, data, source="a"):
-    """What b says to these files."""
+    """Send these files to b, and return the rule by which b refuses them."""
     host, node, to = world.host(source), world.loaded(source), world.member(source, "b")
     body = HandOver(number=0, of=1, piece=seal(to.claimed, data))
     with pytest.raises(PeerError) as refused:
@@ -448,7 +457,7 @@ def offered(world, data, source="a"):
     return refused.value.reason
 
 
-def test_files_that_are_no_signer_s_are_not_kept(world):
+def test_invalid_signer_files_are_not_staged(world):
     host, node = world.host("a"), world.loaded("a")
     state = signer_state.collect(host, node)
     assert "PRIVATE" not in repr(state)
@@ -468,7 +477,7 @@ def test_files_that_are_no_signer_s_are_not_kept(world):
     assert not files_kept(world, "b")
 
 
-def test_damaged_on_its_way_to_the_record_it_is_told(world):
+def test_damaged_staged_files_are_reported(world):
     host = world.host("b")
     host.files.write(host.paths.signer_state, b"{")
     world.tend("b")
@@ -482,7 +491,7 @@ def test_a_member_without_etcd_cannot_take_over(world):
 
 
 def answers(world, name, record):
-    """The node's channel gives this record, whatever it is sent."""
+    """Make the member answer every `hand-over` with this record."""
 
     def act(_asked):
         return HandOverAnswer(record=record())
@@ -492,7 +501,7 @@ def answers(world, name, record):
     world._doors[name] = dataclasses.replace(handlers, etcd=kinds)
 
 
-def test_a_record_that_was_not_asked_for_is_not_taken(world):
+def test_a_move_rejects_an_answer_that_is_not_the_requested_record(world):
     host, node = world.host("b"), world.loaded("b")
     mine = files.load_statement_envelope(host) or b""
     roots = files.load_roots(host)
@@ -509,7 +518,7 @@ def sign_something(world):
     files.append_grant(host, ledger.lines[-1])
 
 
-def test_what_is_signed_meanwhile_is_sent_as_well_or_nothing_moves(world):
+def test_a_move_is_repeated_or_refused_if_the_ledger_changes_during_the_transfer(world):
     handlers, busy = etcd.doors(), [True] * 4
     hand_over = handlers.etcd[HAND_OVER].handle
 
@@ -534,7 +543,7 @@ def test_a_ledger_of_any_size_is_handed_over_in_pieces(world):
     assert files.load_ledger(world.host("b")) == before
 
 
-def test_a_signer_that_was_removed_already_is_replaced_as_well(tmp_path):
+def test_a_signer_that_was_already_removed_can_be_replaced(tmp_path):
     world = without_signer(tmp_path)
     replace(world, "b", world.host("a").paths.etcd, None)
     rounds(world, "bcd", 3)
@@ -544,7 +553,7 @@ def test_a_signer_that_was_removed_already_is_replaced_as_well(tmp_path):
 
 
 @pytest.mark.lives
-def test_a_replacement_of_the_root_goes_on_with_the_next_signer(world):
+def test_a_rotation_continues_on_the_next_signer(world):
     """Two roots are trusted, and the second signs."""
     decide(world, "a", 2, 2, 1)
     told(world)

@@ -1,4 +1,4 @@
-"""The signer is gone for good, and nobody has a copy of its keys: another member makes a root."""
+"""The signer is permanently lost, and no copy of its keys exists. Another member creates a root."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def world(tmp_path):
 
 
 def run(world, name, line):
-    """Several commands, as they are printed."""
+    """Run commands that are joined by `&&`, as a hint prints them."""
     for one in line.split(" && "):
         status, _, err = typed(world, name, one.removeprefix("keel "))
         assert status == 0, err
@@ -34,7 +34,7 @@ def run(world, name, line):
 
 
 def wanted(world):
-    """What it prints is typed."""
+    """Run the commands that the refusal of `signer replace` names."""
     status, _, err = typed(world, "b", REPLACE)
     assert status == 3
     _, here, _, there, *_ = err[-1].split("`")
@@ -44,12 +44,15 @@ def wanted(world):
 
 
 @pytest.mark.lives
-def test_every_etcd_has_loaded_the_new_root_before_it_signs(world):
+def test_every_etcd_loads_the_new_root_before_that_root_signs(world):
     wanted(world)
     status, out, _ = typed(world, "b", f"{REPLACE} --dry-run")
-    assert (status, out.split()[:2]) == (0, ["make-root", "g2:"])
+    assert (status, out.splitlines()[1]) == (0, "  - create root g2, and make this node the signer")
     assert signers(world, "bc") == []
-    assert typed(world, "b", REPLACE)[:2] == (0, "this node signs now")
+    assert typed(world, "b", REPLACE)[:2] == (
+        0,
+        "Made this node the signer, and started to distribute a new root certificate.",
+    )
     world.kicks.clear()
     before = [(issuer(world, name), loaded(world, name)) for name in "bc"]
     assert before == [(1, 1), (1, 1)]
@@ -62,11 +65,12 @@ def test_every_etcd_has_loaded_the_new_root_before_it_signs(world):
     status, _, err = typed(world, "b", "mesh etcd rotate-ca rollback")
     assert (status, err[0]) == (
         3,
-        "keel: error: the old root's key is lost, and there is no way back to it",
+        "keel: error: cannot roll back: the old root's key is lost",
     )
     assert typed(world, "b", "mesh etcd rotate-ca drop-old")[1].startswith("phase: dropping")
     rounds(world, "bc")
-    assert typed(world, "b", "mesh etcd rotate-ca")[1].startswith("no rotation is open: root g2 si")
+    out = typed(world, "b", "mesh etcd rotate-ca")[1]
+    assert out.startswith("No rotation is in progress. Root g2 signs all certificates.\n")
     assert [(trusted(world, name), loaded(world, name)) for name in "bc"] == [([2], 1), ([2], 1)]
 
 
@@ -76,7 +80,7 @@ def loaded(world, name):
 
 
 @pytest.mark.lives
-def test_the_old_machine_does_no_harm_and_can_be_used_again(world):
+def test_the_old_signer_that_returns_runs_no_etcd_and_can_join_again(world):
     wanted(world)
     typed(world, "b", REPLACE)
     rounds(world, "bc", 4)
@@ -95,20 +99,25 @@ def test_the_old_machine_does_no_harm_and_can_be_used_again(world):
     signs_for_all(world, "b", "abc")
 
 
-def test_who_does_not_answer_or_has_heard_more_is_in_the_way(world):
+def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world):
     run(world, "b", "keel mesh remove --lost a --confirm a")
     run(world, "c", "keel mesh remove --lost a --confirm a")
     _, _, err = typed(world, "b", REPLACE)
-    assert err[-1].startswith("keel: hint: on c `keel mesh remove")
+    assert err[-1].startswith(
+        "keel: hint: run `keel mesh remove --lost a --confirm a && keel mesh trust add --root b`"
+        " on c. Then run this command again"
+    )
     world.trust("c", "b")
     world.trust("b", "c")
     world.net.cut("b", "c")
     _, _, err = typed(world, "b", REPLACE)
-    assert err[-1].startswith("keel: hint: bring back c, or remove it as well; then this again")
+    assert err[-1].startswith(
+        "keel: hint: bring c online, or remove a member that is lost. Then run this command again"
+    )
     world.net.heal()
     assert typed(world, "c", REPLACE)[0] == 0
     world.kicks.clear()
     _, _, err = typed(world, "b", REPLACE)
-    assert err[0] == "keel: error: c has heard of a newer signer than this node"
-    world.tend("b")  # its operator trusts c
+    assert err[0] == "keel: error: c follows a newer signing record than this node"
+    world.tend("b")  # c is a trust root of b
     assert [obeyed(world, name) for name in "bc"] == ["c", "c"]

@@ -1,4 +1,4 @@
-"""The record that decides who signs and which roots are trusted: on its way, believed or not."""
+"""The signing record names the signer and the trusted roots. Members accept or reject a record."""
 
 import pytest
 
@@ -38,7 +38,7 @@ def test_a_second_root_is_trusted_before_there_is_a_cluster(fresh):
 
 
 @pytest.mark.lives
-def test_who_was_away_while_a_root_went_gets_everything_again(world):
+def test_a_member_that_missed_a_whole_rotation_gets_the_new_root_and_certificates(world):
     world.net.nodes["c"].power_off()
     for signs, roots in ((1, (2, 1)), (2, (2, 1)), (2, (2,))):
         decide(world, "a", signs, *roots)
@@ -53,7 +53,7 @@ def test_who_was_away_while_a_root_went_gets_everything_again(world):
 
 
 def test_a_stranger_to_the_root_is_not_believed(world):
-    """c makes a root of its own and says that it signs."""
+    """c creates its own root, and claims to be the signer."""
     decide(world, "c", 1, 1)
     told(world, "c", "a", "b")
     for name in "ab":
@@ -63,7 +63,7 @@ def test_a_stranger_to_the_root_is_not_believed(world):
         assert not world.host(name).paths.signing.exists()
 
 
-def test_roots_that_are_none_are_not_believed(world):
+def test_a_record_with_invalid_roots_is_rejected(world):
     host, node = world.host("a"), world.loaded("a")
     authority, pair = signing.require_authority(host), node.identity.signing
     own, other = certs.der(authority.certificate), certs.der(pki.root().certificate)
@@ -90,14 +90,14 @@ def test_roots_that_are_none_are_not_believed(world):
         assert not world.host(name).paths.signing.exists()
 
 
-def test_a_damaged_record_that_nobody_heard_of_stops_the_signer(world):
+def test_a_damaged_record_that_was_never_published_stops_the_signer(world):
     decide(world, "a", 1, 2, 1)
     world.host("a").paths.signing.write_bytes(b"{")
     world.timers("a")
     assert "state-corrupt" in failed(world, "a")
 
 
-def test_nobody_decides_for_a_key_that_it_lacks(world):
+def test_a_node_cannot_write_a_record_for_a_root_whose_key_it_lacks(world):
     host, node = world.host("b"), world.loaded("b")
     with pytest.raises(Internal):
         signer_record.decide(host, node, signs=1, roots=files.load_roots(host))

@@ -1,4 +1,4 @@
-"""Disks that were put back: the signer asks before it signs, a voter is not started."""
+"""Restored disks: the signer catches up before it signs, and a voter does not start etcd."""
 
 import shutil
 from datetime import timedelta
@@ -31,8 +31,8 @@ LAST_WEEK = 7 * 24 * 3600.0
 @given
 @arranged
 def world(scratch):
-    """a (the signer), b and c are voters. Of a and c there is a copy of last week; since then d has
-    joined and c's neighbour e was removed."""
+    """a (the signer), b and c are voters. a and c have a backup from last week. Since then, d has
+    joined and e was removed."""
     made = World(scratch)
     made.cluster("abc", spare="de")
     made.admit("e")
@@ -59,7 +59,7 @@ def copy(world, name):
 
 
 def put_back(world, name):
-    """The machine starts again from the copy."""
+    """Boot the machine from its backup."""
     here, there = places(world, name)
     world.net.nodes[name].power_off()
     shutil.rmtree(here)
@@ -75,7 +75,7 @@ def rules(world, name):
 # --- the signer
 
 
-def test_a_signer_that_was_put_back_unites_what_its_members_hold_and_signs_on(world):
+def test_a_restored_signer_merges_the_members_evidence_and_resumes_signing(world):
     epochs = [files.load_cluster(world.host(name)).epoch for name in "bcd"]
     put_back(world, "a")
     host = world.host("a")
@@ -111,11 +111,11 @@ def test_nothing_is_signed_until_more_than_half_of_the_others_answered(world):
     world.boot("c")
     world.settle()
     world.timers("a")
-    assert files.load_restored(host) is None  # b was heard before, c now
+    assert files.load_restored(host) is None  # the earlier answer of b still counts
     assert crl(world, "a").number == 3
 
 
-def test_who_knows_no_more_is_asked_once_a_boot(world):
+def test_a_signer_that_is_up_to_date_asks_the_members_once_per_boot(world):
     host, node = world.host("a"), world.loaded("a")
     assert signer_catch_up.catch_up(State(host, node)).result is Result.NOTHING
     assert host.files.exists(host.paths.signer_compared)
@@ -130,12 +130,12 @@ def test_who_knows_no_more_is_asked_once_a_boot(world):
     assert not host.files.exists(host.paths.signer_compared)
 
 
-def test_another_node_than_the_signer_remembers_nothing(world):
+def test_the_catch_up_step_does_nothing_on_other_members(world):
     texts = {one.name: one.text for one in world.tend("b")}
     assert texts["memory"] == "this node is not the signer"
 
 
-def test_a_signer_put_back_before_the_bootstrap_knows_the_cluster_again(fresh):
+def test_a_signer_restored_to_before_the_bootstrap_learns_of_the_cluster(fresh):
     fresh.mesh("ab", spare="c")
     copy(fresh, "a")
     fresh.admit("c")
@@ -149,7 +149,7 @@ def test_a_signer_put_back_before_the_bootstrap_knows_the_cluster_again(fresh):
     assert len(fresh.etcd.births()) == 1
 
 
-def test_a_removal_is_enough_where_the_crl_reached_nobody(fresh):
+def test_a_restored_signer_revokes_a_removed_member_even_if_the_crl_was_lost(fresh):
     fresh.cluster("abc")
     fresh.timers()
     copy(fresh, "a")
@@ -166,7 +166,7 @@ def test_a_removal_is_enough_where_the_crl_reached_nobody(fresh):
         assert crl(fresh, name).revokes(gone[1].certificate)
 
 
-def test_what_members_say_is_believed_only_under_this_root(world):
+def test_evidence_that_no_trusted_root_signed_is_ignored(world):
     host, node = world.host("a"), world.loaded("a")
     host.save(host.paths.signer_restored, Restored(since=host.clock.now()))
     before = files.load_ledger(host), crl(world, "a")
@@ -183,12 +183,12 @@ def test_what_members_say_is_believed_only_under_this_root(world):
 
 
 @pytest.mark.parametrize("count", ["whole", "none yet", "damaged"])
-def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world, count):
+def test_a_restored_voter_does_not_start_etcd_until_it_is_replaced(world, count):
     for path in places(world, "c")[1].rglob("lived") if count == "none yet" else ():
         path.unlink()
     put_back(world, "c")
     world.settle()
-    if count == "damaged":  # after the sync, which brought the count that the others remember
+    if count == "damaged":  # after the sync has fetched the count that other members remember
         world.host("c").paths.disk_age.write_bytes(b"")
     world.timers("c", rounds=3)
     assert "start-restored" in rules(world, "c")
@@ -202,7 +202,7 @@ def test_a_voter_that_was_put_back_is_not_started_and_says_what_to_do(world, cou
     assert "restored" not in codes(world, "c")
 
 
-def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(world):
+def test_a_damaged_crl_is_not_mistaken_for_a_restored_disk(world):
     host = world.host("a")
     replies = probe_capable(State(host, world.loaded("a")))
     host.paths.etcd_crl.write_bytes(b"")
@@ -210,7 +210,7 @@ def test_a_signer_whose_crl_is_damaged_is_not_taken_for_one_that_was_put_back(wo
     assert files.load_restored(host) is None
 
 
-def test_a_signer_with_a_wrong_clock_still_takes_what_its_members_can_show(world):
+def test_a_signer_with_a_wrong_clock_still_accepts_the_members_evidence(world):
     put_back(world, "a")
     world.settle()
     world.net.nodes["a"].clock.wrong_by = timedelta(days=-50 * 365)
