@@ -37,7 +37,7 @@ from tests.flow.network.pending_change_kit import (
 from tests.flow.removing import sign
 from tests.records import replace
 
-Steps = list[tuple[str, str]]
+DAMAGED_CHANGE = "a network change whose file is damaged"
 world = given(three_members)
 
 
@@ -62,8 +62,9 @@ def shown(world, name, line):
         document: dict[str, Any] = json.loads(typed(world, name, f"{line} --dry-run --json")[1])
     assert document["schema"] == "keel.plan/1"
     found = [(step["action"], step["subject"]) for step in document["steps"]]
-    lines = [f"{step['action']} {step['subject']}: {step['why']}" for step in document["steps"]]
-    assert out.splitlines() == (lines or ["nothing to do"])
+    lines = [f"  - {step['why']}" for step in document["steps"]]
+    heading = "This command would:" if lines else "There is nothing to do."
+    assert out.splitlines() == [f"Dry run: nothing was changed. {heading}", *lines]
     return found
 
 
@@ -80,11 +81,14 @@ def test_trust_add_and_drop_show_the_root_and_the_self_record(world):
     add, drop = "mesh trust add --root b", "mesh trust drop --root b"
     assert shown(world, "a", add) == [("add-root", "b"), ("sign-self", "this node")]
     assert shown(world, "a", drop) == []
-    assert typed(world, "a", add)[:2] == (0, "member/b trusted")
+    assert typed(world, "a", add)[:2] == (0, "Made b a trust root of this node.")
     assert shown(world, "a", add) == []
-    assert typed(world, "a", add)[:2] == (0, "already so")
+    assert typed(world, "a", add)[:2] == (
+        0,
+        "Nothing to do: b is already a trust root of this node.",
+    )
     assert shown(world, "a", drop) == [("drop-root", "b"), ("sign-self", "this node")]
-    # the inviter's root is no operator's yet, so the others do not hear that it goes
+    # Only roots that the operator added are announced, so dropping the inviter signs no record.
     assert shown(world, "b", "mesh trust drop --root a") == [("drop-root", "a")]
     assert shown(world, "b", "mesh trust add --root a")[0] == ("add-root", "a")
 
@@ -96,8 +100,8 @@ def test_trust_add_shows_that_a_block_is_lifted(world):
     line = "mesh trust add --root b"
     whole = [("lift-block", "b"), ("add-root", "b"), ("sign-self", "this node")]
     assert shown(world, "a", line) == whole
-    assert typed(world, "a", line)[:2] == (0, "member/b trusted")
-    assert len(world.kicks) == 1  # of the sync that lets it in
+    assert typed(world, "a", line)[:2] == (0, "Unblocked b, and made it a trust root of this node.")
+    assert len(world.kicks) == 1  # the sync that adds b's peer again
     world.settle()
     trusting = world.loaded("a").trust
     again = with_block(trusting, world.loaded("b").key, why="", now=host.clock.now())
@@ -120,9 +124,9 @@ def test_an_invite_is_made_by_the_command_alone(world):
             ("make-invite", "one node"),
             ("add-peer", "who has the token"),
         ]
-    ends = typed(world, "a", f"{line} --dry-run")[1].splitlines()[0].rpartition(" ")[2]
-    assert typed(world, "a", line)[2][0].endswith(f"is good for one node until {ends}")
-    with nothing_happens(world):  # it changes nothing anyway
+    expiry = typed(world, "a", f"{line} --dry-run")[1].splitlines()[1].rpartition(" ")[2]
+    assert typed(world, "a", line)[2][0].endswith(f"is valid for one node until {expiry}")
+    with nothing_happens(world):  # --list changes nothing, so --dry-run has no effect
         listed = typed(world, "a", "mesh invite --list --dry-run")
         assert listed == typed(world, "a", "mesh invite --list")
 
@@ -243,8 +247,9 @@ def test_a_join_shows_its_steps_and_asks_nobody(world):
     assert typed(world, "d", line)[0] == 0  # the invite is unused
     assert shown(world, "d", line) == [("raise", "interface"), ("say-hello", "a")]
     text = typed(world, "d", f"{line} --dry-run")[1]
-    assert "only if it knows nothing of that is the invite used" in text
-    assert typed(world, "d", line)[:2] == (0, "already so")
+    assert "check that a accepts this node as a member, and use the invite only if not" in text
+    expected = f"Nothing to do: this node is already a member of mesh {token.mesh}."
+    assert typed(world, "d", line)[:2] == (0, expected)
 
 
 def test_a_capable_node_s_join_shows_what_it_does_for_etcd(world):
@@ -268,10 +273,10 @@ def test_a_join_that_was_cut_off_shows_what_is_left(world):
     dies_before(world, token, "/v1/hello")
     line = token_file(world, token)
     assert shown(world, "d", line) == [("raise", "interface"), ("confirm", "a")]
-    # another invite than the one that is pending is redeemed, with the same keys
+    # An invite other than the pending one is redeemed with the same keys.
     assert actions(world, "d", token_file(world, other)) == [*REDEEMS, *ENDS]
     line = token_file(world, token)
-    assert typed(world, "d", line)[:2] == (0, f"member/{world.loaded('d').address} joined")
+    assert typed(world, "d", line)[:2] == (0, "Joined the mesh as d.")
 
 
 def test_a_member_whose_inviter_it_does_not_know_redeems_with_its_own_keys(world):
@@ -332,9 +337,9 @@ def test_a_join_is_refused_alike(world):
     "hours, rule",
     {
         "expired": (24.1, "join-expired"),
-        "expired by a little, which this clock may be ahead": (24.01, ""),
-        "made later than now": (-0.1, "join-clock"),
-        "made a little later, which this clock may be behind": (-0.01, ""),
+        "expired within the tolerance": (24.01, ""),
+        "created in the future": (-0.1, "join-clock"),
+        "created in the future, within the tolerance": (-0.01, ""),
     },
 )
 def test_a_clock_by_which_every_inviter_refuses_is_told_before_one_is_asked(world, hours, rule):
@@ -357,20 +362,20 @@ def test_a_confirmation_shows_what_follows_from_a_removal(world):
     assert shown(world, "a", "network confirm") == whole
     settled_and_dead(world)
     assert shown(world, "a", "network confirm") == [whole[0], whole[2]]
-    assert typed(world, "a", "network confirm")[:2] == (0, "member/b removed")
+    assert typed(world, "a", "network confirm")[:2] == (0, "Removed b from the mesh.")
     assert refused_alike(world, "a", "network confirm") == "window-none"
     assert shown(world, "a", "network undo") == []
 
 
 def test_a_right_that_was_lost_meanwhile_leaves_a_block(world):
-    world.open_window("b", "c")  # which never had the right that this says
+    world.open_window("b", "c")  # b never had the right to remove c
     assert shown(world, "b", "network confirm")[1:] == [("block-here", "c")]
-    assert typed(world, "b", "network confirm")[:2] == (6, "member/c blocked here")
+    assert typed(world, "b", "network confirm")[:2] == (6, "Blocked c on this node only.")
 
 
 def test_a_confirmation_shows_the_settings_that_stay_and_an_undoing_what_goes(world):
     open_reset(world)
-    what = "the change of port and mtu"
+    what = "the change of the WireGuard port and MTU"
     assert shown(world, "a", "network confirm") == [
         ("confirm", what),
         ("keep-settings", "port, mtu"),
@@ -379,14 +384,14 @@ def test_a_confirmation_shows_the_settings_that_stay_and_an_undoing_what_goes(wo
     left_by_last_release(world, "confirmed")
     assert shown(world, "a", SYNC) == [("keep-settings", "port, mtu")]
     left_by_last_release(world, "armed")
-    assert typed(world, "a", "network undo")[:2] == (0, f"{what} undone")
+    assert typed(world, "a", "network undo")[:2] == (0, f"Undid {what}.")
 
 
 def test_a_change_whose_record_is_torn_is_shown_to_be_undone(world):
     world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
-    line, torn = "network undo", "a change whose record cannot be read"
-    assert shown(world, "a", line) == [("undo-change", torn)]
-    assert typed(world, "a", line)[:2] == (0, f"{torn} undone")
+    line = "network undo"
+    assert shown(world, "a", line) == [("undo-change", DAMAGED_CHANGE)]
+    assert typed(world, "a", line)[:2] == (0, "Undid the pending network change.")
 
 
 def test_a_clock_is_accepted_by_the_command_alone(fresh):
@@ -394,7 +399,7 @@ def test_a_clock_is_accepted_by_the_command_alone(fresh):
     line = "mesh doctor --accept-clock"
     now = codec.format_time(fresh.host("a").clock.now().replace(microsecond=0))
     assert shown(fresh, "a", line) == [("accept-clock", now)]
-    assert typed(fresh, "a", line)[1].startswith(f"clock {now} accepted")
+    assert typed(fresh, "a", line)[1].startswith(f"Accepted {now} as the correct time.")
     with nothing_happens(fresh):
         assert typed(fresh, "a", "mesh doctor --dry-run") == typed(fresh, "a", "mesh doctor")
 
@@ -407,11 +412,11 @@ def test_a_clock_that_members_contradict_is_refused_alike(world):
 
 def test_alerts_show_who_would_be_told_what(tmp_path):
     world = two_with_alert_channels(tmp_path)
-    line, trial = "mesh etcd alert", "this is a trial; nothing is wrong"
+    line = "mesh etcd alert"
     names = [*notify.channel_names(world.spec("a")).values()]
     assert shown(world, "a", line) == []
     assert shown(world, "a", f"{line} --test") == [("tell", name) for name in names]
-    assert trial in typed(world, "a", f"{line} --test --dry-run")[1]
+    assert "this is a test alert" in typed(world, "a", f"{line} --test --dry-run")[1]
     broken = alert_state.Alert(
         code="etcd-failed",
         subject="etcd",
@@ -424,7 +429,8 @@ def test_alerts_show_who_would_be_told_what(tmp_path):
         world.host("a").paths.alerts, codec.dumps(alert_state.Alerts(open=(broken,)))
     )
     assert shown(world, "a", line) == [("tell", name) for name in names]
-    assert typed(world, "a", line)[1].splitlines() == [f"told {name}" for name in names]
+    expected = [f"Sent the pending alerts to {name}." for name in names]
+    assert typed(world, "a", line)[1].splitlines() == expected
     assert shown(world, "a", line) == []
 
 
@@ -459,7 +465,8 @@ def test_up_shows_what_a_boot_has_to_raise(world):
     found = shown(world, "a", UP)
     assert found[:3] == [("ask-first", "this node"), ("raise", "keel0"), FIREWALL]
     assert sorted(found[3:]) == sorted([*used, *peers])
-    assert "raise keel0: it is not there" in typed(world, "a", f"{UP} --dry-run")[1].splitlines()
+    lines = typed(world, "a", f"{UP} --dry-run")[1].splitlines()
+    assert "  - bring up the WireGuard interface keel0" in lines
     listens = ("start", CHANNEL_SOCKET)
     found = shown(world, "a", SYNC)
     assert found[:3] == [("sign-self", "this node"), ("raise", "keel0"), FIREWALL]
@@ -489,7 +496,7 @@ def test_up_shows_what_was_changed_by_hand(world):
     assert shown(world, "a", UP) == [*changed, ("sign-self", "this node")]
     assert shown(world, "a", SYNC) == [("sign-self", "this node"), *changed, EXCHANGE]
     out = typed(world, "a", f"{UP} --dry-run")[1].splitlines()
-    assert out[0] == "raise keel0: not as the state says: port, MTU"
+    assert out[1] == "  - correct the settings of the WireGuard interface keel0: port, MTU"
     assert typed(world, "a", UP)[0] == 0
     assert shown(world, "a", UP) == [FIREWALL]
 
@@ -521,7 +528,7 @@ def test_a_change_that_nobody_confirmed_is_shown_to_be_undone_first(world, line)
     undone = [("undo-change", "the removal of b"), ("raise", "interface")]
     assert shown(world, "a", line) == undone
     world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
-    torn = ("undo-change", "a change whose record cannot be read")
+    torn = ("undo-change", DAMAGED_CHANGE)
     assert shown(world, "a", line) == [torn, undone[1]]
     assert typed(world, "a", line)[0] == 0
     assert not store.change_is_pending(world.host("a"))
@@ -573,7 +580,7 @@ def test_where_no_mesh_is_both_are_refused_alike(fresh, line):
     assert refused_alike(fresh, "a", line) == "not-in-mesh"
 
 
-ONLY_LOOK = {
+READ_ONLY = {
     "keel diff",
     "keel mesh etcd backup list",
     "keel mesh etcd compare",
@@ -591,4 +598,4 @@ A_PASS = {"keel mesh etcd tend"}
 
 def test_every_command_that_changes_something_has_a_dry_run():
     without = {words for words, verb in VERBS if not verb.changes}
-    assert without == ONLY_LOOK | A_PASS
+    assert without == READ_ONLY | A_PASS

@@ -13,6 +13,11 @@ from tests.flow.held import status_json, warned
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.world import World
 
+NO_TERMINAL = (
+    "keel: error: cannot ask for confirmation without a terminal. This command removes b from the"
+    " mesh permanently"
+)
+
 
 @pytest.fixture
 def world(tmp_path):
@@ -24,7 +29,7 @@ def test_env_says_that_no_etcd_runs_yet(world):
     world.timers()
     status, out, err = typed(world, "a", "mesh etcd env")
     assert (status, out.count("export ")) == (0, 5)
-    assert err[0] == "keel: no etcd of keel's runs on this node yet"
+    assert err[0] == "keel: this node is not a member of an etcd cluster"
 
 
 def test_env_of_a_member_of_the_cluster_says_nothing_else(world):
@@ -39,8 +44,8 @@ def test_env_of_a_member_of_the_cluster_says_nothing_else(world):
 def test_a_node_without_company_asks_nobody(world, command):
     world.mesh("a")
     typed(world, "a", command)
-    told = [text for text in world.net.nodes["a"].console.waited if text.endswith((" ", " on"))]
-    assert told == []
+    waited = world.net.nodes["a"].console.waited
+    assert [text for text in waited if text.endswith(" ") or "waiting for" in text] == []
 
 
 def test_a_change_to_the_network_of_a_node_without_company_asks_nobody(world):
@@ -57,24 +62,27 @@ def test_there_is_no_place_to_replace_where_no_cluster_is(world):
     for name in "ab":
         status, _, err = typed(world, name, "mesh etcd recover --replace --dry-run")
         assert status == 3
-        assert "no cluster was formed yet" in err[0]
+        assert "there is no member to replace: the etcd cluster has not started yet" in err[0]
 
 
 @pytest.mark.lives
-def test_members_are_named_in_the_order_in_which_a_person_looks_for_them(world):
-    world.mesh("abcdef")
+@pytest.mark.parametrize(("names", "awaited"), [("abcd", "a, b, c"), ("abcdef", "5 members")])
+def test_members_are_named_in_the_order_in_which_a_person_looks_for_them(world, names, awaited):
+    """A progress line has room for three names. More members are only counted."""
+    world.mesh(names)
     world.timers()
-    typed(world, "c", "mesh etcd form --dry-run")
-    waited = world.net.nodes["c"].console.waited
-    assert "asking a, b, d, e, f" in waited
-    assert "measuring on a, b, d, e, f" in waited
-    status, out, _ = typed(world, "c", "mesh trust list")
-    assert (status, [line.split()[0] for line in out.splitlines()[1:]]) == (0, [*"abdef"])
+    typed(world, "d", "mesh etcd form --dry-run")
+    waited = world.net.nodes["d"].console.waited
+    assert f"Checking members: waiting for {awaited}" in waited
+    assert f"Measuring disks and links: waiting for {awaited}" in waited
+    status, out, _ = typed(world, "d", "mesh trust list")
+    assert status == 0
+    assert [line.split()[0] for line in out.splitlines()[1:]] == [*names.replace("d", "")]
 
 
 def test_a_trust_list_without_company_says_so(world):
     world.mesh("a")
-    assert typed(world, "a", "mesh trust list")[2] == ["keel: this node has no other members"]
+    assert typed(world, "a", "mesh trust list")[2] == ["keel: the mesh has no other members"]
 
 
 def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
@@ -86,15 +94,18 @@ def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
         token = tmp_path / name
         token.write_bytes(world.make_invite("a").token.reveal())
         token.chmod(0o600)
-        _, _, err = typed(world, name, f"mesh join --token-file {token}")
-        lines[name] = (*world.net.nodes[name].console.said, *err[:-1])
+        _, out, err = typed(world, name, f"mesh join --token-file {token}")
+        lines[name] = (*world.net.nodes[name].console.said, *out.splitlines(), *err[:-1])
         world.settle()
-    assert lines["b"] == ("keel: etcd: 2 of 3 members are ready for a cluster",)
+    assert lines["b"] == (
+        "Joined the mesh as b.",
+        "etcd starts when the mesh has three members that can run etcd.",
+    )
     assert lines["c"] == (
-        "etcd: set overlays.etcd: enabled in the spec",
-        "etcd: started etcd",
-        "keel: etcd: the election of a leader waits for a, b: etcd serves once most of its members"
-        " run",
+        "etcd: set overlays.etcd to enabled in the spec",
+        "etcd: started etcd.service",
+        "Joined the mesh as c.",
+        "etcd is starting on a, b and c; this takes about ten seconds.",
     )
 
 
@@ -110,9 +121,9 @@ def test_a_join_beside_a_pass_of_the_timer_says_so_in_no_jargon(world):
     world.node("b")
     joined = world.join("b", world.invite("a"))
     host = world.host("b")
-    with host.locks.hold(host.paths.tend_lock, what="the tend"):
+    with host.locks.hold(host.paths.tend_lock, what="the etcd state"):
         lines = etcd.after_join(host, lambda: world.spec("b"), lambda _: None, joined)
-    assert lines[-1] == "a pass of the timer is at work just now and goes on with it"
+    assert lines[-1] == "the etcd timer is running in the background and continues the work"
 
 
 def test_a_join_whose_first_pass_meets_a_full_disk_is_a_join_and_says_so(world):
@@ -140,11 +151,11 @@ def test_who_does_not_hear_a_voter_says_that_and_why(world):
     world.sync("a")
     typed(world, "b", "mesh remove c")
     _, out, _ = typed(world, "b", "mesh status")
-    assert "whether its etcd serves cannot be seen from here (member-blocked)" in out
+    assert "cannot check whether etcd is serving on that member (member-blocked)" in out
     assert "etcd-voter-silent" not in out
     world.off("c", seconds=90)
     _, out, _ = typed(world, "a", "mesh status")
-    assert "; without it the cluster has no fault tolerance (member-down)" in out
+    assert "Without this voter, the etcd cluster has no fault tolerance (member-down)" in out
     assert "etcd-voter-silent" not in out
 
 
@@ -162,8 +173,8 @@ def test_an_endpoint_that_keeps_the_old_port_is_named(world, entry):
 def test_a_trial_of_no_channels_says_where_they_belong(world):
     world.node("a")
     status, out, err = typed(world, "a", "mesh etcd alert --test")
-    assert (status, out) == (0, "nobody was told anything")
-    assert "monitor.channels in the spec is empty" in err[0]
+    assert (status, out) == (0, "No alert was sent.")
+    assert "add a channel to monitor.channels in /etc/keel/spec.yaml" in err[0]
     assert typed(world, "a", "mesh etcd alert")[2] == []
 
 
@@ -175,7 +186,7 @@ def test_a_member_whose_mode_was_taken_back_is_still_called_a_voter(world):
     status, out, err = typed(world, "b", "diff")
     assert status == 1
     assert "installation.mode" in out
-    assert "stays cloud_advanced" in "\n".join(err)
+    assert "must keep the mode cloud_advanced" in "\n".join(err)
 
 
 @pytest.mark.parametrize("command", ["mesh create", "mesh join --token-file {token}"])
@@ -183,9 +194,9 @@ def test_a_member_is_told_in_which_mesh_it_is_already(world, tmp_path, command):
     world.mesh("ab")
     token = tmp_path / "token"
     token.write_text(world.make_invite("a").token.reveal().decode())
-    status, out, err = typed(world, "b", command.format(token=token))
-    assert (status, out) == (0, "already so")
-    assert err[0] == f"keel: this node is in mesh {world.loaded('b').mesh} already"
+    status, out, _ = typed(world, "b", command.format(token=token))
+    mesh = world.loaded("b").mesh
+    assert (status, out) == (0, f"Nothing to do: this node is already a member of mesh {mesh}.")
 
 
 def test_who_wants_to_go_without_a_quorum_is_given_the_whole_command(world):
@@ -196,7 +207,7 @@ def test_who_wants_to_go_without_a_quorum_is_given_the_whole_command(world):
     assert status == 3
     assert "`keel mesh leave --without-quorum --confirm b`" in err[-1]
     status, _, err = typed(world, "b", "mesh leave --without-quorum --yes")
-    assert (status, err[-1]) == (3, "keel: hint: type the same command with `--confirm b`")
+    assert (status, err[-1]) == (3, "keel: hint: run the same command with `--confirm b`")
     assert typed(world, "b", "mesh leave --without-quorum --confirm b")[0] == 0
 
 
@@ -204,13 +215,13 @@ def test_a_node_does_not_leave_by_a_slip(world):
     world.mesh("ab")
     status, _, err = typed(world, "b", "mesh leave")
     assert status == 3
-    assert err[0].startswith("keel: error: this takes b out of its mesh for good, and there is no")
-    assert err[1].endswith("`keel mesh leave --yes` in a script, or `keel mesh leave --confirm b`")
+    assert err[0] == NO_TERMINAL
+    assert err[1].startswith("keel: hint: run `keel mesh leave --confirm b`")
     status, _, err = typed(world, "b", "mesh leave --yes --confirm a")
     assert (status, err[0]) == (3, "keel: error: this node is b, not a")
     assert world.member("b", "b")
     status, out, _ = typed(world, "b", "mesh leave --confirm b")
-    assert (status, out.endswith(" left")) == (0, True)
+    assert (status, out) == (0, "Removed b (this node) from the mesh.")
 
 
 def test_a_node_whose_leave_was_cut_off_is_asked_for_the_name_it_had(world):
@@ -219,26 +230,26 @@ def test_a_node_whose_leave_was_cut_off_is_asked_for_the_name_it_had(world):
     victim.effects.crash_on = lambda text: text.startswith("wg drop")
     assert victim.dies(lambda: typed(world, "b", "mesh leave --yes"))
     victim.new_life()
-    assert typed(world, "b", "mesh leave")[2][0].startswith("keel: error: this takes b out")
+    assert typed(world, "b", "mesh leave")[2][0] == NO_TERMINAL
     assert typed(world, "b", "mesh leave --confirm b")[0] == 0
 
 
 def test_a_sync_says_whom_it_reached_by_name(world):
     world.mesh("a", mode="cloud")
     alone = cli_sync.sync.run(world.host("a")).text
-    assert alone == "there is no other member to be asked; 0 new records"
+    assert alone == "There is no other member to synchronize with."
     for name in "bcde":
         world.admit(name, mode="cloud")
-    assert cli_sync.sync.run(world.host("a")).text.startswith("reached b, c, d, e; ")
+    assert cli_sync.sync.run(world.host("a")).text.startswith("Synchronized with b, c, d, e. ")
     world.net.nodes["e"].power_off()
     world.net.nodes["b"].power_off()
     report = cli_sync.sync.run(world.host("a"))
-    assert report.text.startswith("reached c, d; ")
+    assert report.text.startswith("Synchronized with c, d. ")
     assert [line.partition(":")[0] for line in report.notes[:2]] == ["b", "e"]
     for name in "cd":
         world.net.nodes[name].power_off()
     report = cli_sync.sync.run(world.host("a"))
-    assert report.text.startswith("reached nobody; ")
+    assert report.text == "Could not synchronize with any member."
 
 
 def test_warnings_about_members_stand_in_their_names_order(fresh):

@@ -74,13 +74,13 @@ def test_a_full_run_directory_costs_its_hints_and_no_pass(world):
         return Trouble.FULL.value if below and step.name in GROWS else None
 
     for path in victim.host.paths.run.iterdir():
-        path.unlink()  # so that each pass has to write them all
+        path.unlink()  # every pass must write these files again
     victim.disk.refuse = full
     assert isinstance(world.sync("a"), Done)
     assert {one.state for one in collect(world.host("a"), world.spec("a")).members} == {"up"}
     failed = [result for result in world.tend("a") if result.result is Result.FAILED]
     assert failed == []
-    assert any(text.startswith("not kept: ") for text in victim.console.said)
+    assert any(text.startswith("Could not save an optional file: ") for text in victim.console.said)
 
 
 def test_a_sync_that_fails_is_told_by_status_and_alerts_until_there_is_room(world):
@@ -94,7 +94,7 @@ def test_a_sync_that_fails_is_told_by_status_and_alerts_until_there_is_room(worl
     (warning,) = warnings(world, "b", "sync-failed")
     assert "no space left" in warning["text"]
     assert "df -h" in warning["remedy"]
-    for _ in range(2):  # what a restart may bring is told after five minutes
+    for _ in range(2):  # this alert is raised only after five minutes
         world.tend("b")
         world.net.clock.sleep(360)
     (text,) = alerts(world, "b")
@@ -105,7 +105,7 @@ def test_a_sync_that_fails_is_told_by_status_and_alerts_until_there_is_room(worl
     assert not warnings(world, "b", "sync-failed")
     world.net.clock.sleep(600)
     world.tend("b")
-    assert alerts(world, "b")[-1].startswith("alert: over: ")
+    assert alerts(world, "b")[-1].startswith("alert: resolved: ")
 
 
 def test_a_sync_that_waits_for_another_command_has_not_failed(world):

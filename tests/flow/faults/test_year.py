@@ -49,7 +49,7 @@ def nothing_expired(world, name):
     assert shown == (der(server[1].leaf), der(leaves.member.leaf))
 
 
-def told(world, name):
+def renewal_alerts(world, name):
     """What the journal of that node holds, but for what heals by itself."""
     lines = world.net.nodes[name].console.said
     return [line for line in lines if line.startswith("alert: ") and "renew" in line]
@@ -62,7 +62,7 @@ def test_a_year_of_five_members(tmp_path):
 
     world.net.nodes["e"].power_off()
     rounds(world, 2, away="e")
-    assert all(told(world, name) == [] for name in "abcd")
+    assert all(renewal_alerts(world, name) == [] for name in "abcd")
     world.boot("e")
     world.timers(*NAMES, seconds=20.0, rounds=4)
     nothing_expired(world, "e")
@@ -71,8 +71,8 @@ def test_a_year_of_five_members(tmp_path):
     rounds(world, 8)
     world.net.nodes["a"].power_off()
     rounds(world, 3, away="a")
-    late = [name for name in "bcde" if told(world, name)]
-    assert late, "an intermediate that is due was told of"
+    alerts = [line for name in "bcde" for line in renewal_alerts(world, name)]
+    assert any("cannot renew a certificate" in line for line in alerts), alerts
     world.boot("a")
     world.timers(*NAMES, seconds=20.0, rounds=6)
     rounds(world, 3)

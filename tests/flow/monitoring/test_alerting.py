@@ -1,6 +1,7 @@
 """Alerts, gauges and silence on whole nodes."""
 
 import json
+import re
 
 import pytest
 
@@ -19,6 +20,7 @@ from tests.flow.world import World
 from tests.monitoring.textfile import exporter_on, gauges
 
 DAY = 86400.0
+SKIPPED = "skipped, because the last check was recent"
 
 
 world = given(two_with_alert_channels)
@@ -54,8 +56,8 @@ def test_a_failure_is_told_to_every_channel_once_reminded_daily_and_closed(world
     whom = {who for who, _ in world.net.nodes["a"].alerts.taken}
     assert whom == {HOOK, "root@localhost", "/usr/bin/tell"}
     lines = [line for line in world.net.nodes["a"].console.said if line.startswith("alert: ")]
-    of_etcd = [line.split(": ")[1] for line in lines if "etcd: etcd failed" in line]
-    assert of_etcd == ["critical", "still critical", "over"]
+    of_etcd = [line.split(": ")[1] for line in lines if 'the task "local etcd" failed' in line]
+    assert of_etcd == ["critical", "critical (reminder)", "resolved"]
 
 
 def test_a_document_names_mesh_node_and_remedy(world):
@@ -79,7 +81,7 @@ def test_several_at_once_are_one_message(world):
     tend(world)
     (mail,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == "root@localhost"]
     assert mail.startswith("keel on a: critical: ")
-    assert " and " in mail.splitlines()[0]
+    assert re.search(r" and \d+ more$", mail.splitlines()[0])
 
 
 def test_what_a_channel_did_not_take_is_told_when_it_answers_again(world):
@@ -118,18 +120,18 @@ def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
 def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
-    for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
+    for seconds, checks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
         world.net.clock.sleep(seconds)
-        assert (world.tend_step("a", "alerts").text != "looked a moment ago") is looks
+        assert (world.tend_step("a", "alerts").text != SKIPPED) is checks
 
 
 def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
     break_start(world)
-    for seconds, looks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, True), (5.0, False)):
+    for seconds, checks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, True), (5.0, False)):
         world.net.clock.sleep(seconds)
-        assert (world.tend_step("a", "alerts").text != "looked a moment ago") is looks
+        assert (world.tend_step("a", "alerts").text != SKIPPED) is checks
 
 
 def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeypatch):
@@ -155,7 +157,7 @@ def test_of_two_webhooks_an_operator_sees_which_one_failed(world):
     status, out, err = typed(world, "a", "mesh etcd alert --test")
     assert (status, out.splitlines()[0]) == (
         4,
-        "told monitor.channels[0], webhook to pager.example",
+        "Sent a test alert to monitor.channels[0], webhook to pager.example.",
     )
     assert err == ["keel: monitor.channels[1], webhook to hooks.example: no answer"]
 
@@ -241,7 +243,7 @@ def test_a_list_of_alerts_that_cannot_be_read_stops_no_sync(world):
     tend(world)
     world.host("a").paths.alerts.write_bytes(b"{")
     minute(world)
-    assert "alerts.json could not be read" in tend(world).text
+    assert "alerts.json was damaged" in tend(world).text
 
 
 @pytest.mark.parametrize("mode", ["cloud", "cloud_advanced"])
@@ -323,7 +325,7 @@ def test_a_textfile_that_cannot_be_written_keeps_nobody_untold(world):
 def test_that_the_spec_cannot_be_read_is_told_to_the_channels_that_stood_there(world, damage):
     tend(world)
     world.net.nodes["a"].paths.spec.write_bytes(damage)
-    for _ in range(2):  # seen, and still there later
+    for _ in range(2):  # the first pass finds the problem, the second raises the alert
         world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
         tend(world)
     told = [(who, "spec" in what) for who, what in world.net.nodes["a"].alerts.taken]

@@ -48,7 +48,7 @@ def test_every_member_tells_who_came_and_went(world):
     typed(world, "a", "mesh remove c")
     world.sync("b")
     members = [
-        ("a", "keel mesh create", "the mesh began with a"),
+        ("a", "keel mesh create", "a created the mesh"),
         ("a", "keel mesh invite", "b joined"),
         ("a", "keel mesh invite", "c joined"),
         ("a", "keel mesh remove c", "c was removed"),
@@ -65,14 +65,17 @@ def test_who_does_not_say_what_was_typed_there_is_named(world):
     assert log(world, "a")[-1] == ("b", "keel mesh up", "done")
     world.net.nodes["b"].power_off()
     assert log(world, "a")[-1][1] == "keel mesh invite"
-    assert typed(world, "a", "mesh log")[2][0] == "keel: b did not say what was typed there"
+    assert (
+        typed(world, "a", "mesh log")[2][0]
+        == "keel: could not fetch the commands that were run on b"
+    )
 
 
 def test_another_signer_and_another_root_are_told_by_every_member(tmp_path):
     world = three_voters(tmp_path)
     typed(world, "a", "mesh etcd signer move b")
     world.timers(*"abc", rounds=2)
-    assert ("b", "", "etcd's root g1 signs, on b") in log(world, "c")
+    assert ("b", "", "b signs etcd's certificates with root g1") in log(world, "c")
 
 
 def test_what_changed_nothing_or_a_unit_ran_is_not_told(world, monkeypatch):
@@ -90,7 +93,7 @@ def test_a_command_that_did_not_finish_is_told_as_that(world):
         world.net.nodes[name].power_off()
     assert typed(world, "b", "mesh remove c")[0] == 4
     assert typed(world, "b", "network confirm")[0] == 6
-    assert [text for _, _, text in log(world, "b")[-2:]] == ["not finished", "on this node alone"]
+    assert [text for _, _, text in log(world, "b")[-2:]] == ["not finished", "only on this node"]
 
 
 def test_without_a_journal_the_command_is_done_all_the_same(world):
@@ -98,4 +101,4 @@ def test_without_a_journal_the_command_is_done_all_the_same(world):
         raise ProcFailed(call.argv, 127, "")
 
     world.net.nodes["a"].proc.answers["logger",] = fails
-    assert typed(world, "a", "mesh remove c")[:2] == (0, "member/c removed")
+    assert typed(world, "a", "mesh remove c")[:2] == (0, "Removed c from the mesh.")

@@ -12,9 +12,9 @@ from tests.flow.world import World
 KINDS = {
     "the mesh's directory": "var/lib/keel/mesh",
     "etcd's directory": "var/lib/keel/etcd",
-    "what etcd reads": "etc/etcd/keel",
+    "etcd's configuration": "etc/etcd/keel",
     "etcd's data": "var/lib/keel-etcd/data",
-    "what is beside etcd's data": "var/lib/keel-etcd",
+    "the parent of etcd's data": "var/lib/keel-etcd",
 }
 
 
@@ -45,7 +45,7 @@ def test_a_secret_that_others_may_read_is_a_warning(world, kind):
     try:
         (found,) = status.exposed_directories(world.host("a"))
         assert found.subject == str(path)
-        assert "lets others use it" in found.text
+        assert f"mode {before | 0o040:04o} gives other users access" in found.text
         assert f"chmod {before:o} {path}" in found.remedy
     finally:
         os.chmod(path, before)
@@ -59,7 +59,8 @@ def test_a_secret_that_is_somebody_elses_is_a_warning(world, kind):
     node.disk.owners[name] = "nobody"
     try:
         (found,) = status.exposed_directories(node.host)
-        assert (found.subject, "it belongs to nobody" in found.text) == (str(path), True)
+        assert found.subject == str(path)
+        assert f"owned by nobody instead of {before or 'root'}" in found.text
         assert f"chown {before or 'root'}:" in found.remedy
     finally:
         node.disk.owners.pop(name)

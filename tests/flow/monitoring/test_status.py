@@ -169,8 +169,8 @@ def test_when_nobody_was_heard_for_long_this_node_may_be_the_one_that_is_out(wor
     world.net.clock.sleep(360)
     told = warned(world)[0]
     assert told["code"] == "all-silent"
-    assert told["text"].startswith("no other member was heard for 11 minutes")
-    assert "only where that does not list this node, `keel mesh invite` there" in told["remedy"]
+    assert told["text"].startswith("no packet has arrived from any other member for 11 minutes")
+    assert "does not list this node, run `keel mesh invite` there" in told["remedy"]
 
 
 def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_that(world):
@@ -214,7 +214,7 @@ def test_a_removed_node_that_boots_again_is_told_what_that_looks_like(world):
     world.boot("b")
     world.timers("b")
     (told,) = (w for w in warned(world, "b") if w["code"] == "all-silent")
-    assert told["text"].startswith("no other member was heard for as long as it runs")
+    assert "from any other member since the interface came up" in told["text"]
 
 
 def test_a_voter_whose_mode_was_taken_back_is_told_that_it_still_is_one(world):
@@ -222,7 +222,7 @@ def test_a_voter_whose_mode_was_taken_back_is_told_that_it_still_is_one(world):
     path = world.net.nodes["b"].paths.spec
     path.write_text(path.read_text().replace("cloud_advanced", "cloud"))
     (told,) = (w for w in warned(world, "b") if w["code"] == "mode-kept")
-    assert "counts this node as its voter" in told["text"]
+    assert "this node is still a voter in the etcd cluster" in told["text"]
     assert "`installation: {mode: cloud_advanced}`" in told["remedy"]
     assert "mode-kept" not in codes(world, "a")
 
@@ -242,17 +242,18 @@ def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
     peer = replace(one.peer, latest_handshake=ended)
     met = replace(one, heard=True, shut=False, peer=peer)
     (told,) = status_warnings.mesh_warnings(spec, replace(seen, members=(met,)), now)
-    assert told.remedy.startswith("look again" if carries else "its packets arrive here")
+    expected = "run `keel mesh status` again" if carries else "packets from b arrive, but"
+    assert told.remedy.startswith(expected)
 
 
 @cases(
     "ago, at_most, expected, shown",
     {
-        "known": (9.8, 10.2, "received 10 s ago", "10s"),
-        "between two looks": (0.0, 58.0, "received between 0 and 58 s ago", "0-58s"),
-        "one look": (10.0, None, "received at a time that is not known", ">10s"),
-        "surely long ago": (30.0, 90.0, "nothing received for 30 s", "30-90s"),
-        "never": (None, None, "nothing was ever received", "<none>"),
+        "known": (9.8, 10.2, "its last packet arrived 10 s ago", "10s"),
+        "between two checks": (0.0, 58.0, "arrived between 0 and 58 s ago", "0-58s"),
+        "one check": (10.0, None, "the time of its last packet is unknown", ">10s"),
+        "surely long ago": (30.0, 90.0, "no packet has arrived for 30 s", "30-90s"),
+        "never": (None, None, "no packet has arrived from it", "<none>"),
     },
 )
 def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
@@ -278,4 +279,4 @@ def test_a_channel_that_is_down_here_is_no_reason_of_a_members_silence(world):
     world.net.clock.sleep(60)
     own, down = warned(world)
     assert (own["code"], down["code"]) == ("channel-down", "member-down")
-    assert down["remedy"].startswith("see whether b runs")
+    assert down["remedy"].startswith("check that b is running")

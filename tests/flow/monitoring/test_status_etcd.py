@@ -27,8 +27,8 @@ from tests.records import replace
 
 pytestmark = pytest.mark.lives
 
-SPARE = "without it the cluster has no fault tolerance"
-LISTED = "while it is listed the cluster has no fault tolerance"
+SPARE = "Without this voter, the etcd cluster has no fault tolerance"
+LISTED = "Until it is removed from etcd, the cluster has no fault tolerance"
 
 
 def leader(world):
@@ -250,8 +250,8 @@ def failed(world):
             files.load_failures(host),
             code="etcd-stray-foreign",
             subject="etcd",
-            text="/var/lib/etcd/default has a member that keel did not make",
-            remedy="move it away by hand",
+            text="/var/lib/etcd/default has etcd data that keel did not create",
+            remedy="move the directory aside",
             now=host.clock.now(),
         ),
     )
@@ -371,7 +371,7 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
 def test_the_cluster_s_own_status_shows_what_failed(world):
     failed(world)
     text = cli.etcd_status.run(world.host("a")).text
-    assert "failed since" in text
+    assert "failing since" in text
     assert "(etcd-stray-foreign)" in text
 
 
@@ -381,8 +381,9 @@ def seen_from_a(world):
 
 
 def told(world, spec, seen, etcd):
+    """Return each warning's code and the last sentence of its text, if that is not the first."""
     found = status_warnings.warnings(spec, seen, etcd, world.host("a").clock.now())
-    return [(one.code, one.text.partition("; ")[2]) for one in found]
+    return [(one.code, one.text.split(". ")[-1] if ". " in one.text else "") for one in found]
 
 
 def test_a_voter_that_is_down_is_no_word_of_fault_tolerance_while_others_are_to_spare(world):
@@ -410,7 +411,7 @@ def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
     data_lost(world)
     comes_up(world, "c")
     (told,) = status_json(world.host("c"))["warnings"]
-    assert (told["code"], "data is gone" in told["text"]) == ("etcd-down", True)
+    assert (told["code"], "its etcd data is missing" in told["text"]) == ("etcd-down", True)
 
 
 def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
@@ -429,8 +430,8 @@ def test_what_keeps_etcd_down_is_alerted_at_once_as_what_its_tend_fails_of(world
     world.net.clock.sleep(61)
     world.tend("c")
     lines = [one for one in world.net.nodes["c"].console.said if one.startswith("alert: ")]
-    assert [one.partition(": the cluster was")[0] for one in lines] == [
-        "alert: critical: etcd: etcd failed"
+    assert [one.partition(": this node was a running member")[0] for one in lines] == [
+        'alert: critical: the task "local etcd" failed'
     ]
 
 
@@ -468,13 +469,15 @@ def test_a_silent_voter_behind_a_path_that_is_too_narrow_is_told_by_that_alone(w
 def test_what_waits_for_the_operator_says_why_and_what_to_type_and_once(world):
     formed(world)
     spec, seen, etcd = seen_from_a(world)
-    waiting = Waiting(what="etcd here", waiting_for="the operator", why="it is odd", remedy="mend")
+    waiting = Waiting(
+        what="the local etcd", waiting_for="the operator", why="it is odd", remedy="fix it"
+    )
     waits = replace(etcd, waiting=(waiting,))
     (one,) = status_warnings.warnings(spec, seen, waits, world.net.clock.now())
-    assert one.text == "etcd: etcd here waits for the operator: it is odd"
-    assert one.remedy == "mend"
+    assert one.text == "the local etcd is waiting for the operator: it is odd"
+    assert one.remedy == "fix it"
     now = world.net.clock.now()
     failure = Failure(
-        code="odd", subject="etcd", text="it is odd", remedy="mend", since=now, last=now
+        code="odd", subject="etcd", text="it is odd", remedy="fix it", since=now, last=now
     )
     assert told(world, spec, seen, replace(waits, failures=(failure,))) == [("etcd-failed", "")]

@@ -13,7 +13,7 @@ from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import until
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import codes
-from tests.flow.monitoring.warning_causes_kit import type_hint
+from tests.flow.monitoring.warning_causes_kit import hint_of, type_hint
 from tests.flow.network.pending_change_kit import edit, over_ssh
 
 pytestmark = pytest.mark.lives
@@ -135,7 +135,13 @@ def test_a_rotation_is_left_open_for_a_week(world, command):
     assert "rotation-open" not in codes(world)
     days(world, 8)
     world.timers()
-    type_hint(world, "a", "rotation-open", f"mesh etcd rotate-ca {command}")
+    if command == "drop-old":
+        type_hint(world, "a", "rotation-open", "mesh etcd rotate-ca drop-old")
+    else:  # A rollback can be refused, so the hint names the command that checks and offers it.
+        assert "`keel mesh etcd rotate-ca`" in hint_of(world, "a", "rotation-open")
+        _, _, hints = typed(world, "a", "mesh etcd rotate-ca")
+        assert any("`keel mesh etcd rotate-ca rollback`" in hint for hint in hints)
+        assert typed(world, "a", "mesh etcd rotate-ca rollback")[0] == 0
     until(world, RotationPhase.IDLE)
     assert "rotation-open" not in codes(world)
 
@@ -147,7 +153,7 @@ def test_the_crl_gets_old_while_the_signer_is_off(world):
     assert "crl-old" not in codes(world, "b")
     days(world, 6)
     world.timers("b", "c")
-    type_hint(world, "b", "crl-old", "mesh etcd status")
+    type_hint(world, "b", "crl-old", "mesh etcd signer")
     world.boot("a")
     world.timers(rounds=3)
     assert "crl-old" not in codes(world, "b")

@@ -37,7 +37,7 @@ def test_status_and_apply_name_the_command_that_unmasks_a_unit(world, option):
     unit = world.net.nodes["b"].units.unit(SYNC_TIMER)
     unit.masked, unit.until_boot = True, bool(option)
     hint = hint_of(world, "b", "unit-idle")
-    assert hint.startswith(f"`systemctl unmask{option} {SYNC_TIMER}`")
+    assert hint.startswith(f"run `systemctl unmask{option} {SYNC_TIMER}`")
     refusal = [f"keel: error: {SYNC_TIMER} is masked", f"keel: hint: {hint}"]
     assert typed(world, "b", "spec apply") == (3, "", refusal)
 
