@@ -6,5 +6,5 @@ import pytest
 
 
 def cases(names: str, table: Mapping[str, object]) -> pytest.MarkDecorator:
-    """A test for each row, which is called as there: `@cases("text, size", {"empty": ("", 0)})`."""
+    """Parametrize a test from a table of named rows: `@cases("text, size", {"empty": ("", 0)})`."""
     return pytest.mark.parametrize(names, table.values(), ids=table)

@@ -69,7 +69,7 @@ KEYS = derive(SECRET, mesh=MESH, invite=INVITE, prefix=PREFIX)
 
 
 def invite(number: int = 0, *, now: datetime = NOW) -> InviteState:
-    """An unused invite; number 0 is the token's own."""
+    """Return an unused invite. Number 0 is the invite of the token."""
     ident = INVITE if number == 0 else InviteId(f"{number:032x}")
     secret = SECRET if number == 0 else seed(f"secret {number}")
     return new_invite((), invite=ident, secret=secret, mesh=MESH, prefix=PREFIX, now=now)

@@ -9,7 +9,7 @@ from pathlib import Path
 from _pytest.terminal import TerminalReporter
 from hypothesis import HealthCheck, settings
 
-# Machines are shared and noisy: no test fails for taking long, and a run is the same every time.
+# Test machines are shared, so examples have no deadline. Every run uses the same examples.
 settings.register_profile(
     "keel", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
@@ -21,8 +21,11 @@ ROOM_BYTES = 1 << 30
 
 
 def _in_memory() -> None:
-    """Scratch files go to memory where there is room and programs may be started from it: whole
-    nodes rename ten thousand files, and a file system on a disk flushes at every one."""
+    """Put temporary files in memory, if there is room and programs can be executed there.
+
+    Simulated nodes rename thousands of files, and a file system on a disk flushes after each
+    rename.
+    """
     if "TMPDIR" in os.environ or not os.access(MEMORY, os.W_OK):
         return
     found = os.statvfs(MEMORY)

@@ -1,7 +1,7 @@
-"""The real server of the channel on a real loopback socket, and who asks it.
+"""The channel's real server on a loopback socket, and clients for it.
 
-Sources are 127.0.0.x seen through an IPv6 socket (::ffff:127.0.0.x); the desk translates them to
-the overlay addresses that WireGuard would have proven.
+Clients connect from 127.0.0.x, which an IPv6 socket reports as ::ffff:127.0.0.x. These addresses
+stand for the mesh addresses that WireGuard authenticates.
 """
 
 import http.client
@@ -18,7 +18,7 @@ from keel.system.channel_server import ChannelServer, Handler, HttpReply
 from tests.channelkit import NOW
 
 TEMPORARY = IPv6Network("::ffff:127.0.9.0/120")
-"""What the server takes for prefix:ffff::/80."""
+"""The range that the server treats as the invites' range, prefix:ffff::/80."""
 
 
 class TestClock:
@@ -37,10 +37,11 @@ class TestClock:
 
 
 class HandClock(TestClock):
-    """Seconds pass by hand alone, and no further than the server has taken note of.
+    """A clock that the test advances, in step with the server.
 
-    The server looks at the clock twice in each round of its loop, so four looks hold a round that
-    was whole."""
+    The server reads the clock twice in each round of its loop, so four readings include a whole
+    round.
+    """
 
     def __init__(self) -> None:
         self._elapsed = 0.0
@@ -60,13 +61,13 @@ class HandClock(TestClock):
             assert self._looked.wait_for(lambda: self._looks >= seen, timeout=60)
 
     def settle(self) -> None:
-        """What was sent has arrived: a connection, then its bytes."""
+        """Wait until the server has accepted the connection and read its bytes."""
         for _ in range(3):
             self.pass_on(0.0)
 
 
 def refusing(error: Exception) -> Callable[[str, IPv6Address, bytes], HttpReply]:
-    """A handler that comes to an error."""
+    """Return a handler that raises the error."""
 
     def handle(path, source, body):
         raise error
@@ -103,7 +104,7 @@ def serving(
 
 
 def listening() -> socket.socket:
-    """As systemd would pass it."""
+    """Return a listening socket like the one that systemd passes."""
     sock = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
     sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     sock.bind(("::ffff:127.0.0.1", 0))
@@ -138,7 +139,7 @@ class Asker:
 def post(
     port: int, path: str, body: bytes, *, source: str = "127.0.0.2", method: str = "POST"
 ) -> tuple[int, bytes]:
-    """One request on a connection of its own."""
+    """Send one request on a new connection."""
     asker = Asker(port, source)
     try:
         return asker.post(path, body, method=method)

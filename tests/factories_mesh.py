@@ -1,7 +1,7 @@
-"""Records for tests: members by name, with keys that follow from the name.
+"""Records for tests. Members are identified by name, and their keys are derived from the name.
 
-Composes records by hand (never through keel.mesh.membership.record_builder), so that dishonest ones
-can be made too.
+The records are built without keel.mesh.membership.record_builder, so that dishonest records are
+possible too.
 """
 
 import hashlib
@@ -79,7 +79,7 @@ def genesis(name: str = "f") -> Envelope:
 
 
 class Mesh:
-    """Makes the records of one mesh, whose founder is `f`; each maker returns encoded bytes."""
+    """Builds the records of one mesh, whose founder is `f`. Each builder returns encoded bytes."""
 
     def __init__(self, founding: Envelope | None = None) -> None:
         self.genesis = founding or genesis()
@@ -214,7 +214,7 @@ def envelope_of(raw: bytes) -> Envelope:
 
 
 def forged(raw: bytes) -> bytes:
-    """The same record with a signature that is not good."""
+    """Return the same record with an invalid signature."""
     envelope = envelope_of(raw)
     (first, *rest) = envelope.signatures
     bad = replace(first, sig=bytes(64))

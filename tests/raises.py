@@ -1,4 +1,4 @@
-"""A refusal by its name: the rule, the reason or the check that its kind of error has."""
+"""Expecting an error by its rule, its reason or its check, whichever the error's class has."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ NAMED_BY: dict[type[KeelError], str] = {Refused: "rule", PeerError: "reason", Pk
 
 @contextmanager
 def raises(kind: type[E], name: str) -> Iterator[pytest.ExceptionInfo[E]]:
-    """What is done within ends with such an error of this name."""
+    """Assert that the block raises this class of error with this name."""
     with pytest.raises(kind) as caught:
         yield caught
     assert getattr(caught.value, NAMED_BY[kind]) == name

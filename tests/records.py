@@ -1,4 +1,4 @@
-"""A record with some of its fields changed; its checks run, unlike in msgspec's `replace`."""
+"""Copying a record with changed fields. Unlike msgspec's `replace`, this runs its checks."""
 
 from typing import TypeVar
 

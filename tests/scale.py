@@ -1,10 +1,10 @@
-"""Meshes of many members, simulated: what a sync sends, and how long a status waits.
+"""Simulates large meshes to measure the traffic of a sync and the duration of a status.
 
     python -m tests.scale
 
-Prints both for meshes of 3, 30 and 200, as JSON. Rosters merge by the real code; the members that a
-status asks are one process on loopback that answers after two round trips of 250 ms, as over a
-fresh connection, with answers that are really signed.
+Prints both as JSON for meshes of 3, 30 and 200 members. The real code merges the rosters. For the
+status, one process on loopback plays all members. It sends signed answers after two round trips of
+250 ms, as on a new connection.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ FOUNDER = "f"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Exchanged:
-    """Two rosters after one exchange, and what it cost on the wire, both ways."""
+    """Two rosters after one exchange, and the bytes sent in both directions."""
 
     mine: Roster
     theirs: Roster
@@ -53,14 +53,14 @@ def names(count: int) -> list[str]:
 
 
 def roster_of(mesh: Mesh, count: int) -> Roster:
-    """The founder and whom it admitted, each with its self record."""
+    """Return a roster of the founder and the members that it admitted, with self records."""
     members = names(count)
     admissions = [mesh.admission(FOUNDER, name) for name in members[1:]]
     return mesh.roster(*admissions, *(mesh.said(name) for name in members))
 
 
 def exchanged(mine: Roster, theirs: Roster) -> Exchanged:
-    """One member's sync with another, by messages as they are sealed for the channel."""
+    """Run one sync between two members, with messages sealed as for the channel."""
     sent, trips = 0, 0
     ask: RosterRequest | None = exchange.first_request(mine)
     while ask is not None:
@@ -100,8 +100,7 @@ def sealed_answer(mine: Roster, answer: RosterAnswer) -> bytes:
 
 
 def sync_sizes(count: int) -> dict[str, int]:
-    """Bytes between two members: when nothing changed, when one of them knows one more record, and
-    when it is the other that knows it."""
+    """Measure the bytes of a sync with equal rosters, and with one more record on either side."""
     mesh = Mesh()
     held = roster_of(mesh, count)
     newer = roster.merge(held, [mesh.said("m1", counter=2)]).roster
@@ -150,7 +149,7 @@ def _ask_all(count: int, port: int) -> tuple[float, float]:
 
 @dataclass(frozen=True)
 class _Asked:
-    """All that asking needs of a member."""
+    """The fields of a member that a request needs."""
 
     key: SigningKey
     address: IPv6Address
@@ -166,7 +165,7 @@ def _address(number: int) -> IPv6Address:
 
 
 def _answer_all(count: int, told: Connection) -> None:
-    """Every member but the asking one, told apart by the address that was asked."""
+    """Plays all members except the sender, and selects one by the request's address."""
     mesh = Mesh()
     named = {_address(number): name for number, name in enumerate(names(count)[1:])}
 

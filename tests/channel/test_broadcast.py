@@ -1,4 +1,4 @@
-"""What counts as a sign of life."""
+"""Which replies show that a member is alive."""
 
 from datetime import UTC, datetime
 
@@ -8,7 +8,7 @@ from keel.mesh.channel import broadcast
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def test_a_signed_refusal_is_an_answer_and_silence_or_a_forged_word_is_none():
+def test_a_signed_refusal_counts_as_a_response_but_a_timeout_or_a_bad_signature_does_not():
     assert broadcast.time_answered(PeerError("b", "channel-stale", "old", signed_at=NOW)) == NOW
     assert broadcast.time_answered(PeerError("b", "timeout", "no answer")) is None
     assert broadcast.time_answered(BadSignature("the answer")) is None

@@ -1,4 +1,4 @@
-"""The client's bounds against the real server and against servers that misbehave."""
+"""The client's limits, against the real server and against servers that misbehave."""
 
 import contextlib
 import socket
@@ -25,7 +25,7 @@ HERE = IPv6Address("::ffff:127.0.0.1")
 
 @contextmanager
 def _raw_server(behave, *, at=HERE.compressed):
-    """Accepts connections and lets `behave` have each in a thread of its own."""
+    """Accept connections, and pass each one to `behave` in a separate thread."""
     listener = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
     listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     listener.bind((at, 0))
@@ -76,7 +76,7 @@ def _failure(port, *, address=HERE, timeout=1.0):
     return reason, time.monotonic() - started
 
 
-def test_an_answer_comes_back_whatever_its_status():
+def test_the_body_is_returned_whatever_the_http_status():
     def teapot(path, source, body):
         return HttpReply(status=409, body=path.encode() + b" " + body)
 
@@ -106,7 +106,7 @@ def test_a_connection_is_reused_until_it_idled_too_long_or_the_channel_is_closed
         assert first != second != post()
 
 
-def test_a_kept_connection_that_ends_under_a_request_is_made_again():
+def test_a_reused_connection_that_closes_during_a_request_is_reopened():
     def once(sock):
         sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         sock.recv(65536)
@@ -141,7 +141,7 @@ def _silent(sock):
         "a body that dribbles": _dribble_body,
     },
 )
-def test_the_deadline_is_total(behave):
+def test_the_deadline_covers_the_whole_exchange(behave):
     with _raw_server(behave) as port:
         reason, seconds = _failure(port, timeout=0.3)
         assert reason == "timeout"
@@ -153,7 +153,7 @@ def test_a_deadline_that_passed_before_the_first_byte_is_a_timeout():
         assert _failure(port, timeout=0.0)[0] == "timeout"
 
 
-def test_an_answer_beyond_the_bound_is_not_read():
+def test_an_oversized_answer_is_rejected():
     def many(sock):
         sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n" + b"x" * 1001)
 
@@ -182,8 +182,8 @@ def test_a_broken_exchange_is_unreachable(behave):
         assert _failure(port, timeout=5.0)[0] == "unreachable"
 
 
-def test_what_answers_no_connection_is_told_from_what_refuses_it():
-    """A full queue of a listener drops what comes in, as a firewall does."""
+def test_a_dropped_connection_attempt_is_distinguished_from_a_refused_one():
+    """A listener with a full queue drops connection attempts, as a firewall does."""
     with contextlib.ExitStack() as held:
         full = held.enter_context(socket.socket())
         full.bind(("127.0.0.1", 0))
@@ -197,7 +197,7 @@ def test_what_answers_no_connection_is_told_from_what_refuses_it():
     assert not _error(port).shut
 
 
-def test_many_are_asked_at_once_and_each_failure_stands_beside_its_member():
+def test_post_all_reports_each_failure_for_its_member():
     others = [IPv6Address(f"::ffff:127.0.0.{number}") for number in range(40, 60)]
     with serving(echo) as port, _channel(port) as channel:
         found = channel.post_all(
@@ -211,8 +211,8 @@ def test_many_are_asked_at_once_and_each_failure_stands_beside_its_member():
         assert (error.member, error.reason) == (str(one), "unreachable")
 
 
-def test_a_large_mesh_is_asked_at_once():
-    """Nobody answers before all have been asked."""
+def test_post_all_contacts_a_large_mesh_in_parallel():
+    """No member responds until all members have received the request."""
     members = [IPv6Address(f"::ffff:127.0.0.{number}") for number in range(1, 61)]
     together = threading.Barrier(len(members), timeout=20)
 
@@ -228,7 +228,7 @@ def test_a_large_mesh_is_asked_at_once():
     assert list(found.values()) == [b"ok"] * len(members)
 
 
-def test_the_silent_cost_one_deadline_together():
+def test_unresponsive_members_share_one_deadline():
     with _raw_server(_silent) as port, _channel(port) as channel:
         started = time.monotonic()
         found = channel.post_all(
@@ -240,7 +240,7 @@ def test_the_silent_cost_one_deadline_together():
         assert isinstance(found[HERE], PeerError)
 
 
-def test_nobody_to_ask_is_no_answer():
+def test_post_all_without_members_returns_nothing_and_still_runs_the_callback():
     did: list[str] = []
     channel = HttpChannel(TestClock())
     assert channel.post_all({}, "/v1/hello", timeout_seconds=1.0) == {}
@@ -248,8 +248,8 @@ def test_nobody_to_ask_is_no_answer():
     assert (done, did) == ({}, ["x"])
 
 
-def test_what_is_done_meanwhile_waits_for_no_answer():
-    """The far end answers only once it has been done."""
+def test_the_callback_of_post_all_runs_before_the_answers_arrive():
+    """The server responds only after the callback has run."""
     did = threading.Event()
 
     def patient(path, source, body):

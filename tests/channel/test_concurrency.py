@@ -13,7 +13,7 @@ BOUND = Bound(at_once=2, rate=OFTEN)
 
 
 def rule_of(turns, kind, member, bound=BOUND, now=0.0):
-    """Whether somebody has a turn (it ends at once), or why not."""
+    """Return "taken" if the request gets a slot, or else the rule of the refusal."""
     try:
         with turns.taken(kind, member, bound, now):
             return "taken"
@@ -31,7 +31,7 @@ def rule_of(turns, kind, member, bound=BOUND, now=0.0):
         "of another kind": (["b", "c"], "other", "b", "taken"),
     },
 )
-def test_so_many_at_once(under_way, kind, member, found):
+def test_concurrent_requests_are_limited_per_member_and_per_kind(under_way, kind, member, found):
     turns = ConcurrencyLimits()
     with ExitStack() as stack:
         for each in under_way:
@@ -40,21 +40,21 @@ def test_so_many_at_once(under_way, kind, member, found):
     assert rule_of(turns, kind, member) == "taken"
 
 
-def test_a_turn_ends_with_an_error_as_well():
+def test_a_slot_is_released_after_an_error():
     turns = ConcurrencyLimits()
     with pytest.raises(ZeroDivisionError), turns.taken("k", "b", BOUND, 0.0):
         raise ZeroDivisionError
     assert rule_of(turns, "k", "b") == "taken"
 
 
-def test_what_has_no_bound_is_taken_as_often_as_there_are_threads():
+def test_a_kind_without_a_limit_allows_many_concurrent_requests():
     turns = ConcurrencyLimits()
     with ExitStack() as stack:
         for _ in range(50):
             stack.enter_context(turns.taken("k", "b", Bound(rate=OFTEN), 0.0))
 
 
-def test_a_rate_is_of_a_member_and_a_kind():
+def test_the_rate_is_counted_per_member_and_per_kind():
     turns, bound = ConcurrencyLimits(), Bound(rate=Rate(per_second=0.5, burst=2))
     found = [rule_of(turns, "k", "b", bound) for _ in range(3)]
     assert found == ["taken", "taken", "channel-often"]

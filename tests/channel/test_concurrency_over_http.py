@@ -1,5 +1,7 @@
-"""Members who hold all that they may keep nobody else from the channel (L1, L2): the real server,
-the real checks, and every kind with its own bounds, over a real socket."""
+"""Members that use up their limits cannot block the channel for other members (L1, L2).
+
+The tests use the real server, the real checks and each kind's limits, over a real socket.
+"""
 
 import itertools
 import threading
@@ -44,11 +46,11 @@ ANSWER = PlaceAnswer(cluster=False, of=0, why="it is over")
 
 
 class Held:
-    """What a kind does here: begin, and not end before the test lets it."""
+    """A handler that blocks until the test releases it."""
 
     def __init__(self):
         self.settled = threading.Semaphore(0)
-        """Once for each question that is being answered, or was refused."""
+        """Released once for each request that is being handled or was refused."""
         self.over = threading.Event()
 
     def __call__(self, asked):
@@ -58,7 +60,7 @@ class Held:
 
 
 class Door:
-    """a's channel on a loopback port; whatever is asked under /v1/etcd does one thing."""
+    """The channel of a on a loopback port. Every request to /v1/etcd has the same handler."""
 
     def __init__(self, world, port, held):
         self._nodes = {name: world.loaded(name) for name in NAMES}
@@ -69,20 +71,19 @@ class Door:
         self.pool = ThreadPoolExecutor(2 * len(OTHERS) + 1)
 
     def hold(self, questions):
-        """Ask all that at once, each on a connection of its own, until every one is being answered
-        or was refused."""
+        """Send the requests in parallel, and wait until each is being handled or was refused."""
         asked = [self.pool.submit(self.ask, sender, kind) for sender, kind in questions]
         for _ in asked:
             assert self._held.settled.acquire(timeout=PATIENCE)
         return asked
 
     def serves_others(self):
-        """Whether the honest member hears its answer in time."""
+        """Return whether the honest member gets its answer in time."""
         heard = self.pool.submit(self.hello, HONEST).result(HONEST_SECONDS)
         return heard.digest == self._digest
 
     def ask(self, sender, kind):
-        """How the question ends: `answered`, or the reason of a refusal."""
+        """Send a request. Returns `answered`, or the reason for the refusal."""
         request = self._sealed(sender, kind, AskPlace())
         try:
             said = self._post(sender, ETCD_PATH, request)
@@ -128,7 +129,7 @@ def world(tmp_path_factory):
 
 @contextmanager
 def door(world, held, limits=None):
-    """A channel's process of its own each time; what is held ends with it."""
+    """Start a new channel server, and release the blocked handlers at the end."""
     host = replace(world.host(SERVER), locks=Flocks(SystemClock(), RecordingConsole()))
     kinds = {name: replace(kind, body=AskPlace, handle=held) for name, kind in KINDS.items()}
     doors: Handlers = replace(etcd.doors(), etcd=kinds)
@@ -152,7 +153,7 @@ def door(world, held, limits=None):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_two_who_hold_all_they_may_of_any_kind_keep_nobody_else_waiting(kind, world):
+def test_two_members_at_the_limit_of_any_kind_do_not_block_a_third(kind, world):
     held = Held()
     with door(world, held) as a:
         asked = a.hold([(name, kind) for name in "bc" for _ in range(2)])
@@ -163,7 +164,7 @@ def test_two_who_hold_all_they_may_of_any_kind_keep_nobody_else_waiting(kind, wo
     assert ends == +Counter({"answered": most, "channel-busy": 4 - most})
 
 
-def test_whoever_colludes_in_all_that_lasts_there_is_room_for_others(world):
+def test_colluding_members_with_slow_requests_do_not_block_another_member(world):
     held = Held()
     lasting = tuple(LASTING)
     sent = [(name, lasting[n % len(lasting)]) for n, name in enumerate(OTHERS + OTHERS)]
@@ -173,21 +174,21 @@ def test_whoever_colludes_in_all_that_lasts_there_is_room_for_others(world):
         held.over.set()
 
 
-def test_all_that_lasts_leaves_a_third_of_the_threads():
+def test_slow_requests_leave_a_third_of_the_threads_free():
     threads = Limits().threads
     lasting = [kind.bound.at_once or 0 for kind in LASTING.values()]
     assert sum(lasting) + (JOINS.at_once or 0) <= threads - threads // 3
     assert set(LASTING) == {"replace", "report", "give-up", "log", "reset"}
 
 
-def test_what_has_a_pass_run_is_asked_for_no_oftener_than_passes_run():
+def test_requests_that_start_a_pass_have_the_rate_limit_of_passes():
     kicking = {name for name, kind in KINDS.items() if kind.bound is STARTS_PASS}
     granting = {"sign-credential", "revoke-credential", "sign-on"}
     forming = {"cluster", "enroll", "enrolled", "grant", "place", "revoke"}
     assert kicking == forming | granting
 
 
-def test_who_says_hello_without_end_is_told_to_wait_and_others_are_not(world):
+def test_a_member_that_floods_the_channel_is_throttled_and_others_are_not(world):
     with door(world, Held(), NO_RATE) as a:
         for _ in range(QUICK.rate.burst):
             a.hello("b")

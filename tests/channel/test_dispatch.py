@@ -1,4 +1,4 @@
-"""Whom a node's channel answers."""
+"""Which senders a node's channel accepts."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def ask_roster(world, name):
 
 
 def post_hello(world, name, kind="hello"):
-    """The same bytes each time, while the clock stands."""
+    """Send a hello. Its bytes are the same each time, because the clock does not advance."""
     node, a, now = world.loaded(name), world.loaded("a"), world.net.clock.now()
     fields = {"mesh": a.mesh, "receiver": a.key, "time": now, "body": Hello(digest="")}
     request = sealed_message(node.identity.signing, kind=kind, **fields)
@@ -34,7 +34,7 @@ def post_hello(world, name, kind="hello"):
     return messages.open_reply(reply, HelloAnswer, request=request, member="a")
 
 
-def test_a_joiner_may_say_nothing_but_hello_until_it_has(world):
+def test_a_joining_node_may_send_only_hello_until_it_has_confirmed(world):
     world.net.lose("request", source="c", path=HELLO_PATH, count=999)
     with pytest.raises(PeerError):
         world.join("c", world.invite("a"))
@@ -47,7 +47,7 @@ def test_a_joiner_may_say_nothing_but_hello_until_it_has(world):
 
 
 def test_a_message_leaves_nothing_on_disk_and_may_come_twice(world):
-    """So a full disk cannot make a node deaf."""
+    """So a node with a full disk can still respond."""
     state = world.host("a").paths.mesh.parent
     before = {path: path.stat().st_mtime_ns for path in state.rglob("*")}
     assert post_hello(world, "b") == post_hello(world, "b")

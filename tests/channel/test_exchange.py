@@ -1,4 +1,4 @@
-"""Exchanges of rosters: of any size that a roster may have, with the largest records there are."""
+"""Roster exchanges, up to the largest roster and the largest records."""
 
 import hashlib
 
@@ -22,11 +22,11 @@ MESH = Mesh()
 A = MESH.admission("f", "a")
 MOST = sum(bound.total for bound in (*KINDS.values(), UNKNOWN))
 MESSAGE_FIELDS = 600
-"""Bytes of a message beside its body."""
+"""The size of a message without its body, in bytes."""
 
 
 def holding(count, size):
-    """A roster of that many records of that size, which are not valid."""
+    """Return a roster of `count` invalid records of `size` bytes each."""
     held = MESH.roster(A)
     (entry,) = held.entries.values()
     made = {one.record: one for one in (_copy(entry, number, size) for number in range(count))}
@@ -48,7 +48,7 @@ def sent_size(body):
     return len(encode(message))
 
 
-def test_all_that_a_roster_may_hold_fits_one_list_and_one_load():
+def test_a_full_roster_fits_into_one_list_of_hashes_and_one_batch():
     assert MOST <= MAX_HASHES
     assert MOST <= MAX_BATCH
 
@@ -74,7 +74,7 @@ def test_the_largest_rosters_fit_the_channels_messages(size):
     assert sent_size(following) <= MAX_MESSAGE_BYTES
 
 
-def test_a_list_of_more_hashes_than_any_roster_has_is_no_message():
+def test_a_list_of_more_hashes_than_a_roster_can_have_is_rejected():
     with pytest.raises(ValueError, match="more than"):
         RosterAnswer(digest="other", have=_others(MAX_HASHES + 1))
 
@@ -106,18 +106,18 @@ def test_two_round_trips_are_enough_whatever_changed(large, mine, theirs):
     assert done.trips == 1 + bool(mine + theirs)
 
 
-def test_a_newcomer_learns_a_large_roster_whole(large):
+def test_a_newcomer_fetches_all_of_a_large_roster(large):
     done = exchanged(MESH.roster(), large)
     assert roster.digest(done.mine) == roster.digest(large)
 
 
-def test_a_large_roster_tells_a_newcomer_everything(large):
+def test_a_member_sends_all_of_a_large_roster_to_a_newcomer(large):
     done = exchanged(large, MESH.roster())
     assert roster.digest(done.theirs) == roster.digest(large)
 
 
-def test_a_large_roster_of_the_last_release_is_asked_for_its_list(large):
-    """It answers with sums of its parts first."""
+def test_a_member_that_answers_with_checksums_is_asked_for_its_list_of_hashes(large):
+    """Release 0.1 first answers with checksums of the parts of a large roster."""
     lacking = MESH.roster()
     summed = RosterAnswer(digest=roster.digest(large), sums=("ab" * 16,) * 64)
     asked = exchange.next_request(lacking, summed)
@@ -126,8 +126,8 @@ def test_a_large_roster_of_the_last_release_is_asked_for_its_list(large):
     assert exchange.next_request(lacking, listed).want
 
 
-def test_nothing_is_left_to_say_when_both_hold_the_same(large):
-    """The rest of the difference came from a third member meanwhile."""
+def test_no_request_follows_when_both_rosters_have_the_same_records(large):
+    """A third member sent the missing records during the exchange."""
     listed = RosterAnswer(digest="other", have=roster.offered(large))
     assert exchange.next_request(large, listed) is None
 

@@ -24,11 +24,11 @@ from tests.flow.world import World
 
 SEED = 20260504
 SECONDS = 5.0
-"""Between two of a member's messages, so that each is looked at."""
+"""The time between two messages of a member, so that the rate limit rejects none."""
 
 
 def arranged(scratch):
-    """a has an invite of every kind: used, unconfirmed, cancelled, over and open."""
+    """Give a an invite in every phase: used, unconfirmed, cancelled, expired and open."""
     world = World(scratch)
     world.mesh("ab", spare="cd", mode="cloud")
     world.admit("c")
@@ -45,7 +45,7 @@ def arranged(scratch):
 
 
 class Generator:
-    """b, and whoever holds a token of a's, with bad intentions."""
+    """Generates hostile requests from b, and from a node that has one of a's tokens."""
 
     def __init__(self, world):
         self.world = world
@@ -59,13 +59,13 @@ class Generator:
         self.kinds = (self.message, self.request, self.flipped, self.closed, self.noise)
 
     def message(self):
-        """Well signed, with a body that no check can let pass."""
+        """Return a correctly signed message with an invalid body."""
         return self._hello(self._mutated({"digest": self._text()}))
 
     def request(self):
         """A join request with a good MAC and signature, and a bad body."""
         good = codec.to_json(self._request(self.open))
-        del good["endpoints"]  # may be left out
+        del good["endpoints"]  # optional
         body = dsse.encode(dsse.seal(REQUEST_KIND, self._mutated(good), JOINER))
         raw = frame_request(body, self._keys(self.open), self._nonce())
         return self.open.address, JOIN_PATH, raw
@@ -78,7 +78,7 @@ class Generator:
         return source, path, raw[:at] + bytes((changed,)) + raw[at + 1 :]
 
     def closed(self):
-        """A good request for an invite that is used, over or taken."""
+        """Return a valid request for an invite that is used, expired or claimed."""
         closed = sorted(self.invites.keys() - {InvitePhase.UNUSED})
         return self._join(self.invites[self.rng.choice(closed)])
 
@@ -119,7 +119,7 @@ class Generator:
         return Nonce(self.rng.randbytes(16).hex())
 
     def _mutated(self, good):
-        """The good object with one thing wrong."""
+        """Return a copy of a valid object with one defect."""
         body = dict(good)
         field = self.rng.choice(sorted(body))
         match self.rng.randrange(3):
@@ -132,7 +132,7 @@ class Generator:
         return body
 
     def _oddity(self, depth=0):
-        """A JSON value that is no text and no integer."""
+        """Return a JSON value that is neither a string nor an integer."""
         flat: list[Any] = [None, True, False, 1.5, -0.0, 1e300, [], {}]
         if depth > 3 or self.rng.random() < 0.6:
             return self.rng.choice(flat)

@@ -5,7 +5,7 @@ from keel.mesh.channel.limits import SOURCE_RATE, STARTS_PASS, TOTAL_RATE, Bucke
 RATE = Rate(per_second=2.0, burst=3)
 
 
-def test_a_burst_passes_then_the_average():
+def test_a_burst_is_allowed_and_then_the_average_rate_applies():
     buckets = Buckets(RATE)
     assert [buckets.take("a", 0.0) for _ in range(4)] == [True, True, True, False]
     assert [buckets.take("a", 0.5) for _ in range(2)] == [True, False]
@@ -13,7 +13,7 @@ def test_a_burst_passes_then_the_average():
 
 
 def test_four_members_that_flood_leave_room_for_the_others():
-    """Of nine; a bootstrap's dozens come through at once from each."""
+    """The mesh has nine members. Each may send the dozens of requests of a bootstrap at once."""
     bootstrap = 36
     flood = 4 * SOURCE_RATE.burst
     assert bootstrap <= SOURCE_RATE.burst
@@ -21,6 +21,6 @@ def test_four_members_that_flood_leave_room_for_the_others():
     assert 5 * SOURCE_RATE.per_second <= TOTAL_RATE.per_second
 
 
-def test_what_has_a_pass_run_may_be_said_about_as_often_as_the_fast_timer_runs():
+def test_the_rate_for_requests_that_start_a_pass_matches_the_fast_timer():
     seconds = 5.0
     assert 1.0 <= STARTS_PASS.rate.per_second * seconds < 2.0

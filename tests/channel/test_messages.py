@@ -83,7 +83,7 @@ def test_each_unauthenticated_message_has_its_reason(raw, rule):
         "missing field": (sealed_message(body={}), "channel-body"),
     },
 )
-def test_from_the_signature_on_refusals_are_signed(raw, rule):
+def test_a_refusal_is_signed_once_the_sender_is_authenticated(raw, rule):
     refused = _refused(raw)
     sender = _authenticate(raw)
     told = answer(sender, raw, refusal_of(refused), pair=ME, now=NOW)
@@ -98,17 +98,17 @@ def test_a_message_is_fresh_for_five_minutes_either_way(seconds):
     assert _check(sealed_message(time=NOW + timedelta(seconds=seconds)))
 
 
-def test_a_stale_message_is_told_both_clocks():
+def test_the_refusal_of_a_stale_message_shows_both_clocks():
     refused = _refused(sealed_message(time=NOW.replace(year=1970)))
     for clock in ("2026-05-04T12:00:00Z", "1970-05-04T12:00:00Z"):
         assert clock in refused.text
 
 
-def test_a_roster_needs_no_clock():
+def test_a_roster_message_is_accepted_with_any_time():
     assert _check(sealed_message(kind="roster", time=NOW.replace(year=1970)))
 
 
-def test_of_several_faults_the_most_basic_is_told():
+def test_the_most_basic_of_several_defects_is_reported():
     faults = {
         "mesh": ("ff" * 16, "channel-mesh"),
         "sender": (OTHER.public, "channel-sender"),
@@ -125,7 +125,7 @@ def test_of_several_faults_the_most_basic_is_told():
         del wrong[name]
 
 
-# the asker's side
+# the sender's side
 
 ASKED = sealed_message()
 ANSWER = answer(
@@ -152,7 +152,7 @@ def test_an_answer_opens_with_its_body_and_the_members_clock():
     assert found.time == NOW + timedelta(seconds=3)
 
 
-def test_a_refusal_that_a_flow_came_to_is_signed_as_well():
+def test_a_refusal_by_a_handler_is_signed():
     refusal = Refusal(rule="grant-window", text="a change waits", remedy="confirm it")
     raw = answer(message(), ASKED, refusal, pair=ME, now=NOW)
     with pytest.raises(PeerError) as caught:
@@ -191,13 +191,13 @@ def test_a_refusal_that_a_flow_came_to_is_signed_as_well():
         "no body": (dsse.encode(dsse.seal(REPLY_KIND, _reply(body=None), ME)), "reply-body"),
     },
 )
-def test_an_answer_that_does_not_hold_is_told_by_its_reason(raw, reason):
+def test_an_invalid_answer_is_rejected_with_its_reason(raw, reason):
     with pytest.raises(PeerError) as caught:
         open_reply(raw, Greeting, request=ASKED, member="alpha")
     assert (caught.value.member, caught.value.reason) == ("alpha", reason)
 
 
-def test_the_vectors_of_a_message_and_its_answer_hold():
+def test_a_message_and_its_answer_match_the_test_vectors():
     assert (message_hash(ASKED), message_hash(ANSWER)) == (
         "f65f5729ab410c75f4444c1aa382530e11dbe45b8f1003ff6b68f25f7dfc4919",
         "53842e8cbc62f0c242a72eabc142a58a11a3b0dcea4f283c95ecf2199665b828",

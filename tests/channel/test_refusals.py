@@ -32,7 +32,7 @@ PLACE = Path("/var/lib/keel/etcd/record")
 GOOD: dict[str, Any] = {"rule": "a-rule", "text": "no", "remedy": "do"}
 
 
-def test_a_refusal_travels_and_becomes_the_askers_error():
+def test_a_received_refusal_becomes_the_senders_error():
     refusal = refusal_of(Refused(**GOOD))
     error = codec.loads(Refusal, codec.dumps(refusal), max_bytes=999).as_error()
     assert (error.rule, error.summary(), error.remedy()) == ("a-rule", "no", "do")
@@ -48,12 +48,12 @@ def test_a_refusal_travels_and_becomes_the_askers_error():
         "line break": {"text": "a\nb"},
     },
 )
-def test_a_refusal_that_a_terminal_should_not_see_is_refused(changes):
+def test_a_refusal_that_is_unsafe_for_a_terminal_is_rejected(changes):
     with pytest.raises(BadValue):
         codec.from_json(Refusal, GOOD | changes)
 
 
-def test_a_refusal_is_cleaned_on_its_way_out():
+def test_a_refusal_is_sanitized_before_it_is_sent():
     refusal = refusal_of(Refused("a-rule", "\x1b\u00fcber" + "x" * 700, "do"))
     assert refusal.text.startswith("??berxxx")
     assert refusal.text.endswith("x...")
@@ -62,22 +62,22 @@ def test_a_refusal_is_cleaned_on_its_way_out():
 @pytest.mark.parametrize(
     ("error", "text"),
     [
-        (StateCorrupt(PLACE, "no JSON"), "a file of its state cannot be read"),
-        (DiskTrouble(PLACE, errno.ENOSPC), "its disk does not do what keel asked"),
-        (SpecError("node", "no name", file=PLACE), "its spec cannot be read"),
-        (ProcFailed([str(PLACE)], 1, str(PLACE)), "a program on it failed"),
+        (StateCorrupt(PLACE, "no JSON"), "a state file of keel is damaged or missing"),
+        (DiskTrouble(PLACE, errno.ENOSPC), "a disk operation failed"),
+        (SpecError("node", "no name", file=PLACE), "/etc/keel/spec.yaml is not valid"),
+        (ProcFailed([str(PLACE)], 1, str(PLACE)), "a program that keel ran has failed"),
         (Internal(str(PLACE)), "a bug in keel"),
     ],
     ids=lambda value: getattr(value, "code", ""),
 )
-def test_what_is_a_nodes_own_business_is_told_by_its_kind_alone(error, text):
+def test_a_local_error_is_sent_without_its_details(error, text):
     refusal = refusal_of(error)
     assert (refusal.rule, refusal.text) == (error.code, text)
     assert str(PLACE) in error.summary()
     assert "that member" in refusal.remedy
 
 
-def test_only_these_errors_are_told_to_others_in_full_and_no_new_one():
+def test_only_the_listed_errors_are_sent_with_their_details():
     told = {error.__name__ for error in KeelError.__subclasses__() if error.for_others is None}
     assert told == {
         "Refused",
@@ -90,10 +90,10 @@ def test_only_these_errors_are_told_to_others_in_full_and_no_new_one():
     }
 
 
-def test_a_lock_is_told_to_others_without_the_process_that_has_it_and_with_what_to_do():
+def test_a_held_lock_is_reported_without_the_process_id_and_with_a_remedy():
     error = LockHeld(7, f"the lock {PLACE}")
     refusal = refusal_of(error)
-    assert (refusal.rule, refusal.text) == ("locked", "another command is at work on it")
+    assert (refusal.rule, refusal.text) == ("locked", "another keel command is running")
     assert refusal.remedy == "try again in a moment"
 
 
@@ -113,5 +113,5 @@ def test_a_plain_answer_reads_back():
         "very long": plain("code", "x" * 9999),
     },
 )
-def test_what_is_no_plain_answer_is_none(raw):
+def test_an_invalid_plain_answer_is_parsed_as_none(raw):
     assert parse_plain(raw) is None

@@ -35,7 +35,7 @@ from tests.desk import (
 )
 
 LOOKS = records.replace(NO_RATE, poll_seconds=0.005)
-"""The server's own bounds; on a clock that is set by hand it looks often."""
+"""The server's default limits, with frequent polling for a manually advanced clock."""
 HEAD = b"POST /v1/hello HTTP/1.1\r\nHost: keel\r\nContent-Length: 5\r\n\r\n"
 
 
@@ -45,7 +45,7 @@ def _code(answer):
 
 
 def _ends_within(sock, seconds):
-    """Seconds until the other side closes."""
+    """Return the seconds until the other side closes the connection."""
     started = time.monotonic()
     sock.settimeout(seconds)
     try:
@@ -57,7 +57,7 @@ def _ends_within(sock, seconds):
 
 
 def _hung_up_after(sock, clock, meanwhile=lambda: None):
-    """A second after the other passes by hand until the other side closes: after how many."""
+    """Advance the clock second by second until the server closes. Returns the seconds."""
     clock.settle()
     sock.setblocking(False)
     for seconds in range(1, 100):
@@ -76,7 +76,7 @@ def _hung_up_after(sock, clock, meanwhile=lambda: None):
 
 @contextmanager
 def _ticking(clock):
-    """Time passes by itself, as fast as the server looks."""
+    """Advance the clock in the background, as fast as the server polls."""
     stop = threading.Event()
 
     def tick():
@@ -93,7 +93,7 @@ def _ticking(clock):
 
 
 def _until_served(port, *, source="127.0.0.2"):
-    """Try until there is room for one more connection."""
+    """Retry until the server accepts another connection."""
     deadline = time.monotonic() + 20
     while True:
         try:
@@ -115,7 +115,7 @@ def test_a_request_reaches_the_handler_with_its_source_and_the_answer_comes_back
             assert IPv6Address(source.decode()) == IPv6Address("::ffff:127.0.0.2")
 
 
-def test_nothing_else_is_served():
+def test_other_paths_and_methods_are_rejected():
     with serving(echo) as port:
         assert _code(post(port, "/", b"")) == (404, "not-found")
         assert _code(post(port, "/v1/hello/", b"")) == (404, "not-found")
@@ -123,22 +123,22 @@ def test_nothing_else_is_served():
         assert _code(post(port, "/v1/hello", b"", method="DELETE")) == (405, "not-allowed")
 
 
-def test_a_request_without_a_body_need_not_say_a_length():
-    """As `curl` sends them."""
+def test_a_request_without_a_body_needs_no_content_length():
+    """`curl` sends such requests."""
     with serving(echo) as port, connect(port) as sock:
         for method, status in ((b"POST", 200), (b"POST", 200), (b"GET", 405)):
             sock.sendall(method + b" /v1/hello HTTP/1.1\r\nHost: keel\r\n\r\n")
             assert sock.recv(1000).startswith(b"HTTP/1.1 %d " % status)
 
 
-def test_from_a_temporary_address_there_is_join_and_nothing_else():
+def test_a_temporary_address_can_reach_only_the_join():
     with serving(echo) as port:
         assert post(port, "/v1/join", b"", source="127.0.9.7")[0] == 200
         for path in ("/v1/hello", "/v1/roster", "/v1/etcd", "/"):
             assert _code(post(port, path, b"", source="127.0.9.7")) == (404, "not-found")
 
 
-def test_errors_show_as_their_code_and_bugs_show_nothing():
+def test_an_error_is_sent_as_its_code_and_a_bug_reveals_nothing():
     with serving(refusing(LockHeld(7, "the lock"))) as port:
         assert _code(post(port, "/v1/hello", b"")) == (503, "locked")
     with serving(refusing(DiskTrouble(Path("/var/lib/secret"), errno.ENOSPC))) as port:
@@ -163,7 +163,7 @@ def test_errors_show_as_their_code_and_bugs_show_nothing():
         "of another protocol": (HEAD.replace(b"HTTP/1.1", b"SIP/2.0"), 400),
     },
 )
-def test_a_body_beyond_the_bound_is_refused(head, status):
+def test_an_oversized_or_malformed_body_is_rejected(head, status):
     limits = records.replace(NO_RATE, max_body_bytes=1000)
     with serving(echo, limits) as port:
         assert post(port, "/v1/hello", b"x" * 1000)[0] == 200
@@ -173,7 +173,7 @@ def test_a_body_beyond_the_bound_is_refused(head, status):
         assert post(port, "/v1/hello", b"x")[0] == 200
 
 
-def test_a_head_beyond_the_bound_is_refused():
+def test_oversized_headers_are_rejected():
     with serving(echo) as port, connect(port) as sock:
         sock.sendall(HEAD.removesuffix(b"\r\n") + b"X: " + b"x" * 8192 + b"\r\n\r\n")
         assert b" 431 " in sock.recv(100)
@@ -187,7 +187,7 @@ def test_a_head_beyond_the_bound_is_refused():
         "of all": {"total_rate": Rate(per_second=0.001, burst=3)},
     },
 )
-def test_a_rate_is_kept(rates):
+def test_the_rate_limits_are_enforced(rates):
     with serving(echo, records.replace(NO_RATE, **rates)) as port:
         assert [post(port, "/v1/hello", b"")[0] for _ in range(4)] == [200, 200, 200, 429]
         other = post(port, "/v1/hello", b"", source="127.0.0.3")[0]
@@ -203,20 +203,20 @@ def test_a_rate_is_kept(rates):
         "half a body": HEAD + b"x",
     },
 )
-def test_a_request_that_is_not_complete_in_time_is_hung_up_on(sent):
+def test_an_incomplete_request_times_out(sent):
     clock = HandClock()
     with serving(echo, LOOKS, clock) as port, connect(port) as sock:
         sock.sendall(sent)
         assert _hung_up_after(sock, clock) == 10
 
 
-def test_bytes_that_keep_coming_do_not_buy_time():
+def test_a_trickle_of_bytes_does_not_extend_the_deadline():
     clock = HandClock()
     with serving(echo, LOOKS, clock) as port, connect(port) as sock:
         assert _hung_up_after(sock, clock, lambda: sock.sendall(b"P")) == 10
 
 
-def test_an_answer_that_is_not_taken_is_given_up():
+def test_an_answer_that_the_client_does_not_read_times_out():
     def huge(path, source, body):
         return HttpReply(status=200, body=bytes(12 << 20))
 
@@ -261,13 +261,13 @@ def test_a_source_has_two_connections_and_an_idle_one_makes_room():
             sock.close()
 
 
-def test_one_that_asks_again_at_once_is_served_every_time():
+def test_a_client_that_reconnects_at_once_is_served_every_time():
     with serving(echo) as port:
         for _ in range(50):
             assert post(port, "/v1/hello", b"")[0] == 200
 
 
-def test_those_who_wait_for_room_are_closed_with_the_server_and_are_not_many():
+def test_waiting_connections_are_limited_and_are_closed_with_the_server():
     limits = records.replace(NO_RATE, per_source=1, waiting=1, waiting_seconds=1000.0)
     with serving(echo, limits) as port:
         socks = [connect(port) for _ in range(3)]
@@ -276,7 +276,7 @@ def test_those_who_wait_for_room_are_closed_with_the_server_and_are_not_many():
         assert _ends_within(sock, 20) < 10
 
 
-def test_all_together_have_so_many_connections():
+def test_the_total_number_of_connections_is_limited():
     clock, limits = HandClock(), records.replace(LOOKS, connections=3)
     with serving(echo, limits, clock) as port:
         busy = [connect(port, f"127.0.0.{number}") for number in range(10, 13)]
@@ -291,11 +291,11 @@ def test_all_together_have_so_many_connections():
             sock.close()
 
 
-def test_an_honest_member_is_served_within_5_seconds_beside_eight_dribblers():
+def test_an_honest_member_is_served_within_5_seconds_beside_eight_slow_senders():
     stop = threading.Event()
 
     def dribble(port, source):
-        """A byte at a time on as many connections as it gets, and again when hung up on."""
+        """Send single bytes on several connections, and reconnect when one is closed."""
         socks: list[socket.socket] = []
         while not stop.is_set():
             while len(socks) < 4:
@@ -329,16 +329,16 @@ def test_an_honest_member_is_served_within_5_seconds_beside_eight_dribblers():
                 thread.join(timeout=30)
 
 
-def test_a_server_without_a_socket_is_not_made():
+def test_a_server_cannot_be_created_without_a_socket():
     with pytest.raises(UsageError, match="keel-channel.socket"):
         ChannelServer([], echo, clock=TestClock(), temporary=TEMPORARY)
 
 
-def test_a_connection_that_another_process_took_from_the_shared_socket_is_not_missed():
+def test_the_server_survives_when_another_process_accepts_the_connection_first():
     shared = listening()
     shared.setblocking(False)
     server = ChannelServer([shared], echo, clock=TestClock(), temporary=TEMPORARY)
-    server._accept(shared)  # woken, and there is nothing to accept
+    server._accept(shared)  # The server wakes up, but no connection is waiting.
     server.stop()
     server.run()
 

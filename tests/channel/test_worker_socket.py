@@ -32,7 +32,7 @@ KICKED = [ask for ask in WorkerRequest if ask not in worker_api.ANSWERED]
 
 @dataclass
 class Desk:
-    """What the passes' process does with each word."""
+    """The worker's side of the socket. Records each request and responds with `act`."""
 
     path: Path
     listening: socket.socket
@@ -89,7 +89,7 @@ def running(desk):
 
 
 def send(desk, raw):
-    """What comes back on a raw connection."""
+    """Send raw bytes, and return the reply."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:
         sock.settimeout(PATIENCE)
         sock.connect(str(desk.path))
@@ -98,14 +98,14 @@ def send(desk, raw):
 
 
 @pytest.mark.parametrize("ask", KICKED)
-def test_a_kick_is_heard_and_nothing_is_said_to_it(desk, ask):
+def test_a_notification_is_delivered_and_gets_no_answer(desk, ask):
     with running(desk) as say:
         assert say(ask) == b""
         desk.until_heard()
     assert desk.said == [ask]
 
 
-def test_a_kick_waits_for_nobody_and_is_taken_by_whoever_comes(desk):
+def test_a_notification_is_queued_until_the_worker_runs(desk):
     assert WorkerClient(desk.path)(WorkerRequest.TEND) == b""
     with running(desk):
         desk.until_heard()
@@ -113,12 +113,12 @@ def test_a_kick_waits_for_nobody_and_is_taken_by_whoever_comes(desk):
 
 
 @pytest.mark.parametrize("ask", sorted(worker_api.ANSWERED))
-def test_what_is_answered_is_answered(desk, ask):
+def test_a_query_gets_the_workers_answer(desk, ask):
     with running(desk) as say:
         assert worker_api.open_answer(say(ask)) == f"of {ask}".encode()
 
 
-def test_a_no_comes_back_with_its_reason(desk):
+def test_a_refusal_is_returned_with_its_reason(desk):
     def no(_):
         raise Refused("formation-alive", "it lives", "look at it")
 
@@ -132,7 +132,7 @@ def test_a_no_comes_back_with_its_reason(desk):
         assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"yes"
 
 
-def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
+def test_excess_queries_are_refused_while_notifications_still_work(desk):
     over = threading.Event()
 
     def wait(ask):
@@ -140,7 +140,7 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
         return b"done"
 
     desk.act = wait
-    desk.listening.listen(32)  # as the unit has it
+    desk.listening.listen(32)  # as in the socket unit
     with running(desk) as say, ThreadPoolExecutor(MAX_ANSWERING) as pool:
         asked = [pool.submit(say, WorkerRequest.DISK_CHECK) for _ in range(MAX_ANSWERING)]
         for _ in asked:
@@ -161,21 +161,21 @@ def test_more_answers_than_are_worked_at_are_refused_and_kicks_go_on(desk):
     [b"\xff\xfe", b"tend\n", b"tend sync", b"t" * 4096, b"halt\0"],
     ids=["no text", "a line", "two words", "long", "a null"],
 )
-def test_what_is_no_word_is_dropped(desk, raw):
+def test_a_malformed_request_is_dropped(desk, raw):
     with running(desk) as say:
         assert send(desk, raw) == b""
         assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
     assert desk.said == [WorkerRequest.DISK_CHECK]
 
 
-def test_one_that_knocks_and_says_nothing_keeps_nobody_waiting(desk):
+def test_a_client_that_sends_nothing_does_not_block_others(desk):
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as silent:
         silent.connect(str(desk.path))
         with running(desk) as say:
             assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
 
 
-def test_it_ends_when_nobody_asked_for_a_while_and_nothing_needs_it(desk):
+def test_the_worker_exits_when_it_is_idle_and_not_needed(desk):
     desk.needed = True
     thread = threading.Thread(target=desk.server().run)
     thread.start()
@@ -188,29 +188,29 @@ def test_it_ends_when_nobody_asked_for_a_while_and_nothing_needs_it(desk):
     assert not thread.is_alive()
 
 
-def test_without_a_socket_it_says_who_starts_it():
+def test_without_a_socket_the_error_names_the_socket_unit():
     with pytest.raises(KeelError, match="keel-passes.socket"):
         WorkerServer([], lambda _: b"", clock=VirtualClock(), needed=lambda: False)
 
 
-def test_where_nobody_listens_a_kick_is_lost_and_a_question_fails(tmp_path, caplog):
+def test_without_a_listener_a_notification_is_lost_and_a_query_fails(tmp_path, caplog):
     say = WorkerClient(tmp_path / "gone")
     assert say(WorkerRequest.TEND) == b""
-    assert "the timer's pass comes" in caplog.text
+    assert "A timer will start that work" in caplog.text
     with pytest.raises(ProcFailed):
         say(WorkerRequest.DISK_CHECK)
 
 
-def test_where_nobody_takes_it_a_kick_is_lost_and_a_question_ends_in_time(desk, caplog):
+def test_with_a_stuck_worker_a_notification_is_lost_and_a_query_times_out(desk, caplog):
     say = WorkerClient(desk.path, answer_seconds=0.05)
     with pytest.raises(DeadlinePassed):
         say(WorkerRequest.DISK_CHECK)
     for _ in range(4):  # until the backlog is full
         assert say(WorkerRequest.TEND) == b""
-    assert "the timer's pass comes" in caplog.text
+    assert "A timer will start that work" in caplog.text
 
 
-def test_only_these_units_are_started_by_the_channel_each_by_its_word():
+def test_the_channel_starts_each_allowed_unit_by_one_fixed_request():
     said: list[str] = []
     units = WorkerUnits(said.append, worker.KICKS)
     units.start(TEND_UNIT, FAST_TIMER, block=False)
@@ -230,14 +230,14 @@ def test_only_these_units_are_started_by_the_channel_each_by_its_word():
         lambda units: units.stop(FAST_TIMER),
     ],
 )
-def test_whatever_else_is_asked_of_systemd_is_a_bug(beyond):
+def test_any_other_use_of_systemd_by_the_channel_is_a_bug(beyond):
     said: list[str] = []
     with pytest.raises(Internal):
         beyond(WorkerUnits(said.append, worker.KICKS))
     assert not said
 
 
-def test_what_is_neither_an_answer_nor_a_no_is_not_believed():
+def test_a_reply_that_is_neither_an_answer_nor_a_refusal_is_rejected():
     no = worker_api.refused(Refusal(rule="a-rule", text="no", remedy="do"))
     with pytest.raises(BadValue):
         worker_api.open_answer(no[1:])

@@ -14,7 +14,7 @@ class Part:
 
 
 def parse(text):
-    """The comment at the top, and the parts."""
+    """Split a script into the comment at the top and its parts."""
     comment: list[str] = []
     parts: list[Part] = []
     for line in text.splitlines():

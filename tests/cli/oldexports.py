@@ -35,7 +35,7 @@ ENTERED = {
     "file-few-characters": ("file", "\u5408\u8a00\u8449\u3067\u3059\n".encode()),
     "file-endless-line": ("file", WORDS.encode() * 20000),
 }
-"""The way in and the bytes, by the export's name."""
+"""The input method and the passphrase's bytes, by the export's name."""
 
 EXPORT = """
 import sys

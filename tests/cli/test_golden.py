@@ -27,7 +27,7 @@ SCRIPTS = sorted((Path(__file__).parent.parent / "golden").glob("*.txt"))
 
 
 def steps(parts):
-    """Each command with what follows it."""
+    """Group each command with the parts that follow it."""
     found: list[list[Part]] = []
     for part in parts:
         if part.head.startswith("$ "):
@@ -53,7 +53,7 @@ def write(node, name, text):
 
 
 def seen(node, step):
-    """The step as it is, with the same claims about files."""
+    """Run a step, and return its actual results for the same files."""
     if step[0].head.startswith("$ write "):
         write(node, step[0].head.removeprefix("$ write "), step[0].text)
         return step
@@ -78,7 +78,7 @@ def written(parts):
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.stem)
-def test_script(script, tmp_path):
+def test_a_script_produces_the_recorded_output(script, tmp_path):
     comment, parts = parse(script.read_text())
     node = FakeNet(tmp_path).node("web-1")
     for part in parts:

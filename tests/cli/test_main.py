@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from keel.cli.command_tree import TREE
-from keel.cli.command_types import Command, Entry, Group, Report, argument
+from keel.cli.command_types import RESUME, Command, Entry, Group, Report, argument
 from keel.cli.completion import complete
 from keel.cli.invite import invite
 from keel.cli.parser import parse
@@ -22,7 +22,7 @@ from tests.records import replace
 
 
 def tree(answer, *, needs_root=True):
-    """With one command, which gives this answer, raises it, or is it."""
+    """Return a tree with one command. `answer` is its result, its exception or its function."""
 
     def run(host, *, word, dry_run):
         if isinstance(answer, BaseException):
@@ -73,12 +73,12 @@ def test_data_goes_to_stdout_and_notes_to_stderr(run):
     assert (ran.status, ran.stdout, ran.stderr) == (0, "data\n", "keel: a note\n")
 
 
-def test_with_json_the_document_takes_the_place_of_the_text(run):
+def test_with_json_the_document_replaces_the_text(run):
     ran = run(Report(text="data", document={"a": 1}), "group", "act", "--json")
     assert json.loads(ran.stdout) == {"a": 1}
 
 
-def test_several_reports_print_as_they_come_and_the_last_ones_status_counts(run):
+def test_several_reports_are_printed_in_order_and_the_last_sets_the_exit_status(run):
     ran = run(iter((Report(text="first"), Report(text="last", exit=Exit.INCOMPLETE))))
     assert (ran.status, ran.stdout) == (4, "first\nlast\n")
 
@@ -93,7 +93,7 @@ def test_several_reports_print_as_they_come_and_the_last_ones_status_counts(run)
     ],
     ids=["data", "a note", "an error", "an interrupt"],
 )
-def test_what_is_told_on_a_terminal_stands_beside_no_progress(tmp_path, answer):
+def test_the_progress_line_is_cleared_before_other_output(tmp_path, answer):
     def wait(host, **_):
         host.console.waiting("keel: waiting for b")
         if isinstance(answer, BaseException):
@@ -125,7 +125,7 @@ ERRORS: dict[str, tuple[KeelError, int]] = {
 
 
 @pytest.mark.parametrize(("error", "status"), ERRORS.values(), ids=ERRORS)
-def test_an_error_is_two_lines_and_its_own_status(run, error, status):
+def test_an_error_prints_two_lines_and_sets_its_exit_status(run, error, status):
     ran = run(error)
     assert ran.status == status
     assert ran.stdout == ""
@@ -149,30 +149,30 @@ def test_a_peers_error_names_the_member(run):
     assert (found["member"], found["rule"]) == ("b", "timeout")
 
 
-def test_who_is_not_root_is_told_so_before_anything_runs(run):
+def test_a_user_who_is_not_root_is_refused_before_the_command_runs(run):
     ran = run(AssertionError("ran"), root=False)
     assert ran.status == 77
     assert "sudo" in ran.stderr
 
 
-def test_a_verb_that_only_reads_what_all_may_read_needs_no_root(run):
+def test_a_command_that_reads_only_public_files_needs_no_root(run):
     assert run(Report(), root=False, needs_root=False).status == 0
 
 
-def test_an_interrupt_says_how_to_go_on(run):
+def test_an_interrupt_says_how_to_continue(run):
     ran = run(KeyboardInterrupt())
     assert ran.status == 130
-    assert "run it again" in ran.stderr
+    assert "run the same command again to continue" in ran.stderr
 
 
-def test_a_bug_passes_through_to_the_outermost_guard(run):
+def test_a_bug_propagates_to_the_outermost_handler(run):
     with pytest.raises(ZeroDivisionError):
         run(ZeroDivisionError())
 
 
 USAGE = {
-    "no-command": (("group",), "`keel group` needs a command after it"),
-    "unknown-word": (("group", "sing"), "no command `keel group sing`; there are act"),
+    "no-command": (("group",), "`keel group` needs one of these commands: act"),
+    "unknown-word": (("group", "sing"), "unknown command `keel group sing`. The commands are: act"),
     "cut-short": (("group", "act", "--dry"), "unrecognized arguments: --dry"),
     "unknown-option": (("group", "act", "--loud"), "unrecognized arguments: --loud"),
     "color": (("--color", "pink", "group", "act"), "--color"),
@@ -182,7 +182,7 @@ USAGE = {
 
 
 @pytest.mark.parametrize(("argv", "said"), USAGE.values(), ids=USAGE)
-def test_a_senseless_command_line_is_2_and_names_the_help(run, argv, said):
+def test_a_usage_error_exits_with_2_and_points_to_the_help(run, argv, said):
     ran = run(AssertionError("ran"), *argv)
     assert ran.status == 2
     assert said in ran.stderr
@@ -232,21 +232,21 @@ ELSEWHERE = {
 
 
 @pytest.mark.parametrize(("argv", "meant"), ELSEWHERE.values(), ids=ELSEWHERE)
-def test_a_word_that_follows_other_words_is_meant_rather_than_one_that_looks_like_it(argv, meant):
+def test_a_usage_error_suggests_the_intended_command(argv, meant):
     with pytest.raises(UsageError) as wrong:
         parse(TREE, argv)
-    guess = f"did you mean `{meant}`? otherwise " if meant else ""
+    guess = f"did you mean `{meant}`? If not, " if meant else ""
     assert wrong.value.remedy().startswith(f"{guess}see `keel")
 
 
 @cases(
     "argv, said",
     {
-        "join": (("mesh", "join", "eel1.Ab3d"), "a token is asked for"),
-        "leave": (("mesh", "leave", "Ab3d"), "it takes out the node that it runs"),
+        "join": (("mesh", "join", "eel1.Ab3d"), "The command prompts for the token"),
+        "leave": (("mesh", "leave", "Ab3d"), "always removes the node that it runs on"),
     },
 )
-def test_a_word_after_a_command_that_takes_none_is_answered_with_how_it_is_said(argv, said):
+def test_an_unexpected_operand_is_explained_and_not_echoed(argv, said):
     with pytest.raises(UsageError) as wrong:
         parse(TREE, argv)
     assert said in wrong.value.summary()
@@ -258,30 +258,30 @@ def test_a_word_after_a_command_that_takes_none_is_answered_with_how_it_is_said(
     [(("help",), "keel"), (("help", "mesh"), "keel mesh"), (("mesh", "help", "no"), "keel mesh")],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_who_asks_for_help_by_a_word_is_told_of_the_option(argv, helps):
+def test_the_word_help_points_to_the_help_option(argv, helps):
     with pytest.raises(UsageError) as wrong:
         parse(TREE, argv)
     assert wrong.value.remedy() == f"see `{helps} --help`"
 
 
-def test_what_is_never_guessed_exists():
+def test_the_commands_and_options_that_are_never_suggested_exist():
     assert set(TREE.paths()) >= NEVER_GUESSED
     options = {name for path in TREE.paths() for name in complete(TREE, [*path.split(), "--"])}
     assert options >= CONSENTS
 
 
-def test_every_command_that_another_tools_word_leads_to_exists():
+def test_every_command_suggested_for_another_tools_word_exists():
     paths = {path for meant in OTHER_TOOLS.values() for path in meant}
     assert paths <= set(TREE.paths())
 
 
 def test_a_token_in_the_place_of_a_command_is_not_echoed(run):
     said = run(AssertionError("ran"), "group", "keel1.Ab3d")
-    assert "never an argument" in said.stderr
+    assert "do not put a token on the command line" in said.stderr
     assert "Ab3d" not in said.stderr
 
 
-def test_what_is_typed_is_echoed_in_part_when_it_is_long(run):
+def test_a_long_mistyped_word_is_truncated_in_the_error(run):
     assert len(run(AssertionError("ran"), "group", "x" * 100_000).stderr) < 3000
 
 
@@ -303,20 +303,20 @@ def unwritable(tmp_path):
 
 
 UNTAKEN = {
-    "text": (("group", "act"), 4, "standard output takes nothing: no space left"),
-    "a document": (("group", "act", "--json"), 4, "standard output takes nothing: no space left"),
+    "text": (("group", "act"), 4, "cannot write to standard output: no space left"),
+    "a document": (("group", "act", "--json"), 4, "cannot write to standard output: no space left"),
     "an error's document": (("group", "--json"), 2, "unrecognized arguments: --json"),
 }
 
 
 @pytest.mark.parametrize(("argv", "status", "said"), UNTAKEN.values(), ids=UNTAKEN)
-def test_an_answer_that_nothing_takes_is_told_and_no_bug(run, unwritable, argv, status, said):
+def test_an_unwritable_stdout_is_reported_as_an_error(run, unwritable, argv, status, said):
     ran = run(Report(text="data", document={}), *argv, out=unwritable)
     assert ran.status == status
     assert said in ran.stderr
 
 
-def test_remarks_that_nobody_takes_change_no_status(run, unwritable):
+def test_an_unwritable_stderr_does_not_change_the_exit_status(run, unwritable):
     ran = run(Report(text="data", notes=("a note",)), err=unwritable)
     assert (ran.status, ran.stdout) == (0, "data\n")
 
@@ -331,13 +331,13 @@ COLORS = {
 
 
 @pytest.mark.parametrize(("argv", "coloured"), COLORS.values(), ids=COLORS)
-def test_color_holds_for_errors_of_the_command_line_as_well(run, argv, coloured):
+def test_the_color_option_also_applies_to_usage_errors(run, argv, coloured):
     assert ("\x1b[" in run(AssertionError("ran"), *argv).stderr) == coloured
 
 
-def test_an_interrupted_invite_is_not_called_one_that_goes_on():
+def test_an_interrupted_invite_is_not_described_as_resumable():
     assert "--list" in invite.resume
-    assert "goes on where it stopped" not in invite.resume
+    assert RESUME not in invite.resume
 
 
 def test_an_unknown_option_names_the_help_of_its_own_command(run):
@@ -355,7 +355,7 @@ def test_help_shows_the_example(run, capsys):
     assert "example:\n  keel group act" in capsys.readouterr().out
 
 
-def test_a_consent_is_not_guessed_from_a_bare_word():
+def test_a_dangerous_option_is_not_suggested_for_a_bare_word():
     with pytest.raises(UsageError) as wrong:
         parse(TREE, ("mesh", "remove", "b", "lost"))
     assert "--lost" not in wrong.value.remedy()

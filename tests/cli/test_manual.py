@@ -1,4 +1,4 @@
-"""What the package build makes from the tree of commands."""
+"""The man pages and shell completions that the package build generates."""
 
 import re
 import subprocess
@@ -18,7 +18,7 @@ def plain(roff):
 
 
 def chapters():
-    """Command -> its chapter, over all pages."""
+    """Map each command to its section, over all pages."""
     found: dict[str, str] = {}
     for text in PAGES.values():
         commands = plain(text).split('.SH "COMMANDS"')[1].split("\n.SH ")[0]
@@ -29,7 +29,7 @@ def chapters():
     return found
 
 
-def test_every_command_has_one_chapter_and_no_other_is_there():
+def test_the_man_pages_have_exactly_one_section_for_each_command():
     assert set(chapters()) == {words for words, _ in VERBS}
 
 
@@ -50,7 +50,7 @@ def test_a_page_has_its_sections_in_order(name):
 
 
 @pytest.mark.parametrize("name", [*PAGES, "keel.spec.5"])
-def test_no_line_of_text_is_a_request_by_accident(name):
+def test_no_line_of_text_is_mistaken_for_a_roff_request(name):
     allowed = (".TH", ".SH", ".SS", ".TP", ".B ", ".PP", ".br", ".nf", ".fi")
     for line in MADE[name].splitlines():
         assert not line.startswith("'")
@@ -100,12 +100,12 @@ def test_completion_and_chapters_have_every_command_and_the_same_options():
     ],
     ids=lambda typed: " ".join(typed),
 )
-def test_what_may_follow_is_offered(typed, expected):
+def test_completion_offers_the_words_that_may_follow(typed, expected):
     assert completion.complete(TREE, typed) == expected
 
 
 @pytest.mark.parametrize(("said", "expected"), [("web-1\nweb-2", "web-1 web-2"), ("FILE", "files")])
-def test_bash_shows_what_keel_says_and_files_where_it_says_so(tmp_path, said, expected):
+def test_bash_completion_shows_keels_words_or_falls_back_to_file_names(tmp_path, said, expected):
     (tmp_path / "keel").write_text(f'#!/bin/sh\n[ "$*" = "--complete keel a " ] && echo "{said}"\n')
     (tmp_path / "keel").chmod(0o755)
     (tmp_path / "keel.bash").write_text(MADE["keel.bash"])

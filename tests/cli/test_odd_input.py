@@ -100,7 +100,7 @@ def run(world, name, argv):
 
 @arranged
 def cluster_with_files(scratch, name):
-    """A cluster with the odd files in the home directory of one node. For b the signer is off."""
+    """Return a cluster with the odd files in one node's home. For b, the signer is offline."""
     world = three_voters(scratch)
     directory, export = home(world, name), world.net.nodes["a"].root / "export"
     (directory / "directory").mkdir(parents=True)
@@ -162,8 +162,10 @@ def filled(line, value):
 
 
 def line_that_works(shell, path, arguments, chosen):
-    """A line whose arguments go together, so that an odd value reaches the code that uses it: the
-    first that succeeds, or else one that is not a usage error."""
+    """Find a command line on which an odd value reaches the code that uses it.
+
+    Returns the first line that succeeds, or else a line that is not a usage error.
+    """
     dice, refused = random.Random(path), []
     for _ in range(TRIES):
         line = random_line(path, arguments, chosen, dice)

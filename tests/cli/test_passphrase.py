@@ -111,7 +111,7 @@ def test_a_script_opens_an_export_whose_passphrase_was_typed(world, way):
         assert unlock(world, way, raw) == (0, ""), name
 
 
-def test_other_words_open_nothing(world):
+def test_a_wrong_passphrase_does_not_open_the_export(world):
     export(world, "file", PLAIN)
     status, error = unlock(world, "file", PLAIN.capitalize())
     assert (status, "the passphrase is wrong" in error) == (3, True)
@@ -119,14 +119,14 @@ def test_other_words_open_nothing(world):
 
 def test_two_typed_passphrases_must_be_the_same(world):
     status, error = export(world, "prompt", PLAIN + b"other words\n")
-    assert (status, "not the same" in error) == (2, True)
+    assert (status, "do not match" in error) == (2, True)
 
 
 @pytest.mark.parametrize("way", ["file", "stdin", "prompt"])
 @cases(
     "raw, status, cause",
     {
-        "Latin-1": (f"{WORDS}\n".encode("latin-1"), 2, "save it as UTF-8"),
+        "Latin-1": (f"{WORDS}\n".encode("latin-1"), 2, "Save the file as UTF-8"),
         "an arrow key": (f"{WORDS}\x1b[D\n".encode(), 2, "invisible character"),
         "a space of no width": (f"{WORDS}\u200b\n".encode(), 2, "invisible character"),
         "an empty line": (b"\n", 2, "no passphrase"),
@@ -134,9 +134,7 @@ def test_two_typed_passphrases_must_be_the_same(world):
         "12 bytes in 6 characters": (("\u00fc" * 6 + "\n").encode(), 3, "at least 12 characters"),
     },
 )
-def test_a_passphrase_that_is_weak_or_cannot_be_typed_encrypts_nothing(
-    world, way, raw, status, cause
-):
+def test_a_weak_or_untypable_passphrase_is_refused(world, way, raw, status, cause):
     refused = export(world, way, raw * 2)
     assert (refused[0], cause in refused[1]) == (status, True)
     assert not (home(world) / "export").exists()
@@ -204,9 +202,9 @@ def test_an_export_that_was_copied_as_text_is_not_blamed_on_the_passphrase(world
 
 def test_a_missing_directory_is_refused_before_the_passphrase_is_asked_for(world):
     status, error = run(world, "signer", "export", home(world) / "nowhere" / "export")
-    assert (status, "there is no directory" in error) == (3, True)
+    assert (status, f"the directory {home(world)}/nowhere does not exist" in error) == (3, True)
 
 
 def test_a_missing_export_is_refused_before_the_passphrase_is_asked_for(world):
     status, error = run(world, "credentials", "tool", "--bundle", home(world) / "nowhere")
-    assert (status, "is not there" in error) == (3, True)
+    assert (status, f"{home(world)}/nowhere does not exist" in error) == (3, True)

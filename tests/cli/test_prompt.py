@@ -1,4 +1,4 @@
-"""The name that is typed before what cannot be taken back."""
+"""The prompt for the node's name before an irreversible command."""
 
 import io
 
@@ -12,12 +12,12 @@ from tests.cases import cases
 from tests.cli.typed import Typed, streams
 
 
-def test_at_a_terminal_the_name_is_asked_for_beside_the_data():
+def test_on_a_terminal_the_name_is_asked_for_on_stderr():
     said = io.StringIO()
     with streams(Typed(" web-3 \n"), said):
         assert ask_name("web-3", None, yes=False) == "web-3"
-    assert said.getvalue().startswith("keel: web-3 leaves its mesh, for good")
-    assert said.getvalue().endswith("type its name to go on: ")
+    assert said.getvalue().startswith("keel: This removes web-3 from the mesh permanently.")
+    assert said.getvalue().endswith("Type this node's name to continue: ")
 
 
 @cases(
@@ -25,35 +25,35 @@ def test_at_a_terminal_the_name_is_asked_for_beside_the_data():
     {
         "another": ("web-2\n", "this node is web-3, not web-2"),
         "yes-is-no-name": ("y\n", "this node is web-3, not y"),
-        "nothing": ("\n", "no name was typed; nothing changed"),
-        "ctrl-d": ("", "no name was typed; nothing changed"),
+        "nothing": ("\n", "no name was entered"),
+        "ctrl-d": ("", "no name was entered"),
     },
 )
-def test_whatever_else_is_typed_changes_nothing(line, said):
+def test_any_input_other_than_the_name_is_refused(line, said):
     with streams(Typed(line)), pytest.raises(Refused) as caught:
         ask_name("web-3", None, yes=False)
     assert (caught.value.rule, caught.value.summary()) == ("name-not-typed", said)
 
 
-def test_a_script_says_yes():
+def test_the_yes_option_skips_the_prompt():
     assert ask_name("web-3", None, yes=True) is None
 
 
-def test_yes_stands_for_no_other_name_that_was_given():
+def test_the_yes_option_does_not_override_a_wrong_name():
     with pytest.raises(Refused, match="this node is web-3, not web-2"):
         ask_name("web-3", "web-2", yes=True)
 
 
-def test_without_a_terminal_nobody_is_asked():
-    with streams(io.StringIO("web-3\n")), pytest.raises(Refused, match="no terminal"):
+def test_without_a_terminal_the_command_is_refused():
+    with streams(io.StringIO("web-3\n")), pytest.raises(Refused, match="without a terminal"):
         ask_name("web-3", None, yes=False)
 
 
-def test_the_help_says_whose_name_is_wanted_and_by_what():
+def test_the_help_says_which_name_confirms_and_which_options_need_it():
     def said(path):
         return " ".join(build(path, TREE.paths()[path]).format_help().split())
 
-    assert "this node's name, instead of typing it when asked" in said("keel mesh leave")
-    assert "do not ask for this node's name: for scripts" in said("keel mesh leave")
-    assert "NODE again, against a slip; for the options that say so" in said("keel mesh remove")
-    assert said("keel mesh remove").count("with --confirm") == 4
+    assert "give this node's name to confirm, instead of being asked" in said("keel mesh leave")
+    assert "--yes do not ask for confirmation" in said("keel mesh leave")
+    assert "--confirm NAME repeat the member's name to confirm" in said("keel mesh remove")
+    assert said("keel mesh remove").count("needs --confirm") == 4

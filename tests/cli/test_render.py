@@ -20,12 +20,12 @@ COLOR = {
 
 
 @pytest.mark.parametrize(("choice", "tty", "environ", "expected"), COLOR.values(), ids=COLOR)
-def test_colour(choice, tty, environ, expected):
+def test_color_follows_the_option_the_terminal_and_the_environment(choice, tty, environ, expected):
     stream = Typed() if tty else io.StringIO()
     assert render.wants_color(choice, stream, environ) is expected
 
 
-def test_only_the_word_error_is_coloured():
+def test_only_the_word_error_is_colored():
     error = Refused("rule", "not that", "do this")
     assert render.error_text(error, color=True) == (
         "keel: \x1b[1;31merror:\x1b[0m not that\nkeel: hint: do this"
@@ -38,22 +38,29 @@ def test_a_tables_columns_line_up_and_no_cell_is_empty():
 
 
 PLAN = Plan(
-    steps=(Step(action="raise", subject="keel0", why="missing"),),
-    waiting=(Waiting(what="birth", waiting_for="b", why="is down"),),
+    steps=(Step(action="raise", subject="keel0", why="bring up keel0"),),
+    waiting=(Waiting(what="the bootstrap", waiting_for="b", why="b is offline"),),
 )
 
 
-def test_a_plan_as_text_and_as_a_document():
-    assert render.plan_text(PLAN) == "raise keel0: missing\nwaits for b: is down"
+def test_a_plan_is_rendered_as_text_and_as_a_document():
+    assert render.plan_text(PLAN).splitlines() == [
+        "Dry run: nothing was changed. This command would:",
+        "  - bring up keel0",
+        "Pending:",
+        "  - the bootstrap is waiting for b: b is offline",
+    ]
     assert render.plan_report(PLAN).document == {
         "schema": "keel.plan/1",
-        "steps": [{"action": "raise", "subject": "keel0", "why": "missing"}],
-        "waiting": [{"what": "birth", "for": "b", "why": "is down"}],
+        "steps": [{"action": "raise", "subject": "keel0", "why": "bring up keel0"}],
+        "waiting": [{"what": "the bootstrap", "for": "b", "why": "b is offline"}],
     }
 
 
 def test_an_empty_plan_says_so():
-    assert render.plan_report(Plan()).text == "nothing to do"
+    assert (
+        render.plan_report(Plan()).text == "Dry run: nothing was changed. There is nothing to do."
+    )
 
 
 STEERING = {
@@ -67,7 +74,7 @@ STEERING = {
 
 
 @pytest.mark.parametrize(("said", "shown"), STEERING.values(), ids=STEERING)
-def test_nothing_that_others_said_steers_the_terminal(said, shown):
+def test_control_characters_from_other_members_are_escaped(said, shown):
     assert render.harmless(said) == shown
     error = PeerError("b", "reply-body", said)
     assert f"keel: error: b: {shown}" in render.error_text(error)

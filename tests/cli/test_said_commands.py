@@ -1,4 +1,4 @@
-"""Every command that keel tells a person to type is one that it has."""
+"""Every command that a text tells the operator to run exists."""
 
 import ast
 import functools
@@ -18,12 +18,14 @@ REPOSITORY = Path(keel.__file__).parent.parent
 QUOTED = re.compile(r"\\?`(keel(?: [^`\\]*)?)\\?`")
 FENCED = re.compile(r"^```\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 HOLE = "VALUE"
-"""What an f-string fills in."""
+"""The placeholder for a field of an f-string."""
 
 
 def said_in_python(path):
-    """Every literal of a module (joined, its holes filled) and every comment that can name a
-    command: telling comments apart takes as long as all the rest."""
+    """Yield a module's string literals, with placeholders filled in, and its comments.
+
+    Comments are extracted only if one may name a command, because tokenizing is slow.
+    """
     text = path.read_text()
     tree = ast.parse(text)
     inside = {
@@ -48,7 +50,7 @@ def said_in_python(path):
 
 
 def said_in_text(path):
-    """A document or script; a line of a fenced block that starts with keel is a command, too."""
+    """Yield a document's text, and each line of a fenced block that starts with `keel`."""
     text = path.read_text()
     yield text
     for block in FENCED.findall(text):
@@ -58,7 +60,7 @@ def said_in_text(path):
 
 @functools.cache
 def commands():
-    """Where it is said, and what."""
+    """Return each quoted command with the file that contains it."""
     texts = [REPOSITORY / "README.md", *sorted((REPOSITORY / "docs").glob("*.md"))]
     texts += [p for p in sorted((REPOSITORY / "debian").rglob("*")) if p.is_file()]
     texts += [p for p in sorted((REPOSITORY / "systemd").rglob("*")) if p.is_file()]
@@ -72,7 +74,7 @@ def commands():
 
 
 def check(command):
-    """LookupError when the tree has no such command or the command no such option."""
+    """Raise LookupError if the command or one of its options does not exist."""
     nodes, (path, *left) = TREE.paths(), shlex.split(command)
     while left and isinstance(nodes[path], Group) and not left[0].startswith("-"):
         paths = [f"{path} {name}" for name in left.pop(0).split("|")]  # a|b stands for both
@@ -85,7 +87,7 @@ def check(command):
             raise LookupError(f"{command} has no {word}")
 
 
-def test_the_walk_sees_what_is_said():
+def test_the_search_finds_known_commands():
     found = {command for _, command in commands()}
     assert {"keel mesh status", "keel spec apply", "keel mesh invite --cancel ID"} <= found
     assert len(found) > 20
@@ -95,12 +97,12 @@ def test_the_walk_sees_what_is_said():
     "command",
     ["keel mesh fly", "keel fly", "keel mesh etcd fly --now", "keel mesh join --fly", "keel --fly"],
 )
-def test_a_command_that_is_not_there_is_found(command):
+def test_the_check_rejects_an_unknown_command_or_option(command):
     with pytest.raises(LookupError):
         check(command)
 
 
-def test_every_command_that_is_said_exists():
+def test_every_quoted_command_exists():
     wrong = []
     for where, command in commands():
         try:

@@ -1,4 +1,4 @@
-"""Where a token may come from."""
+"""Reading a token from a file, from standard input or from a prompt."""
 
 import os
 import select
@@ -39,7 +39,7 @@ def test_a_file_may_be_saved_by_an_editor_on_windows(tmp_path, encoding):
     path.write_bytes(f"\u201c{TOKEN}\u201d\r\n".encode(encoding))
     plain = read_from(piped(TOKEN.encode()))
     assert prompt.read_token(str(path)) == plain
-    with path.open(encoding="utf-8", errors="replace") as stdin:  # as keel's own is opened
+    with path.open(encoding="utf-8", errors="replace") as stdin:  # like keel's stdin
         assert read_from(stdin) == plain
 
 
@@ -49,23 +49,25 @@ def test_a_file_may_have_a_name_that_looks_like_a_token(tmp_path):
     assert prompt.read_token(str(path)).invite
 
 
-def test_a_file_that_is_missing_is_the_command_lines_fault(tmp_path):
+def test_a_missing_file_is_a_usage_error(tmp_path):
     with pytest.raises(UsageError):
         prompt.read_token(str(tmp_path / "nowhere"))
 
 
-def test_stdin():
+def test_a_token_is_read_from_stdin():
     assert read_from(piped(TOKEN.encode())).invite
 
 
-def test_without_a_terminal_nobody_is_asked():
+def test_without_a_terminal_the_token_file_option_is_required():
     with streams(piped(TOKEN.encode())), pytest.raises(UsageError, match="--token-file"):
         prompt.read_token(None)
 
 
 def pasted(text, *, seen=None):
-    """What a prompt makes of this text, all of it put in at once when it asked for the first line;
-    `seen` gets what the terminal showed."""
+    """Paste the text at the first prompt, and return the token that was read.
+
+    The terminal's output is appended to `seen`.
+    """
     with terminal() as there:
         shown = []
 
@@ -97,7 +99,7 @@ def pasted(text, *, seen=None):
         "with a line that nobody asked for": f"{TOKEN}\nkeel mesh status\n",
     },
 )
-def test_a_prompt_takes_a_token_as_it_is_pasted_and_shows_none_of_it(text):
+def test_the_prompt_accepts_a_pasted_token_and_does_not_echo_it(text):
     seen: list[bytes] = []
     assert pasted(text, seen=seen) == read_from(piped(TOKEN.encode()))
     assert b"token (not shown): " in seen[0]
@@ -114,12 +116,12 @@ def test_a_prompt_takes_a_token_as_it_is_pasted_and_shows_none_of_it(text):
         "Ctrl-D in the middle": (f"{TOKEN[:60]}\n\x04", "token-damaged"),
     },
 )
-def test_a_prompt_ends_where_no_token_comes(text, rule):
+def test_the_prompt_ends_with_an_error_if_no_token_is_entered(text, rule):
     with raises(Refused, rule):
         pasted(text)
 
 
-def test_the_terminal_shows_again_what_is_typed_after_a_prompt():
+def test_the_terminals_echo_is_restored_after_the_prompt():
     with terminal() as there:
         os.write(there.operator, f"{TOKEN}\n".encode())
         prompt.read_token(None)
@@ -130,7 +132,7 @@ def test_the_terminal_shows_again_what_is_typed_after_a_prompt():
 
 
 def test_a_token_in_the_place_of_its_file_is_not_echoed():
-    with pytest.raises(UsageError, match="never an argument") as caught:
+    with pytest.raises(UsageError, match="do not put a token on the command line") as caught:
         prompt.read_token(TOKEN)
     assert TOKEN[6:] not in caught.value.summary()
 
@@ -147,11 +149,11 @@ def test_a_token_in_the_place_of_its_file_is_not_echoed():
         ("2 hours", 7200),
     ],
 )
-def test_a_life(text, seconds):
+def test_an_invites_lifetime_is_parsed(text, seconds):
     assert parse_life(text).total_seconds() == seconds
 
 
 @pytest.mark.parametrize("text", ["", "30", "m", "-5m", "1w", "1h30", "9999999s", "1.5h"])
-def test_no_life(text):
-    with pytest.raises(UsageError, match="a number and"):
+def test_an_invalid_lifetime_is_a_usage_error(text):
+    with pytest.raises(UsageError, match="needs a number with the unit"):
         parse_life(text)

@@ -93,11 +93,11 @@ def test_a_name_that_confirms_is_read_like_any_other():
         "a path with blanks": (("join", "--token-file", " My Token"), "token_file", " My Token"),
     },
 )
-def test_what_a_paste_adds_is_not_part_of_the_value(words, name, value):
+def test_invisible_characters_from_a_paste_are_stripped(words, name, value):
     assert options(*words)[name] == value
 
 
-def test_a_tilde_that_the_shell_left_is_the_home_directory(monkeypatch):
+def test_a_tilde_that_the_shell_did_not_expand_means_the_home_directory(monkeypatch):
     monkeypatch.setenv("HOME", "/home/ana")
     assert options("join", "--token-file=~/token")["token_file"] == "/home/ana/token"
     assert options("etcd", "credentials", "--out=~/new")["out"] == Path("/home/ana/new")
@@ -106,16 +106,16 @@ def test_a_tilde_that_the_shell_left_is_the_home_directory(monkeypatch):
 @cases(
     "line, cause",
     {
-        "CRLF script": ("etcd backup key 'new\r'", "save the script with LF line endings"),
-        "blank name": ("remove ' '", "is a variable not set?"),
-        "blank path": ("etcd backup key ' '", "is a variable not set?"),
+        "CRLF script": ("etcd backup key 'new\r'", "Save the script with LF line endings"),
+        "blank name": ("remove ' '", "the value is blank. Check for a shell variable"),
+        "blank path": ("etcd backup key ' '", "the path is blank. Check for a shell variable"),
         "long path": (f"etcd signer replace --from {'n' * 256}", "the path is too long"),
         "not UTF-8": ("remove name\udce9", "bytes that are not UTF-8"),
-        "no standard output": ("etcd backup key -", "a file's name is needed here"),
-        "en dash": ("etcd signer export \u2013dry-run", "type `--dry-run`"),
-        "em dash": ("etcd upgrade \u2014dry-run", "type `--dry-run`"),
+        "no standard output": ("etcd backup key -", "standard input or output is not supported"),
+        "en dash": ("etcd signer export \u2013dry-run", "Type `--dry-run`"),
+        "em dash": ("etcd upgrade \u2014dry-run", "Type `--dry-run`"),
         "two values": ("trust add --root b --root c", "was given twice"),
-        "token as an ID": (f"invite --cancel {TOKEN}", "a token is never an argument"),
+        "token as an ID": (f"invite --cancel {TOKEN}", "do not put a token on the command line"),
     },
 )
 def test_a_value_that_would_be_misread_is_refused_with_the_cause(line, cause):
@@ -140,5 +140,5 @@ def test_spec_check_reads_a_link_and_a_pipe(world, tmp_path):
     os.write(writing, link.read_bytes())
     os.close(writing)
     for file in (str(link), f"/dev/fd/{reading}"):
-        assert run(world, "spec", "check", file) == (0, f"{file} is valid\n")
+        assert run(world, "spec", "check", file) == (0, f"{file} is valid.\n")
     os.close(reading)

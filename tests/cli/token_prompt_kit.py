@@ -19,13 +19,13 @@ TOKEN = next(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Terminal:
-    """Both ends of one; the program's are its own streams."""
+    """Both ends of a terminal. The program's end serves as its standard streams."""
 
     operator: int
     stdin: TextIO
 
     def shown(self):
-        """What the operator sees by now."""
+        """Return the output that the operator has seen so far."""
         seen = b""
         while select.select([self.operator], [], [], 0)[0]:
             seen += os.read(self.operator, 4096)

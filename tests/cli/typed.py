@@ -1,4 +1,4 @@
-"""A terminal for what asks: with what an operator types, or to show something at."""
+"""Fake standard streams for commands that prompt or that print to a terminal."""
 
 import io
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ def piped(raw: bytes) -> TextIO:
 
 @contextmanager
 def streams(stdin: TextIO, stderr: TextIO | None = None) -> Iterator[None]:
-    """These are the process's own meanwhile."""
+    """Replace the process's standard streams inside the block."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sys.stdin", stdin)
         patch.setattr("sys.stderr", stderr or io.StringIO())

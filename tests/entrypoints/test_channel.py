@@ -1,4 +1,4 @@
-"""What the channel's process does beside serving."""
+"""The channel's watch for dead TCP connections."""
 
 import logging
 import threading
@@ -10,8 +10,8 @@ from keel.system.dead_tcp import Connection
 ONE = Connection(local="[fd00::1]:35568", remote="[fd00::2]:2380")
 
 
-def test_dead_connections_are_looked_for_while_it_serves(caplog):
-    """A look that fails ends nothing, neither the watching nor the service, and is told once."""
+def test_dead_connections_are_closed_while_the_channel_serves(caplog):
+    """A failed check stops neither the watch nor the service, and is logged once."""
     done = threading.Event()
     serving = threading.Thread(target=done.wait, daemon=True)
     looks = 0
@@ -30,5 +30,5 @@ def test_dead_connections_are_looked_for_while_it_serves(caplog):
         watch(serving, look, every=0.0)
     assert looks == 3
     first, second = caplog.messages
-    assert "not looked for" in first
-    assert "[fd00::2]:2380 was dead" in second
+    assert first.startswith("Cannot check for dead etcd connections: ss timed out")
+    assert second == "Closed a dead etcd connection with [fd00::2]:2380."

@@ -1,4 +1,4 @@
-"""The composition root: what it wires, and what it leaves for later."""
+"""The composition root: the adapters that it connects, and the imports that it defers."""
 
 import io
 import subprocess
@@ -29,8 +29,8 @@ PASSES = {"mesh sync": ("cryptography", *IDLE), "mesh etcd tend": IDLE, "mesh st
 
 
 @pytest.mark.parametrize("name", PASSES)
-def test_what_runs_often_loads_nothing_that_it_seldom_needs(name):
-    """Imports are most of what a short command takes."""
+def test_frequent_commands_do_not_import_rarely_needed_modules(name):
+    """Imports take most of a short command's time."""
     code = (
         "import sys; import keel.entrypoints.composition_root;"
         f"from keel.entrypoints.command import TREE, parser; parser.parse(TREE, {name.split()});"
@@ -42,7 +42,7 @@ def test_what_runs_often_loads_nothing_that_it_seldom_needs(name):
     assert done.stdout == "[]\n"
 
 
-def test_the_gateway_gets_the_newest_leaves_that_are_whole(tmp_path):
+def test_the_etcd_client_uses_the_newest_complete_set_of_certificates(tmp_path):
     paths = Paths(tmp_path)
     for number, names in ((1, ("client.pem", "member.pem")), (2, ("member.pem",))):
         paths.leaf(number).mkdir(parents=True)
@@ -62,7 +62,7 @@ class Gone(io.StringIO):
 
 
 @pytest.mark.parametrize("stderr", [io.StringIO(), Gone()], ids=["read", "read no more"])
-def test_who_reads_what_is_run_stops_nothing(tmp_path, stderr):
+def test_a_closed_stderr_does_not_stop_a_verbose_command(tmp_path, stderr):
     host = compose(verbose=True, stderr=stderr, paths=Paths(tmp_path))
     assert host.proc.run(["echo", "done"]).stdout == b"done\n"
     assert stderr.getvalue() in ("", "+ echo done\n")

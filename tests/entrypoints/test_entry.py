@@ -1,4 +1,4 @@
-"""The process from outside: what it imports, and what its last guard makes of a bug."""
+"""The process seen from outside: its imports, its streams, and how it reports a bug."""
 
 import os
 import subprocess
@@ -12,11 +12,11 @@ import keel
 HEAVY = ("cryptography", "nacl", "requests", "ruamel")
 REPOSITORY = Path(keel.__file__).parent.parent
 INTERRUPTIBLE = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)\n"
-"""Whoever runs these tests in the background may have told all that it starts to ignore it."""
+"""Restores SIGINT, which a shell ignores in tests that run in the background."""
 
 
 def python(code, *argv):
-    """Unmeasured: coverage imports modules of its own."""
+    """Run Python without coverage, which would import further modules."""
     return subprocess.run(
         [sys.executable, "-c", code, *argv],
         env={name: value for name, value in os.environ.items() if not name.startswith("COV_")},
@@ -71,7 +71,7 @@ BUGS = {
 
 
 @pytest.mark.parametrize("source", BUGS.values(), ids=BUGS)
-def test_a_bug_is_70_and_shows_no_message(tmp_path, source):
+def test_a_bug_exits_with_70_and_hides_the_exceptions_message(tmp_path, source):
     done = guarded(tmp_path, source)
     assert done.returncode == 70
     assert "a bug in keel" in done.stderr
@@ -79,7 +79,7 @@ def test_a_bug_is_70_and_shows_no_message(tmp_path, source):
     assert "Traceback" not in done.stderr
 
 
-def test_what_keeps_a_service_from_starting_is_told_with_its_remedy(tmp_path):
+def test_a_service_that_cannot_start_prints_the_error_and_its_remedy(tmp_path):
     code = (
         f"import sys; from pathlib import Path; from keel.paths import Paths\n"
         f"import keel.entrypoints.etcdguard as guard; run = guard.run\n"
@@ -89,19 +89,20 @@ def test_what_keeps_a_service_from_starting_is_told_with_its_remedy(tmp_path):
     done = python(code)
     assert (done.returncode, done.stdout) == (3, "")
     assert done.stderr.splitlines() == [
-        "keel: error: there is no etcd.env of keel's under /etc/etcd/keel",
-        "keel: hint: run `keel spec apply`; etcd is started again by itself",
+        "keel: error: cannot start etcd: /etc/etcd/keel/etcd.env is missing or damaged",
+        "keel: hint: run `keel mesh etcd tend`, which installs the file if this node is in the etcd"
+        " cluster. `keel mesh etcd status` shows whether it is",
     ]
 
 
-def test_with_v_a_bug_shows_where_it_came_from(tmp_path):
+def test_with_verbose_a_bug_prints_its_traceback(tmp_path):
     done = guarded(tmp_path, BUGS["in-run"], "-v")
     assert done.returncode == 70
     assert "Traceback" in done.stderr
 
 
-def test_who_reads_our_output_may_leave(tmp_path):
-    """`keel ... | head -1` is no bug: 128 + SIGPIPE, and silence."""
+def test_a_closed_pipe_ends_the_command_silently(tmp_path):
+    """`keel ... | head -1` is not a bug. The exit status is 128 + SIGPIPE."""
     reader = (
         "import subprocess, sys\n"
         "run = subprocess.Popen([sys.executable, '-c', sys.argv[1]], stdout=subprocess.PIPE,"
@@ -129,7 +130,7 @@ STREAMS = {
     "the version, stdout full": ("--version >/dev/full", 4, "no space left"),
     "stderr full": ("spec check debian/spec.yaml 2>/dev/full", 0, ""),
     "an error, stderr full": ("bogus 2>/dev/full", 2, ""),
-    "stdout closed": ("spec show >&-", 4, "it is closed"),
+    "stdout closed": ("spec show >&-", 4, "the stream is closed"),
     "all closed": ("spec check debian/spec.yaml <&- >&- 2>&-", 4, ""),
     "the others closed": ("spec check debian/spec.yaml <&- 2>&-", 0, ""),
     "an error, stderr closed": ("bogus 2>&-", 2, ""),
@@ -137,7 +138,7 @@ STREAMS = {
 
 
 @pytest.mark.parametrize(("line", "status", "said"), STREAMS.values(), ids=STREAMS)
-def test_streams_that_take_nothing_are_no_bug(line, status, said):
+def test_full_or_closed_streams_are_not_reported_as_a_bug(line, status, said):
     done = subprocess.run(
         ["sh", "-c", f"{sys.executable} -m keel {line}"],
         cwd=REPOSITORY,
@@ -152,13 +153,13 @@ def test_streams_that_take_nothing_are_no_bug(line, status, said):
     assert "ignored" not in done.stderr
 
 
-def test_an_interrupt_at_the_import_is_one(tmp_path):
+def test_an_interrupt_during_an_import_is_reported_as_an_interrupt(tmp_path):
     done = guarded(tmp_path, "raise KeyboardInterrupt\n")
     assert (done.returncode, done.stderr.splitlines()[0]) == (130, "keel: error: interrupted")
 
 
 @pytest.mark.parametrize("where", ["before the first import", "in the import of the command line"])
-def test_an_interrupt_while_keel_is_loaded_ends_it_without_a_word(tmp_path, where):
+def test_an_interrupt_while_keel_starts_ends_the_process_silently(tmp_path, where):
     """An exception in this callback would be printed, and then be lost."""
     (tmp_path / "interrupted.py").write_text(
         "import os, weakref\nclass Lock: pass\nheld = Lock()\n"
@@ -177,7 +178,7 @@ def test_an_interrupt_while_keel_is_loaded_ends_it_without_a_word(tmp_path, wher
     assert (done.returncode, done.stdout, done.stderr) == (-2, "", "")
 
 
-def test_who_is_not_to_be_interrupted_stays_so(tmp_path):
+def test_an_ignored_interrupt_signal_stays_ignored(tmp_path):
     (tmp_path / "loaded.py").write_text(
         "import os\ndef run():\n os.kill(os.getpid(), 2)\n return 0\n"
     )
@@ -190,7 +191,7 @@ def test_who_is_not_to_be_interrupted_stays_so(tmp_path):
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_bytes_that_are_no_text_are_no_bug():
+def test_undecodable_input_is_not_a_bug():
     done = subprocess.run(
         [
             sys.executable,

@@ -1,4 +1,4 @@
-"""The guard's process."""
+"""The process of etcd's start guard."""
 
 import pytest
 
@@ -10,8 +10,8 @@ from keel.system.clock import SystemClock
 from keel.system.files import DurableFiles
 
 
-def test_a_permit_lets_start_only_with_keel_s_settings(tmp_path, monkeypatch):
-    """Whoever judged the birth did not see the unit's environment."""
+def test_a_permit_is_valid_only_with_keels_settings_in_the_environment(tmp_path, monkeypatch):
+    """The process that issued the permit did not see the unit's environment."""
     paths, files = Paths(tmp_path), DurableFiles()
     files.make_dir(paths.etcd_config)
     files.write(paths.etcd_config / "etcd.env", b"ETCD_NAME=c\nETCD_PEER_CLIENT_CERT_AUTH=true\n")

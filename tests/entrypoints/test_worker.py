@@ -1,4 +1,4 @@
-"""What the channel's process has done for it, and how long the process stays that does it."""
+"""The work that the worker does for the channel, and how long the worker keeps running."""
 
 import threading
 from contextlib import contextmanager
@@ -37,25 +37,25 @@ def at_work(world, name):
 @cases(
     "mode, needed",
     {
-        "a birth may come": ("cloud_advanced", True),
+        "a bootstrap may come": ("cloud_advanced", True),
         "none may": ("cloud", False),
     },
 )
-def test_it_stays_where_a_bootstrap_may_come(mode, needed, tmp_path):
+def test_the_worker_keeps_running_while_a_bootstrap_may_come(mode, needed, tmp_path):
     world = World(tmp_path)
     world.node("a", mode=mode)
     world.create("a")
     assert is_needed(world.host("a"), idle(world, "a")) is needed
 
 
-def test_a_member_of_a_cluster_lets_it_go_when_no_pass_runs(tmp_path):
+def test_on_a_cluster_member_the_worker_is_needed_only_during_a_pass(tmp_path):
     world = three_voters(tmp_path)
     assert not is_needed(world.host("a"), idle(world, "a"))
     with at_work(world, "a") as units:
         assert is_needed(world.host("a"), units)
 
 
-def test_damaged_state_does_not_keep_it(tmp_path):
+def test_damaged_state_does_not_keep_the_worker_running(tmp_path):
     world = three_voters(tmp_path)
     world.host("a").paths.etcd_cluster.write_text("{")
     assert not is_needed(world.host("a"), idle(world, "a"))
@@ -71,16 +71,16 @@ def before_the_leader_is_noted(world):
 
 
 @pytest.mark.parametrize("arrange", [with_etcd_down, before_the_leader_is_noted])
-def test_a_clusters_etcd_is_not_halted_whoever_asks(arrange, tmp_path):
+def test_the_worker_refuses_to_halt_an_etcd_that_has_seen_a_leader(arrange, tmp_path):
     world = three_voters(tmp_path)
     arrange(world)
     before = world.net.nodes["b"].units.state(UNIT)
-    with pytest.raises(Refused, match="saw a leader"):
+    with pytest.raises(Refused, match="has already elected a leader"):
         fence.narrowed(world.net.nodes["b"]).worker("halt")
     assert world.net.nodes["b"].units.state(UNIT) == before
 
 
-def test_an_etcd_that_answers_nothing_and_whose_leader_nobody_noted_is_halted(tmp_path):
+def test_the_worker_halts_an_unresponsive_etcd_that_has_no_recorded_leader(tmp_path):
     world = three_voters(tmp_path)
     before_the_leader_is_noted(world)
     with_etcd_down(world)
@@ -89,7 +89,7 @@ def test_an_etcd_that_answers_nothing_and_whose_leader_nobody_noted_is_halted(tm
     assert world.net.nodes["b"].units.state(UNIT).enabled == "masked"
 
 
-def test_the_channel_reads_and_writes_keels_own_state_and_nothing_of_etcds(tmp_path):
+def test_the_channel_can_access_keels_state_but_not_etcds_files(tmp_path):
     world = three_voters(tmp_path)
     host = fence.narrowed(world.net.nodes["b"])
     assert host.files.read(host.paths.genesis)
@@ -104,7 +104,7 @@ def test_the_channel_reads_and_writes_keels_own_state_and_nothing_of_etcds(tmp_p
         host.units.stop("etcd.service")
 
 
-def test_a_claim_has_the_passes_loaded_before_the_confirmation(tmp_path):
+def test_a_join_preloads_the_worker_before_the_confirmation(tmp_path):
     world = World(tmp_path)
     world.node("a")
     world.node("b")

@@ -1,4 +1,4 @@
-"""The passes that a warm process runs by itself instead of having systemd start them."""
+"""The passes that the worker runs in its own process, without systemd."""
 
 import threading
 
@@ -15,7 +15,7 @@ PATIENCE = 10.0
 
 
 class Gate:
-    """A pass that tells when it runs, and runs until it is let go."""
+    """A pass that signals its start, and blocks until the test releases it."""
 
     def __init__(self):
         self.begun = threading.Semaphore(0)
@@ -37,7 +37,7 @@ def wait_for_all(name):
             thread.join(PATIENCE)
 
 
-def test_one_more_pass_follows_however_often_it_is_asked_for_while_one_runs():
+def test_requests_during_a_pass_cause_exactly_one_more_pass():
     gate = Gate()
     job = Job("often", gate)
     job.request()
@@ -51,11 +51,11 @@ def test_one_more_pass_follows_however_often_it_is_asked_for_while_one_runs():
     assert gate.ran == 2
 
 
-def test_it_is_busy_from_the_asking_to_the_end_of_the_pass(real):
+def test_the_worker_is_busy_from_the_request_to_the_end_of_the_pass(real):
     gate = Gate()
     units = units_with(real, gate)
     assert not units.busy()
-    units.start(TEND_UNIT, block=False)  # which returns at once
+    units.start(TEND_UNIT, block=False)  # returns at once
     assert units.busy()
     assert gate.until_begun()
     assert units.busy()
@@ -64,7 +64,7 @@ def test_it_is_busy_from_the_asking_to_the_end_of_the_pass(real):
     assert not units.busy()
 
 
-def test_a_failed_pass_is_told_and_the_next_one_runs(capsys):
+def test_a_failed_pass_is_logged_and_the_next_pass_runs(capsys):
     def fail():
         raise Refused("no-way", "it could not be", "try again")
 
@@ -84,12 +84,12 @@ def units_with(real, run):
     return InProcessUnits(real, {TEND_UNIT: Job("here", run)})
 
 
-def test_whoever_waits_for_a_pass_has_systemd_start_it(real):
+def test_a_blocking_start_goes_through_systemd(real):
     units_with(real, lambda: None).start(TEND_UNIT)
     assert real.unit(TEND_UNIT).starts == 1
 
 
-def test_a_requested_pass_runs_here_and_every_other_unit_is_systemds(real):
+def test_a_pass_runs_in_the_worker_and_other_units_go_through_systemd(real):
     ran: list[str] = []
     warm = units_with(real, lambda: ran.append("tend"))
     warm.enable(CHANNEL_SOCKET)
@@ -99,16 +99,35 @@ def test_a_requested_pass_runs_here_and_every_other_unit_is_systemds(real):
     assert (real.unit(CHANNEL_SOCKET).starts, real.enabled()) == (1, {CHANNEL_SOCKET})
 
 
+def lose_the_drop_in(world):
+    world.host("a").paths.etcd_drop_in.unlink()
+
+
+def switch_b_off(world):
+    world.off("b")
+
+
 @pytest.mark.parametrize(
-    ("unit", "name", "said"),
-    [(TEND_UNIT, "tend", "birth: nothing"), (SYNC_UNIT, "sync", "exchanged rosters with b")],
+    ("unit", "name", "cause_work", "said"),
+    [
+        (
+            TEND_UNIT,
+            "tend",
+            lose_the_drop_in,
+            "Local etcd: brought etcd's files and unit up to date",
+        ),
+        (SYNC_UNIT, "sync", switch_b_off, "Could not synchronize with any member.\nkeel: b: "),
+    ],
+    ids=["tend", "sync"],
 )
-def test_a_member_runs_its_own_passes_with_what_it_has_loaded(unit, name, said, tmp_path, capsys):
+def test_the_worker_runs_a_pass_and_logs_its_work(unit, name, cause_work, said, tmp_path, capsys):
     world = World(tmp_path)
     world.node("a")
     world.node("b")
     world.create("a")
     world.admit("b")
+    world.timers()
+    cause_work(world)
     host, units = with_jobs(world.host("a"))
     starts = world.net.nodes["a"].units.unit(unit).starts
     host.units.start(unit, block=False)

@@ -20,7 +20,7 @@ from keel.types import FormationId, MeshId
 A, B, C = (IPv6Address(f"fd00:1::{n}") for n in ("a", "b", "c"))
 TOKEN = cluster_token(MeshId("00112233445566778899aabbccddeeff"), FormationId("0123456789abcdef"))
 
-# what etcd 3.5.16-4 answered to `member list` after a birth with these URLs and this token
+# The output of `member list` in etcd 3.5.16-4, after a bootstrap with these URLs and this token.
 RECORDED_MEMBERS = ["31faaaa332293f33", "90a06699d09defe4", "628f7bfb9d9cc338"]
 RECORDED_CLUSTER = "8817406062fafabe"
 
@@ -41,7 +41,7 @@ def test_ids_are_those_that_etcd_3_5_16_printed_for_these_urls_and_this_token():
     assert id_text(bootstrap_cluster_id((A, B, C), TOKEN)) == RECORDED_CLUSTER
 
 
-def test_the_cluster_id_does_not_hang_on_the_order_of_members():
+def test_the_cluster_id_does_not_depend_on_the_order_of_members():
     orders = itertools.permutations((A, B, C))
     assert len({bootstrap_cluster_id(order, TOKEN) for order in orders}) == 1
 

@@ -19,7 +19,7 @@ from tests.fakes.clock import VirtualClock
 
 @dataclass
 class Gateway:
-    """What it was asked, and what it says: whole HTTP answers in order, the last one for ever."""
+    """Records the requests, and sends the HTTP answers in order. The last answer is repeated."""
 
     files: ClientFiles
     port: int
@@ -41,7 +41,7 @@ class Gateway:
 
 
 def write_files(scratch: Path, *, generation: int = 1) -> ClientFiles:
-    """Certificates of today: TLS looks at the real clock."""
+    """Write certificates that are valid today, because TLS uses the real clock."""
     now = datetime.now(tz=UTC).replace(microsecond=0)
     root = pki.root(generation=generation, now=now)
     under = pki.intermediate(root, now=now)
@@ -56,7 +56,7 @@ def write_files(scratch: Path, *, generation: int = 1) -> ClientFiles:
 
 @contextmanager
 def serve(scratch: Path, *, latest: ssl.TLSVersion | None = None) -> Iterator[Gateway]:
-    """One connection at a time, until the block ends."""
+    """Serve one connection at a time until the block ends."""
     files = write_files(scratch)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.member)

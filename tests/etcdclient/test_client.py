@@ -1,4 +1,4 @@
-"""The gateway's client: rules J1 to J5, against bytes that were recorded from the real one."""
+"""The client for etcd's gateway (J1 to J5), against answers recorded from real etcd."""
 
 import json
 import os
@@ -70,7 +70,7 @@ def error_of(act):
     return caught.value
 
 
-def test_keys_are_counted_at_a_revision_and_none_is_sent(gateway):
+def test_keys_are_counted_at_a_revision_without_being_transferred(gateway):
     answer = '{"header":{"cluster_id":"1", "revision":"2005"}, "count":"2000"}'
     gateway.says(answer.encode())
     assert gateway.client.count_keys() == KeyCount(revision=2005, count=2000)
@@ -102,7 +102,7 @@ def test_a_single_key_may_be_larger_than_a_page(gateway):
     assert (len(page.keys[0].value), page.count) == (6 << 20, 9)
     assert asked(gateway)[2]["range_end"] == "Yg=="
     gateway.says(answer)
-    with pytest.raises(EtcdError, match="too many bytes"):
+    with pytest.raises(EtcdError, match="the response is too large"):
         gateway.client.read_range(b"a", b"b", limit=2, revision=5)
 
 
@@ -113,9 +113,9 @@ def test_the_quota_is_read_from_the_metrics(gateway, value, quota):
     assert gateway.client.quota() == quota
 
 
-def test_keys_are_written_at_once_and_all_of_them(gateway):
+def test_keys_are_written_in_one_transaction_whose_answer_must_cover_them_all(gateway):
     gateway.says(b'{"succeeded":true, "responses":[{"response_put":{}}, {}]}')
-    gateway.says(b'{"succeeded":true}')  # it ignores what it does not know
+    gateway.says(b'{"succeeded":true}')  # etcd ignores operations that it does not know
     wanted = KeyValue(key=b"a", value=b"1", lease=7)
     gateway.client.write_keys([wanted], [b"b"])
     put = {"requestPut": {"key": "YQ==", "value": "MQ==", "lease": "7"}}
@@ -155,7 +155,7 @@ MEMBERS = f'{{{HEADER}, "members":[{STARTED}]}}'
 
 
 @pytest.mark.parametrize(("each", "connections"), [(2, 1), (1, 2)], ids=["kept open", "closed"])
-def test_a_look_asks_for_status_and_linearizable_list(gateway, each, connections):
+def test_look_requests_the_status_and_the_linearizable_member_list(gateway, each, connections):
     gateway.each = each
     gateway.says(STATUS.encode())
     gateway.says(MEMBERS.encode())
@@ -170,7 +170,7 @@ def test_a_look_asks_for_status_and_linearizable_list(gateway, each, connections
     assert body == {"linearizable": True}
 
 
-def test_a_look_asks_no_list_of_one_without_a_leader(gateway):
+def test_look_requests_no_member_list_without_a_leader(gateway):
     gateway.says(STATUS_NO_LEADER.encode())
     status = gateway.client.look()
     assert (status.leader, status.learner, status.members) == (0, True, None)
@@ -178,7 +178,7 @@ def test_a_look_asks_no_list_of_one_without_a_leader(gateway):
     assert len(gateway.requests) == 1
 
 
-def test_a_look_without_its_list_has_the_status(gateway):
+def test_look_returns_the_status_when_the_member_list_times_out(gateway):
     gateway.each = 2
     gateway.says(STATUS.encode())
     gateway.says(b'{"code":4,"message":"etcdserver: request timed out"}', status=504)
@@ -187,12 +187,12 @@ def test_a_look_without_its_list_has_the_status(gateway):
     assert found.members is None
 
 
-def test_a_look_at_one_that_says_nothing_fails(gateway):
+def test_look_fails_on_an_empty_error_response(gateway):
     gateway.says(b"", status=503)
     assert error_of(gateway.client.look).grpc_code == GrpcCode.UNKNOWN
 
 
-def test_it_is_asked_as_somebody_else(gateway, tmp_path):
+def test_a_request_can_use_another_credential(gateway, tmp_path):
     gateway.says(STATUS.encode())
     gateway.client.status(credential=gateway.files.member)
     other = write_files(tmp_path, generation=2).client
@@ -201,7 +201,7 @@ def test_it_is_asked_as_somebody_else(gateway, tmp_path):
 
 
 @pytest.mark.parametrize("own_copy", [False, True], ids=["the list", "a member's own copy"])
-def test_members_are_asked_for_linearizably_or_without_a_quorum(gateway, own_copy):
+def test_the_member_list_is_read_linearizably_or_from_the_local_copy(gateway, own_copy):
     gateway.says(f'{{{HEADER},\n "members":[{STARTED},  {UNSTARTED}]}}'.encode())
     ask = gateway.client.listed if own_copy else gateway.client.members
     started, unstarted = ask()
@@ -211,7 +211,7 @@ def test_members_are_asked_for_linearizably_or_without_a_quorum(gateway, own_cop
     assert asked(gateway)[2] == {"linearizable": not own_copy}
 
 
-def test_a_learner_is_added_as_one_or_it_is_a_bug(gateway):
+def test_a_learner_that_etcd_adds_as_a_voter_is_a_bug(gateway):
     gateway.says(f'{{{HEADER}, "member":{UNSTARTED}, "members":[]}}'.encode())
     gateway.says(f'{{{HEADER}, "member":{STARTED}}}'.encode())
     url = LEARNER.peer_urls[0]
@@ -245,7 +245,7 @@ ID = str(LEARNER.id)
     ],
     ids=["status", "promote", "remove", "move leader", "disarm", "compact", "defragment"],
 )
-def test_a_call_in_etcd_s_words_with_a_time_below_the_client_s_own(gateway, call, path, sent):
+def test_each_call_uses_etcds_path_and_a_timeout_below_the_clients(gateway, call, path, sent):
     gateway.says(STATUS.encode())
     call(gateway.client)
     first, headers, body = asked(gateway)
@@ -253,7 +253,7 @@ def test_a_call_in_etcd_s_words_with_a_time_below_the_client_s_own(gateway, call
     assert headers["grpc-timeout"] == "15000m"
 
 
-def test_what_is_compacted_already_is_fine(gateway):
+def test_compacting_an_already_compacted_revision_succeeds(gateway):
     said = '{"code":11, "message":"etcdserver: mvcc: required revision has been compacted"}'
     gateway.says(said.encode(), status=400)
     gateway.says(b'{"code":8, "message":"etcdserver: too many requests"}', status=429)
@@ -276,18 +276,18 @@ def test_what_is_compacted_already_is_fine(gateway):
     ],
     ids=["none", "others", "two", "no ID", "nobody's"],
 )  # fmt: skip
-def test_whose_data_etcd_calls_corrupt(errors, found):
+def test_corrupt_members_are_read_from_etcds_alarms(errors, found):
     assert corrupt_members(errors) == found
 
 
-def test_the_hash_of_a_member_s_data_is_a_plain_number(gateway):
+def test_the_data_hash_is_read_as_a_plain_number(gateway):
     header = b'"header":{"cluster_id":"1","member_id":"2","revision":"7"}'
     gateway.says(b"{" + header + b',"hash":3735928559,"compact_revision":"4"}')
     assert gateway.client.data_hash() == (7, 4, 0xDEADBEEF)
     assert asked(gateway)[0] == "POST /v3/maintenance/hashkv HTTP/1.0"
 
 
-def test_a_hash_that_is_no_number_is_not_etcd_s(gateway):
+def test_a_hash_that_is_not_a_number_is_an_error(gateway):
     gateway.says(f'{{{HEADER},"hash":"many"}}'.encode())
     assert cause_of(error_of(gateway.client.data_hash)) is Cause.OTHER
 
@@ -309,7 +309,7 @@ def test_keys_and_values_are_bytes(gateway):
     ("version", "led"),
     [("not_decided", False), ("3.5.0", True), ("", False)],
 )
-def test_a_cluster_version_says_that_there_was_a_leader(gateway, version, led):
+def test_a_cluster_version_shows_that_there_was_a_leader(gateway, version, led):
     gateway.says(f'{{"etcdserver":"3.5.16","etcdcluster":"{version}"}}'.encode())
     assert gateway.client.had_leader() is led
     assert asked(gateway)[0] == "GET /version HTTP/1.0"
@@ -324,7 +324,7 @@ def test_a_cluster_version_says_that_there_was_a_leader(gateway, version, led):
         ("etcdserver: no leader", None),
     ],
 )
-def test_alarms_are_told_from_other_errors(said, alarm):
+def test_alarms_are_distinguished_from_other_errors(said, alarm):
     assert alarm_in(said) == alarm
 
 
@@ -359,7 +359,7 @@ def test_alarms_are_told_from_other_errors(said, alarm):
         "a stream's form", "plain text", "odd types", "no object",
     ],
 )  # fmt: skip
-def test_refusals_of_both_gateways_have_their_cause(gateway, status, body, cause):
+def test_errors_of_debians_and_upstreams_gateway_are_classified(gateway, status, body, cause):
     gateway.says(body.encode(), status=status)
     error = error_of(gateway.client.status)
     assert cause_of(error) is cause
@@ -385,7 +385,7 @@ def test_refusals_of_both_gateways_have_their_cause(gateway, status, body, cause
         "version is a number", "errors of numbers", "errors are a text", "deep",
     ],
 )  # fmt: skip
-def test_an_answer_that_is_not_etcd_s_is_an_error(gateway, body):
+def test_a_malformed_status_is_an_error(gateway, body):
     gateway.says(body)
     assert error_of(gateway.client.status).grpc_code == GrpcCode.INTERNAL
 
@@ -395,27 +395,27 @@ def test_an_answer_that_is_not_etcd_s_is_an_error(gateway, body):
     ['{"kvs":{}}', '{"kvs":[1]}', '{"kvs":[{"value":"%"}]}'],
     ids=["no list", "no object", "no base64"],
 )
-def test_an_odd_value_is_an_error(gateway, body):
+def test_a_malformed_value_is_an_error(gateway, body):
     gateway.says(body.encode())
     assert error_of(lambda: gateway.client.get(b"k")).grpc_code == GrpcCode.INTERNAL
 
 
-def test_an_answer_without_end_is_cut(gateway):
+def test_an_oversized_answer_is_an_error(gateway):
     gateway.says(b" " * (etcdclient.MAX_ANSWER_BYTES + 1))
     assert error_of(gateway.client.status).grpc_code == GrpcCode.EXHAUSTED
 
 
-def test_an_answer_until_the_connection_closes_is_read_whole(gateway):
+def test_an_answer_without_a_length_is_read_until_the_connection_closes(gateway):
     gateway.answers.append(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + STATUS.encode())
     assert gateway.client.status().raft_index == 8
 
 
-def test_silence_is_no_answer(gateway):
+def test_an_empty_response_means_unavailable(gateway):
     gateway.answers.append(b"")
     assert error_of(gateway.client.status).grpc_code == GrpcCode.UNAVAILABLE
 
 
-def test_nobody_there_is_no_answer(tmp_path):
+def test_a_closed_port_means_unavailable(tmp_path):
     files = write_files(tmp_path)
     with serve(tmp_path) as gone:
         port = gone.port
@@ -427,7 +427,7 @@ def test_nobody_there_is_no_answer(tmp_path):
 
 
 class Hurried(VirtualClock):
-    """A clock on which every look costs ten seconds."""
+    """A clock that advances by ten seconds at every reading."""
 
     def monotonic(self):
         self.sleep(10)
@@ -441,14 +441,14 @@ def test_the_deadline_covers_the_whole_exchange(gateway):
     assert error_of(lambda: gateway.client.status(timeout_seconds=5)).grpc_code == GrpcCode.DEADLINE
 
 
-def test_tls_1_2_is_never_spoken(tmp_path):
+def test_tls_1_2_is_never_used(tmp_path):
     with serve(tmp_path, latest=ssl.TLSVersion.TLSv1_2) as old:
         old.says(STATUS.encode())
         assert error_of(old.client.status).grpc_code == GrpcCode.UNAVAILABLE
         assert old.requests == []
 
 
-def test_a_server_of_another_root_is_told_nothing(gateway, tmp_path):
+def test_nothing_is_sent_to_a_server_of_another_root(gateway, tmp_path):
     other = tmp_path / "other"
     other.mkdir()
     gateway.says(STATUS.encode())
@@ -458,7 +458,7 @@ def test_a_server_of_another_root_is_told_nothing(gateway, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["client", "trust"])
-def test_without_certificates_of_its_own_nothing_is_sent(gateway, name):
+def test_nothing_is_sent_without_the_clients_certificates(gateway, name):
     getattr(gateway.files, name).unlink()
     assert error_of(gateway.client.status).grpc_code == GrpcCode.UNAUTHENTICATED
     os.mkfifo(getattr(gateway.files, name))
@@ -466,13 +466,13 @@ def test_without_certificates_of_its_own_nothing_is_sent(gateway, name):
     assert gateway.requests == []
 
 
-def test_the_peer_port_is_asked_with_the_member_s_certificate(gateway):
+def test_the_peer_port_is_queried_with_the_member_certificate(gateway):
     gateway.says(b'{"etcdcluster":"3.5.0"}')
     gateway.files = replace(gateway.files, client=gateway.files.client.with_name("none.pem"))
     assert gateway.client.had_leader()
 
 
-def test_members_are_asked_at_once_and_silence_is_no_leader(gateway):
+def test_an_unreachable_member_counts_as_having_no_leader(gateway):
     gateway.says(b'{"etcdcluster":"3.5.0"}')
     silent, led = IPv6Address("fd00::1"), IPv6Address("fd00::2")
 
@@ -485,13 +485,13 @@ def test_members_are_asked_at_once_and_silence_is_no_leader(gateway):
     assert those_with_leader(at, [], timeout_seconds=5) == ()
 
 
-def test_the_leaf_that_is_shown_is_read_without_being_trusted(gateway, tmp_path):
+def test_the_servers_certificate_is_read_without_being_trusted(gateway, tmp_path):
     shown = der(parse_credential(Secret(gateway.files.member.read_bytes())).leaf)
     stranger = write_files(tmp_path, generation=2)
     gateway.files = replace(gateway.files, trust=stranger.trust)
     assert gateway.client.served() == (shown, shown)
 
 
-def test_a_server_that_names_no_root_accepts_none_that_is_known(gateway):
-    """Python's names none; etcd's are read in the lab."""
+def test_a_server_that_names_no_root_yields_no_accepted_roots(gateway):
+    """Python's server names no root. The lab tests the roots that etcd names."""
     assert gateway.client.accepts() == frozenset()

@@ -17,12 +17,12 @@ def test_the_names_are_read_from_among_other_extensions():
     assert authorities(request((13, b"\x00\x02\x04\x03"), (AUTHORITIES, names))) == {b"one", b"two"}
 
 
-def test_a_server_that_names_none_has_none():
+def test_a_request_without_names_yields_an_empty_set():
     assert authorities(request((13, b"\x00\x02\x04\x03"))) == frozenset()
     assert authorities(request((AUTHORITIES, vector(b"")))) == frozenset()
 
 
-def test_what_is_cut_short_ends():
+def test_a_truncated_request_is_parsed_without_an_exception():
     whole = request((13, b"\x00\x02\x04\x03"), (AUTHORITIES, vector(vector(b"one"))))
     for end in range(len(whole)):
         assert authorities(whole[:end]) <= {b"one", b"on", b"o", b""}

@@ -1,4 +1,4 @@
-"""What etcd is started with, byte for byte."""
+"""etcd's environment file and drop-in, byte for byte."""
 
 import re
 from ipaddress import IPv6Address, IPv6Network
@@ -50,7 +50,7 @@ def test_the_spec_may_ask_for_a_larger_quota():
     assert variables(env)["ETCD_QUOTA_BACKEND_BYTES"] == "1073741824"
 
 
-def test_a_quota_by_systemctl_edit_has_the_last_word():
+def test_a_quota_set_with_systemctl_edit_takes_precedence():
     """systemd reads an EnvironmentFile= after every Environment=, and drop-ins by their names."""
     drop_in = render_drop_in(IPv6Network("fd12::/64")).decode().splitlines()
     assert "Environment=ETCD_QUOTA_BACKEND_BYTES=268435456" in drop_in

@@ -46,7 +46,7 @@ def by_member(kind, body, *who):
 
 
 def statement(epoch, name="a"):
-    """The statement that the member obeys."""
+    """Return the signer statement that the member has accepted."""
     return SignerRecord(mesh=MESH, ed25519=key(name), epoch=epoch, generations=())
 
 
@@ -88,7 +88,7 @@ def reused():
 
 
 def flooded(**changes):
-    """c was granted as many as one may have that have not ended; some are revoked."""
+    """Return a context in which c has the maximum number of unexpired certificates."""
     lines = [
         replace(
             make.grant_line("c"), serial=Serial(f"{n:040x}"), csr_key=PublicKeyHash(f"{n:064x}")
@@ -98,12 +98,12 @@ def flooded(**changes):
     return {**ENROLMENT_CONTEXT, "ledger": make.ledger(*lines), **changes}
 
 
-def test_who_was_granted_many_is_granted_again_once_they_have_ended():
+def test_a_member_at_the_limit_can_enroll_again_once_its_certificates_expire():
     later = flooded(now=make.grant_line("c").not_after)
     assert check_enrolment(enrolment(), **later)
 
 
-def test_who_was_granted_many_gets_what_it_was_granted_again():
+def test_a_member_at_the_limit_can_repeat_an_earlier_enrollment():
     line = make.grant_line("c")
     csr = new_request(pki.key(f"intermediate {address('c')} 1"), address("c"))
     context = flooded()
@@ -181,13 +181,13 @@ def of_another_root():
     ],
     ids=["pinned by the token", "first one, from a trust root", "one of two pinned"],
 )
-def test_a_good_grant_is_taken(context):
+def test_a_valid_grant_is_accepted(context):
     checked = check_grant(make.grant(), NOW, **context)
     assert checked.crl_number == 1
     assert [fingerprint(root) for root in checked.roots] == [ROOT]
 
 
-def test_a_second_root_is_taken_from_a_trust_root_beside_the_pinned_one():
+def test_a_second_root_beside_the_pinned_one_is_accepted_only_from_a_trust_root():
     second = make.root(generation=2)
     both = replace(make.grant(), roots=(der(second.certificate), make.grant().roots[0]))
     assert len(check_grant(both, NOW, **dict(GRANT_CONTEXT, trusted=True)).roots) == 2
@@ -247,7 +247,7 @@ def test_a_signer_statement_is_refused(raw, rule):
     assert rule_of(lambda: check_signer(raw, roots, current=statement(5))) == rule
 
 
-def test_of_two_signers_of_one_epoch_the_first_is_obeyed():
+def test_of_two_signers_with_the_same_epoch_the_first_is_kept():
     roots = [make.root().certificate]
     raw = make.holder_statement(epoch=5)
     first = check_signer(raw, roots, current=statement(5))
@@ -269,7 +269,7 @@ RECORD_CONTEXT = dict(
 
 
 def cluster_of(record, *, formed=False):
-    """cluster.json after that record was taken."""
+    """Return cluster.json as it is after the record was accepted."""
     begun = start(
         Cluster(),
         formation=record.formation,
@@ -290,7 +290,7 @@ SECOND = make.record(make.formation(name=F2), epoch=9)
 LATER = make.record(epoch=2, state=RecordState.EXISTING, names="abcd")
 
 
-def test_a_bootstrap_is_taken_by_an_idle_member():
+def test_an_idle_member_accepts_a_bootstrap_record():
     checked = check_record(make.sealed(FIRST), NOW, **RECORD_CONTEXT)
     assert checked.record == FIRST
     assert checked.statement.ed25519 == key("a")
@@ -298,18 +298,18 @@ def test_a_bootstrap_is_taken_by_an_idle_member():
 
 
 @pytest.mark.parametrize("formed", [False, True], ids=["starting", "formed"])
-def test_a_newer_record_of_the_same_formation_is_taken(formed):
+def test_a_newer_record_of_the_same_formation_is_accepted(formed):
     context = at(cluster_of(FIRST, formed=formed))
     assert check_record(make.sealed(LATER), NOW, **context).record == LATER
 
 
-def test_a_bootstrap_signed_again_is_taken_by_one_that_is_starting():
+def test_a_starting_member_accepts_a_bootstrap_record_that_was_signed_again():
     again = make.record(epoch=2)
     assert check_record(make.sealed(again), NOW, **at(cluster_of(FIRST))).record == again
 
 
 @pytest.mark.parametrize("formed", [False, True], ids=["starting", "formed"])
-def test_the_very_record_that_was_taken_is_never_refused_again(formed):
+def test_an_accepted_record_is_accepted_again_even_after_it_has_expired(formed):
     context = dict(at(cluster_of(FIRST, formed=formed)), change_pending=True)
     assert check_record(make.sealed(FIRST), NOW + 5 * HOUR, **context).again
 
@@ -372,12 +372,12 @@ def test_a_cluster_record_lives_for_an_hour_and_a_clock_may_be_five_minutes_off(
     assert not checked.again
 
 
-def test_an_epoch_has_an_end():
+def test_an_epoch_has_an_upper_limit():
     with pytest.raises(ValueError, match="out of range"):
         replace(FIRST, epoch=2**63)
 
 
-def test_a_bootstrap_replaces_nobody():
-    with pytest.raises(ValueError, match="replaces nobody"):
+def test_a_bootstrap_record_cannot_replace_a_member():
+    with pytest.raises(ValueError, match="cannot replace a member"):
         replace(FIRST, replaces=EtcdMemberId(1))
     assert replace(LATER, replaces=EtcdMemberId(1)).replaces == 1

@@ -1,9 +1,9 @@
-"""How long issuing takes, beside the openssl command on the same machine in the same run.
+"""Measures the time to issue certificates, with keel and with the openssl command.
 
     python -m tests.etcdpki.bench
 
-Prints milliseconds of CPU, the median of several, as JSON: keel's, then openssl's, which include
-starting it: that is what issuing through the command would cost. Asserts nothing.
+Prints the median CPU time in milliseconds as JSON, for keel and then for openssl. The time for
+openssl includes starting the program, as it would if keel used the command. Nothing is asserted.
 """
 
 import json
@@ -67,7 +67,7 @@ def main() -> None:
 
 
 class _Openssl:
-    """The same acts by the command, with a CA of its own in a scratch directory."""
+    """Measure the same operations with openssl, using a CA in a temporary directory."""
 
     def __init__(self, scratch: Path, revoked: list[Revoked]) -> None:
         self.scratch = scratch
@@ -113,7 +113,7 @@ def _median(act: Callable[[], object], times: int) -> float:
 
 
 def _cpu() -> float:
-    """Seconds of this process and of those that it waited for: other work on the machine is out."""
+    """Return the CPU seconds of this process and its finished children."""
     ended = resource.getrusage(resource.RUSAGE_CHILDREN)
     return time.process_time() + ended.ru_utime + ended.ru_stime
 

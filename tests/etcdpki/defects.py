@@ -1,4 +1,4 @@
-"""Deliberately wrong certificates, each with the rule of keel's and the linters that find it.
+"""Deliberately wrong certificates, each with keel's rule and the linters that find the defect.
 
 The rest of each chain is good, so a linter's complaint can only be about the wrong certificate.
 """
@@ -85,8 +85,11 @@ def _constraints(permitted: Any, excluded: Any, *, critical: bool) -> dict[type,
 
 
 def _version_one() -> x509.Certificate:
-    """cryptography builds version 3 only: a good leaf without its version field (which is how
-    DER says 1), both lengths around it mended, and no longer signed."""
+    """Return an unsigned version 1 certificate, which cryptography cannot build.
+
+    DER encodes version 1 by omitting the field. So this removes the field from a good certificate,
+    and corrects the two enclosing lengths.
+    """
     raw = certs.der(make.member().leaf)
     outer, inner = (int.from_bytes(raw[at : at + 2], "big") - 5 for at in (2, 6))
     head = b"\x30\x82" + outer.to_bytes(2, "big") + b"\x30\x82" + inner.to_bytes(2, "big")

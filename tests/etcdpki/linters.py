@@ -1,10 +1,10 @@
-"""Other people's linters over good and deliberately wrong certificates and CRLs.
+"""Runs third-party linters over good and deliberately wrong certificates and CRLs.
 
     python -m tests.etcdpki.linters --out DIRECTORY --need openssl zlint pkilint [--pkilint ENV]
 
-Writes a directory per case. Every good certificate and CRL must be clean in all three. A wrong one
-must displease the linters that its defect names; those it doesn't name may say what they like. A
-linter that was asked for and is not there is a failure, and so is one that looked at nothing.
+Writes a directory for each case. Every good certificate and CRL must pass all three linters. A
+wrong one must fail the linters that its defect names; the result of the other linters is ignored. A
+requested linter that is missing, or that checked no file, is a failure.
 """
 
 import argparse
@@ -45,8 +45,11 @@ class Run:
 
 
 def good_chains() -> Iterator[tuple[str, Chain]]:
-    """Each kind, a renewed intermediate of a second generation, one clipped by its issuer, and a
-    generation of another algorithm."""
+    """Return the good chains.
+
+    They cover each kind of certificate, a renewed intermediate of a second generation, a
+    certificate whose life is cut short by its issuer, and a generation with another algorithm.
+    """
     one, two = make.root(), make.root(generation=2)
     other = make.root(generation=3, algorithm=Algorithm.RSA4096)
     late = one.certificate.not_valid_after_utc - timedelta(days=5)
@@ -138,8 +141,11 @@ def write_all(out: Path) -> list[Run]:
 
 
 def _expect_complaints(runs: list[Run], kind: CertificateKind) -> list[Run]:
-    """Only the runs that look at the one wrong certificate: of openssl's the server's (the
-    client's when it is a client leaf), of a linter's the one over its file."""
+    """Select the runs that check the wrong certificate.
+
+    For openssl that is the run for a server, or for a client if the certificate is a client's. For
+    a linter it is the run over the certificate's file.
+    """
     file = {CertificateKind.ROOT: "root", CertificateKind.INTERMEDIATE: "intermediate"}.get(
         kind, "leaf"
     )
@@ -183,7 +189,7 @@ def _place(out: Path, case: str) -> str:
 
 
 def faults(runs: Sequence[Run], out: Path, needed: str, pkilint: Path) -> list[str]:
-    """One line per run in which this linter did not say what it has to."""
+    """Return one line for each run in which this linter gave an unexpected result."""
     mine = [run for run in runs if run.linter.split("-")[0] == needed]
     program = str(pkilint / "bin/python") if needed == PKILINT else needed
     if not mine or shutil.which(program) is None:
@@ -197,7 +203,7 @@ def faults(runs: Sequence[Run], out: Path, needed: str, pkilint: Path) -> list[s
 
 
 def _complaints(runs: Sequence[Run], out: Path, needed: str, program: str) -> list[str]:
-    """What it says about each run; an empty text is no complaint."""
+    """Return the linter's output for each run. An empty text means no complaint."""
     if needed == OPENSSL:
         done = [_process(out, program, *run.arguments) for run in runs]
         return [each.stderr + each.stdout if each.returncode else "" for each in done]
@@ -206,7 +212,7 @@ def _complaints(runs: Sequence[Run], out: Path, needed: str, program: str) -> li
             _process(out, program, "-includeSources", SOURCES, *run.arguments) for run in runs
         ]
         return [_bad(json.loads(each.stdout)) for each in results]
-    # all in one process: starting it takes most of a second
+    # One process does all runs, because starting it takes almost a second.
     script = Path(__file__).with_name("pkilint_all.py").resolve()
     asked = json.dumps([run.arguments for run in runs])
     answer: list[str] = json.loads(_process(out, program, str(script), asked=asked).stdout)

@@ -36,7 +36,7 @@ def key(label: str, algorithm: Algorithm = Algorithm.P256) -> Secret:
 
 
 def key_under(label: str, issuer: Authority) -> Secret:
-    """Of the same kind as the issuer's."""
+    """Return a key with the same algorithm as the issuer's key."""
     return key(label, certs.algorithm_of(issuer.certificate))
 
 
@@ -143,7 +143,7 @@ class Changes:
 def rebuilt(
     good: x509.Certificate, changes: Changes, *, signer: object | Secret
 ) -> x509.Certificate:
-    """The certificate again, with these changes and no rule looked at, signed by any key."""
+    """Rebuild the certificate with these changes and this signer, without checking any rule."""
     builder = (
         x509.CertificateBuilder()
         .subject_name(good.subject if changes.subject is None else changes.subject)

@@ -1,5 +1,8 @@
-"""Runs pkilint, in its own environment, over what is asked on standard input: a list of arguments
-for each run, and back a text for each, empty when it had nothing to say."""
+"""Runs pkilint in its own environment.
+
+Standard input has a list of arguments for each run. Standard output has a text for each run, which
+is empty if pkilint found nothing.
+"""
 
 import contextlib
 import io

@@ -45,7 +45,7 @@ def test_a_bundle_has_one_form_whatever_the_order():
         "not self-signed": ([make.rebuilt(ONE, Changes(), signer=make.key("x"))], "signature"),
     },
 )
-def test_a_set_that_is_no_bundle_is_not_written(roots, check):
+def test_an_invalid_set_of_roots_is_not_written(roots, check):
     with raises(PkiRejected, check):
         bundle.encode_bundle(roots)
 
@@ -66,7 +66,7 @@ def test_a_set_that_is_no_bundle_is_not_written(roots, check):
         "line ends": (BUNDLE.replace(b"\n", b"\r\n"), "pem"),
     },
 )
-def test_other_bytes_are_refused_by_name(raw, check):
+def test_an_invalid_bundle_is_rejected_by_the_matching_check(raw, check):
     with raises(PkiRejected, check):
         bundle.parse_bundle(raw)
 
@@ -82,8 +82,10 @@ def _parsed(raw):
 @settings(max_examples=300)
 @example(len(certs.pem(TWO)))
 def test_a_truncated_bundle_is_an_error_unless_it_ends_between_two_roots(length):
-    """At the one length where a whole block is left it is another, smaller bundle: that is why
-    bundles are compared by fingerprints before they are installed."""
+    """A bundle that is cut after a whole block is a valid, smaller bundle.
+
+    For that reason bundles are compared by fingerprints before they are installed.
+    """
     found = _parsed(BUNDLE[:length])
     assert found == ((TWO,) if length == len(certs.pem(TWO)) else None)
 

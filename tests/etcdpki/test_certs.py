@@ -71,13 +71,13 @@ EC_KEY = ec.generate_private_key(ec.SECP256R1())
         "something behind it": Secret(_pkcs8(EC_KEY).reveal() + b"\n"),
     },
 )
-def test_another_key_or_another_spelling_is_refused_without_its_bytes(key):
+def test_an_unsupported_key_is_rejected_without_exposing_its_bytes(key):
     with raises(PkiRejected, "key") as caught:
         certs.load_key(key)
     assert caught.value.__cause__ is None
 
 
-def test_a_certificate_of_no_keel_has_no_algorithm():
+def test_asking_for_the_algorithm_of_an_unsupported_certificate_is_a_bug():
     other = ec.generate_private_key(ec.SECP384R1())
     wrong = make.rebuilt(ROOT.certificate, make.Changes(public=other.public_key()), signer=other)
     with pytest.raises(Internal):
@@ -122,12 +122,12 @@ def _version(number):
         "a string of no known kind": DER.replace(b"\x13", b"\x1f"),
     },
 )
-def test_what_is_not_exactly_one_certificate_is_refused(raw):
+def test_anything_but_exactly_one_certificate_is_rejected(raw):
     with raises(PkiRejected, "certificate"):
         certs.parse_certificate(raw)
 
 
-def test_a_fingerprint_is_over_the_der():
+def test_a_fingerprint_is_the_hash_of_the_der():
     assert certs.fingerprint(ROOT.certificate) == hashlib.sha256(DER).hexdigest()
 
 
@@ -153,7 +153,7 @@ def test_a_fingerprint_is_over_the_der():
         + b"\n-----END CERTIFICATE-----\n",
     },
 )
-def test_pem_has_one_form(raw):
+def test_only_canonical_pem_is_accepted(raw):
     with raises(PkiRejected, "pem"):
         certs.parse_pem_certificates(raw, most=2)
 
@@ -171,12 +171,12 @@ def test_pem_has_one_form(raw):
         "someone else": certs.common_name("someone"),
     },
 )
-def test_a_name_that_is_no_roots_has_no_generation(name):
+def test_a_name_that_is_not_a_roots_name_is_rejected(name):
     with raises(PkiRejected, "subject"):
         certs.parse_root_name(name)
 
 
-def test_names_carry_no_dot_and_fit():
+def test_common_names_have_no_dot_and_fit_in_64_characters():
     label = certs.common_name(f"{member_name(make.ADDRESS)} int g{999999}-{999999}")
     (part,) = label
     assert "." not in str(part.value)

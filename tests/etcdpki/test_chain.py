@@ -84,7 +84,7 @@ def test_a_bad_credential_is_not_installed(credential, kind, check):
         "after": (MEMBER.leaf.not_valid_after_utc + SECOND, False),
     },
 )
-def test_a_chain_is_in_time_from_its_first_to_its_last_second(moment, sound):
+def test_a_chain_is_valid_from_its_first_to_its_last_second(moment, sound):
     with nullcontext() if sound else pytest.raises(PkiRejected, match="chain-dates"):
         check_credential(
             MEMBER,
@@ -107,7 +107,7 @@ def test_a_chain_is_in_time_from_its_first_to_its_last_second(moment, sound):
         "root that ended": ({"now": make.NOW + timedelta(days=3651)}, "chain-dates"),
     },
 )
-def test_a_grant_is_this_member_s_own(over, check):
+def test_a_grant_must_match_this_members_mesh_address_and_key(over, check):
     arguments = {
         "intermediate": INTERMEDIATE.certificate,
         "root": ROOT.certificate,
@@ -130,7 +130,7 @@ def test_a_grant_is_this_member_s_own(over, check):
     ],
     ids=["good", "another program's", "another member's", "keel's"],
 )
-def test_a_program_s_certificate_is_its_own(made, name, check):
+def test_a_programs_certificate_must_match_the_program_and_the_member(made, name, check):
     with nullcontext() if check is None else pytest.raises(PkiRejected, match=check):
         check_credential(
             made,
@@ -143,8 +143,8 @@ def test_a_program_s_certificate_is_its_own(made, name, check):
 
 
 @pytest.mark.parametrize("kind", GOOD)
-def test_the_library_takes_them_for_what_they_are_for(kind):
-    """openssl's opinion, and the linters', are in test_linters.py."""
+def test_cryptography_accepts_each_certificate_only_for_its_purpose(kind):
+    """test_linters.py has the checks by openssl and the linters."""
     policy = PolicyBuilder().store(Store([ROOT.certificate])).time(make.NOW.replace(tzinfo=None))
     server = policy.build_server_verifier(x509.IPAddress(make.ADDRESS))
     above = list(GOOD[kind].chain)

@@ -29,7 +29,7 @@ def _crl(*revoked, number=5, root=ROOT):
     return crls.new_crl(root, revoked, number=number, now=make.NOW)
 
 
-def test_an_empty_crl_is_one_too():
+def test_an_empty_crl_is_valid():
     raw = _crl()
     crl = crls.read_crl(raw, [ROOT.certificate])
     assert (crl.der, crl.number, crl.revoked) == (raw, 5, ())
@@ -38,13 +38,13 @@ def test_an_empty_crl_is_one_too():
     assert crl.signer == certs.fingerprint(ROOT.certificate)
 
 
-def test_what_was_revoked_reads_back_equal():
+def test_revoked_entries_read_back_unchanged():
     entries = crls.unite(_revoked(number, reason) for number, reason in enumerate(Reason, 1))
     crl = crls.read_crl(_crl(*entries), [ROOT.certificate])
     assert crl.revoked == entries
 
 
-def test_a_crl_that_was_read_is_nothing_under_another_root():
+def test_a_crl_that_was_read_before_is_still_rejected_under_another_root():
     raw = crls.read_crl(_crl(), [ROOT.certificate]).der
     with raises(PkiRejected, "crl-signer"):
         crls.read_crl(raw, [TWO.certificate])
@@ -61,7 +61,7 @@ def test_the_current_root_signs_the_serials_of_every_generation():
 # -- uniting
 
 
-def test_of_two_entries_the_earlier_one_stays():
+def test_of_two_entries_for_a_serial_the_earlier_is_kept():
     later = make.NOW + timedelta(days=1)
     united = crls.unite(
         [_revoked(1, Reason.KEY_COMPROMISE, later)],
@@ -127,7 +127,10 @@ OTHER_KEY_ID = x509.AuthorityKeyIdentifier(bytes(20), None, None)
 
 
 def _signed(*serials, extensions=(KEY_ID, NUMBER), days=1, digest=hashes.SHA256, critical=False):
-    """By the root, though keel would not make it so. `critical` is about the entries' reasons."""
+    """Return a CRL that the root signed but keel would not build.
+
+    `critical` applies to the entries' reasons.
+    """
     now = make.NOW.replace(tzinfo=None)
     reason = [x509.Extension(x509.CRLReason.oid, critical, x509.CRLReason(ReasonFlags.superseded))]
     entries = [x509.RevokedCertificateBuilder(serial, now, reason).build() for serial in serials]
@@ -158,7 +161,7 @@ def _signed(*serials, extensions=(KEY_ID, NUMBER), days=1, digest=hashes.SHA256,
         "another's under the root's name": (_crl(root=_impostor()), "crl-signer"),
     },
 )
-def test_a_wrong_crl_is_refused_by_name(raw, check):
+def test_an_invalid_crl_is_rejected_by_the_matching_check(raw, check):
     with raises(PkiRejected, check):
         crls.read_crl(raw, [ROOT.certificate])
 
@@ -175,8 +178,8 @@ def test_no_changed_byte_of_a_crl_goes_unnoticed(position, difference):
         crls.read_crl(bytes(changed), [ROOT.certificate])
 
 
-def test_unused_bits_in_a_signature_are_no_second_spelling():
-    """Half of all signatures end in a bit that may be called unused without another change."""
+def test_a_signature_with_unused_bits_is_rejected():
+    """Half of all signatures end in a zero bit, which DER could declare as unused."""
     while (raw := _crl(_revoked(1)))[-1] & 1:
         pass
     signature = x509.load_der_x509_crl(raw).signature

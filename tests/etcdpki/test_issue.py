@@ -20,7 +20,7 @@ from tests.raises import raises
 HOUR = timedelta(hours=1)
 
 
-def test_an_intermediate_is_bound_to_its_member_and_can_make_no_other():
+def test_an_intermediate_is_bound_to_its_member_and_cannot_issue_intermediates():
     made = make.intermediate(number=3).certificate
     assert made.subject.rfc4514_string() == f"CN=keel-{make.ADDRESS.packed.hex()} int g1-3"
     assert made.not_valid_after_utc == make.NOW + timedelta(days=365)
@@ -55,7 +55,7 @@ def test_no_certificate_outlives_its_issuer_or_begins_before_it():
         "before its start": timedelta(days=-1),
     },
 )
-def test_an_authority_that_is_not_in_time_signs_nothing(offset):
+def test_an_authority_outside_its_validity_period_signs_nothing(offset):
     root = make.root()
     with raises(PkiRejected, "issuer-dates"):
         make.intermediate(root, now=make.NOW + offset)
@@ -82,7 +82,7 @@ def test_an_authority_with_another_key_signs_nothing():
         ),
     },
 )
-def test_what_would_break_the_profile_never_leaves_its_issuer(issue, check):
+def test_a_certificate_that_violates_the_profile_is_never_issued(issue, check):
     with raises(PkiRejected, check):
         issue()
 
@@ -138,7 +138,7 @@ GOOD_REQUEST = etcdpki.new_request(make.key("member's"), make.ADDRESS)
         "a broken signature": (_broken(GOOD_REQUEST), "request-signature"),
     },
 )
-def test_a_bad_request_is_refused_by_name(raw, check):
+def test_an_invalid_request_is_rejected_by_the_matching_check(raw, check):
     with raises(PkiRejected, check):
         etcdpki.check_request(raw)
 
@@ -149,14 +149,14 @@ def _signed(request):
     )
 
 
-def test_a_good_request_tells_its_key():
+def test_a_valid_request_yields_the_hash_of_its_key():
     checked = etcdpki.check_request(GOOD_REQUEST)
     assert checked.der == GOOD_REQUEST
     made = _signed(GOOD_REQUEST)
     assert certs.public_key_hash(made) == checked.key
 
 
-def test_nothing_that_a_request_asks_for_is_honoured():
+def test_the_subject_and_extensions_of_a_request_are_ignored():
     private = certs.load_key(make.key("greedy"))
     greedy = (
         x509.CertificateSigningRequestBuilder()
@@ -196,7 +196,7 @@ CREDENTIAL_PEM = etcdpki.encode_credential(make.member()).reveal()
         "too many": (certs.pem(make.member().leaf) * 4 + CREDENTIAL_PEM, "pem"),
     },
 )
-def test_a_damaged_credential_is_refused_by_name(raw, check):
+def test_a_damaged_credential_is_rejected_by_the_matching_check(raw, check):
     with raises(PkiRejected, check):
         etcdpki.parse_credential(Secret(raw))
 

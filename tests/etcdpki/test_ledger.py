@@ -52,7 +52,7 @@ def test_lines_read_back_in_order():
     [b"", b"{", codec.dumps(B1)[:-1], codec.dumps(B1)],
     ids=["none", "one byte", "all but one byte", "all but the line break"],
 )
-def test_a_torn_last_line_never_left_the_signer(torn):
+def test_a_torn_last_line_is_ignored(torn):
     assert read_ledger(WHERE, raw(C1) + torn) == ledger(C1)
 
 
@@ -65,13 +65,13 @@ def test_a_torn_last_line_never_left_the_signer(torn):
     ],
     ids=["empty", "no fields", "unknown event"],
 )
-def test_a_bad_line_is_named(bad):
+def test_a_damaged_line_is_reported_with_its_number(bad):
     with pytest.raises(StateCorrupt, match=r"line 2"):
         read_ledger(WHERE, raw(C1) + bad)
 
 
-def test_a_grant_names_its_certificate():
-    with pytest.raises(ValueError, match="a line of granted has"):
+def test_a_grant_line_needs_a_serial():
+    with pytest.raises(ValueError, match="a granted line needs"):
         replace(C1, serial=None)
 
 
@@ -79,7 +79,7 @@ def test_a_client_port_s_certificate_is_no_grant_and_is_revoked_with_its_member(
     grant = grant_line("b")
     own = {"event": Event.CREDENTIAL, "serial": "0" * 39 + "5", "credential": b"x"}
     port = replace(grant, intermediate=None, **own)
-    with pytest.raises(ValueError, match="a line of credential has"):
+    with pytest.raises(ValueError, match="a credential line needs"):
         replace(port, credential=None)
     log = ledger(grant, port)
     assert live_grant(log, key("b")) == grant
@@ -88,7 +88,7 @@ def test_a_client_port_s_certificate_is_no_grant_and_is_revoked_with_its_member(
     assert set(gone.revoked) == {grant.serial, port.serial}
 
 
-def test_the_newest_grant_lives_until_its_pair_is_revoked():
+def test_the_newest_grant_is_live_until_its_member_is_revoked():
     c = key("c")
     assert live_grant(ledger(), c) is None
     assert live_grant(ledger(C1, B1, C2), c) == C2
@@ -98,7 +98,7 @@ def test_the_newest_grant_lives_until_its_pair_is_revoked():
     assert granted_to(ledger(C1, B1, revoked("c", seconds=6), C2), c) == (C1, C2)
 
 
-def test_the_order_of_a_bootstrap_is_that_of_the_first_grant_since_the_last_revocation():
+def test_a_members_rank_for_a_bootstrap_is_its_first_grant_since_the_last_revocation():
     c = key("c")
     assert first_granted(ledger(B1), c) is None
     assert first_granted(ledger(C1, B1, C2), c) == C1.time
@@ -113,7 +113,7 @@ def test_a_key_belongs_to_the_first_address_it_was_granted_for():
     assert owner_of(ledger(B1), C1.csr_key) is None
 
 
-def test_what_was_superseded_is_revoked_alone():
+def test_a_superseded_certificate_is_revoked_alone():
     c = key("c")
     one = replace(revoked("c", seconds=20, reason=Reason.SUPERSEDED), serial=C1.serial)
     log = ledger(C1, B1, C2, one)

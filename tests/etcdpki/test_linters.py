@@ -1,6 +1,6 @@
-"""The second opinions: openssl here and now, and that a linter can't be left out quietly.
+"""Independent checks: openssl runs here, and no linter can be skipped silently.
 
-zlint and pkilint run by the same module in `make check` (pki.mk, and the image's layer).
+`make check` runs zlint and pkilint through the same module (pki.mk, and the image's layer).
 """
 
 from dataclasses import replace
@@ -36,15 +36,13 @@ def test_every_linter_has_good_cases_and_sees_each_defect_that_names_it(runs):
 
 
 @pytest.mark.parametrize("linter", ["openssl", "zlint", "pkilint"])
-def test_a_linter_that_is_missing_or_has_nothing_to_look_at_is_a_failure(
-    linter, runs, out, monkeypatch
-):
+def test_a_linter_that_is_missing_or_checks_no_file_is_a_failure(linter, runs, out, monkeypatch):
     assert len(faults([], out, linter, NOWHERE)) == 1
     monkeypatch.setenv("PATH", str(NOWHERE))
     assert len(faults(runs, out, linter, NOWHERE)) == 1
 
 
 @pytest.mark.parametrize("complains", [True, False], ids=["a complaint", "silence"])
-def test_what_a_linter_should_not_have_said_is_a_failure(complains, runs, out):
+def test_an_unexpected_result_of_a_linter_is_a_failure(complains, runs, out):
     run = next(one for one in runs if one.linter == OPENSSL and one.complains is complains)
     assert len(faults([replace(run, complains=not complains)], out, OPENSSL, NOWHERE)) == 1

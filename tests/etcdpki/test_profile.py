@@ -1,4 +1,4 @@
-"""Every rule of keel's profile finds its deliberately wrong certificate, by its name."""
+"""Each rule of keel's profile rejects a deliberately wrong certificate."""
 
 import pytest
 from cryptography import x509
@@ -79,7 +79,7 @@ def test_an_intermediate_is_not_checked_without_its_address():
         )
 
 
-def test_the_serials_bounds_are_the_entropy_and_twenty_octets():
+def test_a_serial_needs_enough_entropy_and_may_have_twenty_octets():
     for bits, sound in ((95, False), (96, True), (159, True)):
         leaf = make.rebuilt(
             make.member().leaf, Changes(serial=1 << (bits - 1)), signer=make.intermediate().key
@@ -93,8 +93,10 @@ def test_the_serials_bounds_are_the_entropy_and_twenty_octets():
 
 
 def test_names_are_compared_by_their_bytes():
-    """RFC 5280 lets two encodings of one name be equal; a CRL's issuer and etcd's pool are not
-    to depend on who knows that."""
+    """RFC 5280 treats two encodings of one name as equal.
+
+    Matching a CRL's issuer or a root in etcd's pool must not depend on a program implementing that.
+    """
     root = make.root()
     printable = x509.Name(
         [

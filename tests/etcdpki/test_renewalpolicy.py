@@ -26,12 +26,12 @@ SECOND = timedelta(seconds=1)
 
 
 def due(view, after):
-    """The intermediate, the leaves."""
+    """Return whether the intermediate is due, and whether the leaf certificates are due."""
     now = NOW + after
     return view.needs_intermediate(now), view.needs_leaves(now)
 
 
-def test_the_delay_of_each_member_is_its_own_and_within_its_share():
+def test_each_member_renews_at_a_different_time_within_the_allowed_range():
     third = LEAF.not_valid_after_utc - (LEAF.not_valid_after_utc - LEAF.not_valid_before_utc) / 3
     found = {term(LEAF, address=IPv6Address(f"fd00::{number}")).due for number in range(1, 9)}
     assert len(found) == 8
@@ -47,13 +47,13 @@ def test_the_delay_of_each_member_is_its_own_and_within_its_share():
         "after a day": (renewalpolicy.LATE, True, True),
     },
 )
-def test_due_at_its_moment_and_late_after_a_day(moment, due, late):
+def test_a_renewal_is_due_at_its_time_and_late_a_day_afterwards(moment, due, late):
     assert DUE is not None
     assert term(LEAF).is_due(DUE + moment) is due
     assert term(LEAF).is_late(DUE + moment) is late
 
 
-def test_what_ends_with_its_issuer_is_never_due():
+def test_a_certificate_that_expires_with_its_issuer_is_never_due():
     late = term(pki.member(UNDER, now=NOW + timedelta(days=350)).leaf)
     assert late.due is None
     assert not late.is_due(NOW + timedelta(400))
@@ -100,5 +100,5 @@ DAY, LONG_AGO = timedelta(days=1), -timedelta(days=20000)
         ),
     },
 )
-def test_what_is_due(view, after, wanted):
+def test_the_intermediate_and_the_leaf_certificates_become_due_separately(view, after, wanted):
     assert due(view, after) == wanted

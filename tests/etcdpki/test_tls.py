@@ -1,4 +1,4 @@
-"""Python's ssl, at its strictest, takes what every kind of root signed for both ends."""
+"""Python's ssl, in strict mode, accepts both ends' certificates for every root algorithm."""
 
 import ssl
 from datetime import UTC, datetime
@@ -25,7 +25,7 @@ def context(place, protocol, root, own):
 
 @pytest.mark.parametrize("algorithm", list(Algorithm))
 @pytest.mark.parametrize("ends", ["members", "programs"])
-def test_both_ends_take_each_other(tmp_path, algorithm, ends):
+def test_client_and_server_accept_each_others_certificates(tmp_path, algorithm, ends):
     now = datetime.now(UTC)
     root = make.root(algorithm=algorithm, now=now)
     member = make.member(make.intermediate(root, now=now), now=now)

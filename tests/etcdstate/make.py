@@ -1,6 +1,6 @@
 """Factories of etcd's messages: one mesh, one root, named members, a fixed clock.
 
-ECDSA draws a nonce for each signature, so what has one is made once and remembered.
+ECDSA signatures are random, so each signed object is created once and cached.
 """
 
 from datetime import timedelta

@@ -58,7 +58,7 @@ def started(cluster=None, *, formation=F1, epoch=1, replaced=None):
     ],
     ids=["empty", "torn", "formed without an ID", "starting without a record", "given up"],
 )
-def test_what_does_not_parse_is_corrupt_and_names_its_path(raw):
+def test_an_invalid_file_is_reported_as_corrupt_with_its_path(raw):
     with pytest.raises(StateCorrupt) as caught:
         codec.read_state(Cluster, WHERE, raw)
     assert str(WHERE) in caught.value.summary()
@@ -95,7 +95,7 @@ def test_a_formed_cluster_stays_formed_when_a_newer_record_is_taken():
     assert started(formed, epoch=7) == replace(formed, epoch=7)
 
 
-def test_giving_up_a_formation_that_was_never_begun_leaves_the_stage_alone():
+def test_abandoning_a_formation_that_never_began_keeps_the_stage():
     assert give_up(started(), F2) == replace(started(), given_up=(F2,))
     assert give_up(give_up(Cluster(), F2), F2).given_up == (F2,)
 
@@ -116,14 +116,14 @@ def queued(name, what=Wanted.ENROL, why="the signer is silent"):
     return Queued(what=what, subject=key(name), since=NOW, why=why)
 
 
-def test_a_wish_keeps_its_place_and_its_time():
+def test_a_request_that_is_queued_again_keeps_its_position_and_its_time():
     queue = enqueue(enqueue(Queue(), queued("b")), queued("c"))
     later = replace(queued("b"), since=NOW + timedelta(hours=1), why="no window")
     again = enqueue(queue, later)
     assert again.entries == (replace(queued("b"), why="no window"), queued("c"))
 
 
-def test_a_failure_keeps_its_beginning_until_it_is_gone():
+def test_a_repeated_failure_keeps_its_start_time_until_it_is_cleared():
     def noted(failures, hours):
         return fail(
             failures,
@@ -142,8 +142,8 @@ def test_a_failure_keeps_its_beginning_until_it_is_gone():
 
 
 @pytest.mark.parametrize("before", [started(), mark_formed(started())], ids=["starting", "formed"])
-def test_a_new_place_is_begun_once(before):
-    """Its data of the old place no longer matches; the same place again changes nothing of that."""
+def test_replacing_a_member_starts_a_new_attempt_only_once(before):
+    """The old data stops matching. Another record for the same replacement keeps the attempt."""
     fresh = started(before, epoch=2, replaced=EtcdMemberId(7))
     assert (fresh.stage, fresh.attempt, fresh.replaced) == (Stage.STARTING, before.attempt + 1, 7)
     assert not matches(marker_for(before), fresh)
@@ -155,7 +155,7 @@ def test_a_new_place_is_begun_once(before):
     assert give_up(again, F1).replaced == 7
 
 
-def test_only_the_reasons_of_those_who_wait_for_the_same_change():
+def test_reasons_are_updated_only_for_queued_entries_of_the_same_kind():
     mine, other = queued("a"), replace(queued("a"), what=Wanted.REVOKE)
     queue = enqueue(enqueue(Queue(), mine), other)
     updated = give_reasons(queue, mine.what, {mine.subject: "so", key("x"): "-"})

@@ -1,4 +1,4 @@
-"""Whom a member takes etcd's first root from; that it forms a cluster by hand is test_form.py's."""
+"""Which member may reserve this node and give it the first root. See also test_form.py."""
 
 from datetime import timedelta
 
@@ -29,13 +29,15 @@ def reserve(world, at, by):
         "the signer itself": ("a", "a", "reserve-in-cluster"),
     },
 )
-def test_a_member_does_not_reserve_itself(tmp_path, at, by, rule):
+def test_a_reservation_is_refused_for_an_untrusted_sender_or_inside_a_cluster(
+    tmp_path, at, by, rule
+):
     with raises(Refused, rule):
         reserve(three_voters(tmp_path), at, by)
 
 
 @pytest.mark.parametrize(("at", "by"), [("a", "b"), ("b", "b")], ids=["here", "elsewhere"])
-def test_who_knows_of_a_root_takes_no_other(tmp_path, at, by):
+def test_a_member_that_knows_of_a_root_refuses_a_reservation(tmp_path, at, by):
     world = World(tmp_path)
     world.mesh("ab")
     world.trust("a", "b")
@@ -43,7 +45,7 @@ def test_who_knows_of_a_root_takes_no_other(tmp_path, at, by):
         reserve(world, at, by)
 
 
-def test_a_reservation_lasts_ten_minutes_unless_a_clock_made_it_that_ran_ahead(tmp_path):
+def test_a_reservation_lasts_ten_minutes_and_a_longer_one_is_ignored(tmp_path):
     world = World(tmp_path)
     world.node("a", mode="cloud")
     world.create("a")

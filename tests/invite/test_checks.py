@@ -79,10 +79,10 @@ def test_the_same_key_gets_the_same_claim_again_until_expiry():
 
 
 @pytest.mark.parametrize("state", [UNUSED, claimed()], ids=["unused", "claimed by itself"])
-def test_an_expiry_that_the_joiners_clock_denies_is_told_as_a_difference_of_the_clocks(state):
+def test_an_expiry_that_the_joiners_clock_contradicts_is_reported_as_a_clock_difference(state):
     refused = _denied(sealed(), state, now=LATE)
     assert refused.rule == "join-clock"
-    assert refused.remedy().endswith("the invite is still open")
+    assert refused.remedy().endswith("This attempt has not used up the token")
 
 
 @cases(
@@ -93,16 +93,16 @@ def test_an_expiry_that_the_joiners_clock_denies_is_told_as_a_difference_of_the_
         "what it asks is no request": sealed(request(mesh=MeshId("0" * 32))),
     },
 )
-def test_an_expiry_that_nobody_denies_is_told(raw):
+def test_any_other_request_for_an_expired_invite_is_refused_as_expired(raw):
     assert _denied(raw, now=LATE).rule == "join-expired"
 
 
-def test_an_invite_that_the_last_release_froze_stays_frozen():
+def test_an_invite_that_release_0_1_froze_stays_frozen():
     assert _validate(sealed(), records.replace(UNUSED, extra={"bad_macs": 9}))
     assert _denied(sealed(), records.replace(UNUSED, extra={"bad_macs": 10})).rule == "join-frozen"
 
 
-def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguard_key():
+def test_a_member_may_rejoin_with_its_own_key_name_and_wireguard_key():
     assert _validate(
         sealed(),
         name="delta",
@@ -125,7 +125,7 @@ def test_a_member_that_lost_its_place_redeems_with_its_own_key_name_and_wireguar
         ),
     },
 )
-def test_whose_mac_does_not_hold_proves_nothing(raw, source):
+def test_a_request_without_a_valid_mac_is_not_authenticated(raw, source):
     assert _authenticate(raw, UNUSED, invite(1), source=source) is None
 
 
@@ -166,11 +166,11 @@ def test_whose_mac_does_not_hold_proves_nothing(raw, source):
         "clock ahead": (sealed(request(time=SOON + timedelta(seconds=301))), {}, "join-clock"),
     },
 )
-def test_each_proven_refusal_has_its_reason(raw, given, rule):
+def test_each_refusal_of_an_authenticated_request_has_its_rule(raw, given, rule):
     assert _denied(raw, **given).rule == rule
 
 
-def test_who_claimed_an_invite_is_told_before_a_difference_of_the_clocks():
+def test_a_claimed_invite_is_reported_before_a_clock_difference():
     early = sealed(request(time=NOW - timedelta(days=1)))
     claim = claimed(key=OTHER, name="echo")
     assert _denied(early, claim).rule == "join-claimed"
@@ -186,18 +186,18 @@ def test_who_claimed_an_invite_is_told_before_a_difference_of_the_clocks():
         ),
     },
 )
-def test_what_an_open_claim_holds_is_not_given_twice(changes, rule):
+def test_the_name_and_key_of_an_open_claim_cannot_be_claimed_again(changes, rule):
     held = claimed(1, OTHER, name="echo")
     assert _denied(sealed(request(**changes)), UNUSED, held).rule == rule
     assert _validate(sealed(request(**changes)), UNUSED, invite(1))
 
 
-def test_300_seconds_apart_is_not_too_much():
+def test_a_clock_difference_of_300_seconds_is_accepted():
     edge = request(time=SOON - timedelta(seconds=300))
     assert _validate(sealed(edge)) == edge
 
 
-def test_of_several_faults_the_most_basic_is_told():
+def test_the_most_basic_of_several_defects_is_reported():
     faults = {
         "mesh": ("ff" * 16, "join-mesh"),
         "version": (2, "join-version"),

@@ -1,4 +1,4 @@
-"""An invite's phases, limits and end."""
+"""An invite's phases, limits and expiry."""
 
 from datetime import timedelta
 
@@ -112,7 +112,7 @@ def test_an_invite_is_named_by_the_start_of_its_id(text, found):
         find_invite(MADE, text)
 
 
-def test_what_may_name_several_invites_names_none():
+def test_an_ambiguous_id_is_refused_with_the_matching_invites():
     with raises(Refused, "invite-ambiguous") as caught:
         find_invite(MADE, "ab2")
     assert [one.invite in caught.value.summary() for one in MADE] == [False, True, True]
@@ -135,13 +135,13 @@ def test_a_closed_invite_is_not_cancelled(state):
     "state, ended",
     {"spent": (SPENT, SOON), "cancelled": (CANCELLED, SOON), "unused": (UNUSED, LATE)},
 )
-def test_an_invite_is_forgotten_a_day_after_its_end(state, ended):
+def test_an_invite_is_deleted_a_day_after_it_closes_or_expires(state, ended):
     day = timedelta(hours=24)
     assert not may_forget(state, ended + day - timedelta(seconds=1))
     assert may_forget(state, ended + day)
 
 
-def test_members_to_be_are_the_unexpired_claims():
+def test_the_expected_members_are_the_unexpired_claims():
     states = [invite(1), claimed(2), SPENT, EXPIRED, CANCELLED]
     assert claimed_members(states, SOON) == {CLAIMED_ADDRESS: claim()}
     assert claimed_members(states, LATE) == {}

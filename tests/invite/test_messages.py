@@ -61,7 +61,7 @@ def test_an_answer_opens_as_it_was_sealed(said):
     assert _open(_seal(said)) == said
 
 
-def test_a_proven_refusal_is_the_inviters_own():
+def test_an_authenticated_refusal_keeps_the_inviters_text():
     with raises(Refused, REFUSAL.rule) as caught:
         _open(_seal(REFUSAL))
     assert (caught.value.text, caught.value.remedy()) == (REFUSAL.text, REFUSAL.remedy)
@@ -97,18 +97,18 @@ GOOD = _seal()
         "neither yes nor no": (_forged(_answer(admitted=None)), "answer-form"),
     },
 )
-def test_an_answer_that_proves_nothing_is_told_by_its_reason(raw, reason):
+def test_an_unauthenticated_answer_is_rejected_with_its_reason(raw, reason):
     with raises(PeerError, reason) as caught:
         _open(raw)
     assert "keel mesh join" in caught.value.remedy()
 
 
-def test_a_request_names_few_endpoints():
+def test_a_request_has_at_most_eight_endpoints():
     with pytest.raises(ValueError, match="at most 8 endpoints"):
         request(endpoints=request().endpoints * 9)
 
 
-def test_the_vectors_of_the_macs_hold():
+def test_the_macs_match_the_test_vectors():
     assert REQUEST[52:84].hex() == (
         "829d3ff672b7595c5b67bb584fc3e078b1f788b0cc536525c0a482866a6e10c5"
     )

@@ -79,7 +79,7 @@ def test_a_token_reads_back_as_it_was_written(token):
         "in a bracketed paste": lambda text: f"\x1b[200~{text}\x1b[201~",
     },
 )
-def test_what_stands_around_a_token_and_between_its_lines_does_not_matter(dress):
+def test_text_around_a_token_and_between_its_lines_is_ignored(dress):
     assert parse_token(dress(encode_token(TOKEN))) == TOKEN
 
 
@@ -149,7 +149,7 @@ def test_every_changed_character_is_noticed():
         "microseconds": records.replace(TOKEN, expires=NOW + timedelta(microseconds=1)),
     },
 )
-def test_what_a_token_cannot_hold_is_not_written(token):
+def test_values_that_a_token_cannot_hold_are_rejected(token):
     with pytest.raises(ValueError, match="token"):
         encode_token(token)
 
@@ -169,7 +169,7 @@ def test_the_temporary_address_is_never_a_members():
     assert invite_range(PREFIX).prefixlen == 80
 
 
-def test_the_vectors_of_the_derived_keys_hold():
+def test_the_derived_keys_match_the_test_vectors():
     keys = derive(SECRET, mesh=MESH, invite=INVITE, prefix=IPv6Network("fd12:3456:789a::/64"))
     assert {
         "req": KEYS.request.reveal().hex(),
@@ -186,7 +186,7 @@ def test_the_vectors_of_the_derived_keys_hold():
     }
 
 
-def test_the_vector_of_the_tokens_text_holds():
+def test_the_tokens_text_matches_the_test_vector():
     token = Token(
         mesh=MESH,
         invite=INVITE,

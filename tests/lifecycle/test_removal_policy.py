@@ -1,4 +1,4 @@
-"""Who goes by what means, as plain values."""
+"""The pure policy that chooses between a removal, a vote and a block."""
 
 import pytest
 
@@ -36,9 +36,7 @@ VIEW = RemovalView(
         (Right.ADMITTER, True, Mode.LOST, Means.VOTE),
     ],
 )
-def test_the_strongest_means_is_taken_and_a_lost_signer_goes_by_votes_alone(
-    right, signer, mode, means
-):
+def test_the_strongest_method_is_chosen_and_a_lost_signer_needs_votes(right, signer, mode, means):
     assert removal_policy.decide(replace(VIEW, right=right, is_signer=signer), mode) is means
 
 
@@ -53,14 +51,14 @@ def test_the_strongest_means_is_taken_and_a_lost_signer_goes_by_votes_alone(
     ],
     ids=["itself", "the signer", "the signer by vote", "a living signer", "one that answers"],
 )
-def test_who_does_not_go(view, mode, rule):
+def test_a_forbidden_removal_is_refused_by_its_rule(view, mode, rule):
     with raises(Refused, rule):
         removal_policy.decide(view, mode)
 
 
-def test_votes_are_counted_in_words():
+def test_the_vote_count_is_described_in_words():
     tally = Tally(voters=1, electorate=3, counts=False, votes=frozenset(), listed=frozenset())
-    assert removal_policy.count_text(None) == "no vote counts yet"
-    assert removal_policy.count_text(tally) == "1 of 3 voted, 2 are needed"
+    assert removal_policy.count_text(None) == "no votes counted so far"
+    assert removal_policy.count_text(tally) == "1 of 3 votes counted so far, 2 are needed"
     enough = replace(tally, voters=2, counts=True)
-    assert removal_policy.count_text(enough) == "2 of 3 voted, 2 are needed: removed for all"
+    assert removal_policy.count_text(enough) == "2 of 3 votes counted, which is a majority"

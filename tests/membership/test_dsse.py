@@ -26,10 +26,10 @@ class Note(Struct, frozen=True, kw_only=True):
 SEALED = dsse.seal("note", Note(text="hello"), PAIR)
 
 
-def test_a_bound_holds_also_for_bytes_that_were_read_before():
+def test_the_size_limit_also_applies_to_bytes_that_were_decoded_before():
     raw = dsse.encode(SEALED)
     assert dsse.decode(raw, max_bytes=len(raw)) == dsse.decode(raw, max_bytes=len(raw)) == SEALED
-    with pytest.raises(BadValue, match="more than"):
+    with pytest.raises(BadValue, match="exceeds the limit"):
         dsse.decode(raw, max_bytes=len(raw) - 1)
 
 
@@ -64,7 +64,7 @@ def test_the_signed_bytes_are_those_of_dsse():
         ),
     },
 )
-def test_a_signature_serves_one_kind_one_key_and_these_bytes(envelope, kind, key):
+def test_a_signature_is_valid_only_for_its_kind_key_and_payload(envelope, kind, key):
     with pytest.raises(BadSignature):
         dsse.open_as(Note, envelope, kind, key)
 
@@ -126,12 +126,12 @@ def signature_of(key, size):
         "too-large": compact(document(payload="A" * 4000)),
     },
 )
-def test_an_envelope_has_one_form(raw):
+def test_only_a_canonical_envelope_is_accepted(raw):
     with pytest.raises(BadValue):
         dsse.decode(raw, max_bytes=2000)
 
 
-def test_the_kind_tells_versions_apart():
+def test_the_kind_distinguishes_versions():
     later = replace(SEALED, payloadType="application/vnd.keel.note.v12+json")
     assert (dsse.kind_of(SEALED), dsse.kind_of(later)) == ("note", "note.v12")
 

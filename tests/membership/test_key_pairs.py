@@ -23,7 +23,7 @@ PAIR = key_pairs.signing_pair(SEED)
         "key-of-small-order": ("00" * 32, bytes(64)),
     },
 )
-def test_what_is_no_signature_is_refused_without_an_exception(public, signature):
+def test_a_malformed_key_or_signature_fails_verification_without_an_exception(public, signature):
     assert not key_pairs.verify(SigningKey(public), b"", signature)
 
 
@@ -50,6 +50,6 @@ def test_keys_of_another_length_are_refused(call):
         call()
 
 
-def test_secrets_do_not_show():
+def test_the_repr_of_a_key_pair_hides_the_secret():
     assert "hidden" in repr(PAIR)
     assert SEED.reveal().hex() not in repr(PAIR)

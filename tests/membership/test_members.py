@@ -33,7 +33,7 @@ def codes(*raws):
     return [(one.code, NAMES[one.subject]) for one in seen(*raws).warnings]
 
 
-def test_then_its_newest_self_record_speaks():
+def test_a_members_newest_self_record_applies():
     newest = MESH.said("a", counter=3, roots=["b"])
     found = member("a", A, MESH.said("a", counter=2), newest)
     assert (found.lived, found.self_record and found.self_record.counter) == (3, 3)
@@ -95,19 +95,19 @@ RAWS = {
         ),
     },
 )
-def test_a_wireguard_key_stays_with_the_one_that_had_it(raws, owner):
+def test_a_wireguard_key_stays_with_its_first_owner(raws, owner):
     for order in (raws, raws[::-1]):
         holders = [name for name, held in keys_of(*order).items() if held == K]
         assert holders == [owner]
 
 
-def test_who_claims_anothers_key_is_a_member_without_one_and_named():
+def test_a_member_that_claims_anothers_wireguard_key_gets_none_and_a_warning():
     raws = [A, B, MESH.said("b", wireguard=wg("a"))]
     assert keys_of(*raws) == {"f": wg("f"), "a": wg("a"), "b": None}
     assert member("b", *raws).claimed == wg("a")
     (warning,) = seen(*raws).warnings
     assert (warning.code, warning.subject) == ("wireguard-key-twice", key("b"))
-    assert warning.text == "b claims the WireGuard key of a"
+    assert warning.text == "b uses the WireGuard key of a"
 
 
 def named(by, who, name, **fields):
@@ -118,7 +118,7 @@ TWINS = (named("f", "a", "web"), named("f", "b", "web"))
 MARKS = {name: f"web~{key(name)[:4]}" for name in "ab"}
 
 
-def test_equal_names_both_stay_and_are_told_apart():
+def test_members_with_equal_names_both_stay_and_get_distinct_labels():
     twins = seen(*TWINS)
     assert sorted(one.display for one in twins.members) == sorted(["f", *MARKS.values()])
     assert sorted(codes(*TWINS)) == [("name-twice", "a"), ("name-twice", "b")]
@@ -132,7 +132,7 @@ def test_equal_names_both_stay_and_are_told_apart():
         "in two places' own networks": ("192.168.0.7:51820", []),
     },
 )
-def test_a_public_endpoint_is_one_members(endpoint, named):
+def test_a_public_endpoint_of_two_members_causes_a_warning(endpoint, named):
     bodies = {name: MESH.self_body(name) for name in "ab"}
     both = [
         seal("self", replace(body, endpoints=(Endpoint.parse(endpoint),)), name)
@@ -141,7 +141,7 @@ def test_a_public_endpoint_is_one_members(endpoint, named):
     assert [warning.code for warning in seen(A, B, *both).warnings] == named
 
 
-def test_a_mark_is_as_long_as_it_takes():
+def test_the_suffix_of_a_duplicate_name_grows_until_it_is_unique():
     by_mark: dict[str, str] = {}
     for n in range(5000):
         other = by_mark.setdefault(key(f"n{n}")[:4], f"n{n}")
@@ -158,7 +158,7 @@ def test_names_of_removed_members_are_free():
     assert [one.display for one in left.named(NodeName("web"))] == ["web"]
 
 
-def test_who_renames_a_member_by_admitting_it_again_frees_its_name_for_no_puppet():
+def test_renaming_a_member_by_a_second_admission_does_not_free_its_name_for_an_impostor():
     """b is nearer to the founder than x, whose admission of y called it web."""
     mine = (A, B, MESH.admission("a", "x"), named("x", "y", "web"))
     hostile = (named("b", "y", "other"), named("b", "puppet", "web"))
@@ -171,7 +171,7 @@ def test_who_renames_a_member_by_admitting_it_again_frees_its_name_for_no_puppet
     assert find(seen(*mine, hostile[0]), "web").key == key("y")
 
 
-def test_an_admitters_newer_word_takes_its_older_name_away():
+def test_a_newer_admission_by_the_same_admitter_replaces_the_old_name():
     renamed = seen(A, MESH.admission("f", "b"), named("f", "b", "other", minutes=9))
     assert find(renamed, "other").names == {"other"}
 
@@ -186,7 +186,7 @@ def test_an_admitters_newer_word_takes_its_older_name_away():
         "signing-key": (key("a"), "a"),
     },
 )
-def test_a_member_is_found_by_what_a_person_may_type(text, expected):
+def test_a_member_is_found_by_name_label_address_or_key(text, expected):
     assert NAMES[find(seen(*TWINS), text).key] == expected
 
 
@@ -200,7 +200,7 @@ def test_a_member_is_found_by_what_a_person_may_type(text, expected):
         "empty": ("", "member-unknown"),
     },
 )
-def test_what_names_no_one_member_is_refused(text, rule):
+def test_an_unknown_or_ambiguous_name_is_refused(text, rule):
     with raises(Refused, rule) as refused:
         find(seen(*TWINS), text)
     assert refused.value.remedy()
@@ -213,7 +213,7 @@ def test_an_ambiguous_name_is_refused_with_both_addresses():
         assert MESH.address(name).compressed in refused.value.summary()
 
 
-def test_of_two_admissions_the_nearest_signers_newest_speaks():
+def test_of_several_admissions_the_newest_by_the_nearest_signer_applies():
     raws = [
         A,
         MESH.admission("f", "b", minutes=1, wireguard=wg("old")),
@@ -228,7 +228,7 @@ def test_a_chain_is_for_live_members_only():
         chain(MESH.roster(A, MESH.removal("f", "a")), key("a"))
 
 
-def test_a_removed_member_is_shown_with_what_removed_it():
+def test_a_removed_member_is_listed_with_its_removal_record():
     removal = MESH.removal("f", "a")
     assert seen(A, removal).removed == {key("a"): MESH.hashes(removal)}
 
@@ -240,8 +240,8 @@ def test_a_member_cannot_take_a_key_by_admitting_a_puppet_with_an_old_date():
 
 
 @pytest.mark.parametrize(("first", "second"), [("a", "b"), ("b", "a")])
-def test_by_a_puppet_only_who_could_remove_a_member_takes_its_key(first, second):
-    """However old a date the second one writes."""
+def test_only_a_member_that_could_remove_another_can_take_its_key_through_a_puppet(first, second):
+    """Backdating the second admission makes no difference."""
     victim = MESH.admission(first, "x", minutes=6, wireguard=K)
     puppet = MESH.admission(second, "y", minutes=-9999, wireguard=K)
     again = MESH.admission(second, "x", minutes=-9999, wireguard=K)

@@ -1,4 +1,4 @@
-"""What a node signs from what its roster shows."""
+"""The records that a node builds and signs from its roster."""
 
 from keel.mesh.membership import dsse, record_builder, roster
 from keel.mesh.membership.members import view
@@ -44,7 +44,7 @@ def live(held):
         "of-the-founder": ("a", "f", Right.NONE),
     },
 )
-def test_who_may_remove_whom(by, who, right):
+def test_the_right_to_remove_depends_on_admission_and_mutual_trust(by, who, right):
     assert record_builder.right_to_remove(MESH.roster(A, B, X, *MUTUAL), key(by), key(who)) is right
 
 
@@ -56,14 +56,14 @@ def test_who_may_remove_whom(by, who, right):
         "mutual-roots": ("b", "a", "bfx"),
     },
 )
-def test_a_removal_counts_and_leaves_the_subjects_work_standing(by, who, left):
+def test_a_removal_counts_and_keeps_the_subjects_admissions_valid(by, who, left):
     held = MESH.roster(A, B, X, *MUTUAL)
     made = remove(held, by, who)
     assert live(with_records(held, made)) == left
     assert dsse.open_as(Removal, made, "removal", key(by)).standing == MESH.hashes(X)
 
 
-def test_removals_by_the_subject_stand_if_they_count():
+def test_a_removal_keeps_the_subjects_own_valid_removals():
     counting, idle = MESH.removal("a", "x"), MESH.removal("a", "b")
     held = MESH.roster(A, B, X, counting, idle)
     made = remove(held, "f", "a")
@@ -72,7 +72,7 @@ def test_removals_by_the_subject_stand_if_they_count():
     assert live(with_records(held, made)) == "bf"
 
 
-def test_a_votes_electorate_are_the_admissions_live_to_its_signer_with_their_chains():
+def test_an_electorate_has_the_live_members_admissions_and_their_chains():
     left = remove(HELD, "a", "a")
     made = vote(with_records(HELD, left), "f", "x")
     body = dsse.open_as(Vote, made, "vote", key("f"))

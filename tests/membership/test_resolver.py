@@ -1,4 +1,4 @@
-"""Who is in and who is out: one named case per rule S1 to S6 and V1 to V4."""
+"""Which keys are members, with a named case for each of the rules S1 to S6 and V1 to V4."""
 
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import chain, view
@@ -21,7 +21,7 @@ def live(*raws):
 A_REMOVES_X = removes("a", "x")
 BY_F = removes("f", "a")
 FARTHER = [B, *(admits(*pair) for pair in ("bc", "cd", "dy"))]
-"""Another way to y, longer than that through a and x."""
+"""Another chain of admissions to y, longer than the chain through a and x."""
 A_AND_B = removes("a", "b", mutual=True), removes("b", "a", mutual=True)
 
 
@@ -113,7 +113,7 @@ A_AND_B = removes("a", "b", mutual=True), removes("b", "a", mutual=True)
         ),
     },
 )
-def test_who_is_live(raws, expected):
+def test_admissions_and_removals_determine_the_live_members(raws, expected):
     assert live(*raws) == expected
 
 
@@ -123,20 +123,20 @@ def test_of_mutual_removals_at_one_distance_the_lower_hash_counts():
     assert live(A, B, lower, upper) == live(A, B, upper, lower) == "".join(sorted(winner + "f"))
 
 
-def test_a_removal_listed_by_a_later_weighed_one_counts_after_all():
-    """b removes a and lists what a removed; by hash alone a's own would have been void."""
+def test_a_removal_counts_if_a_removal_that_is_evaluated_later_lists_it():
+    """b removes a and lists a's removal of x, which would be void by the order of hashes."""
     by_f = removes("f", "a", standing=[X])
     by_b = removes("b", "a", standing=[X, A_REMOVES_X], mutual=True)
     assert live(A, B, X, A_REMOVES_X, by_f, by_b) == "bf"
 
 
-def test_who_drops_a_root_afterwards_does_not_undo_its_removal():
+def test_dropping_a_trust_root_later_does_not_undo_a_removal():
     removal = removes("a", "b", mutual=True)
     newer = MESH.said("b", counter=9)
     assert live(A, B, removal, newer) == "af"
 
 
-def test_a_backdated_removal_is_void_for_whoever_was_removed_by_a_nearer_one():
+def test_a_backdated_removal_is_void_if_a_nearer_member_removed_its_signer():
     removals = [removes("a", "x", n=n) for n in range(8)]
     assert live(A, X, removes("f", "a", standing=[X]), *removals) == "fx"
 
@@ -173,17 +173,17 @@ ALL = [A, B, C, D]
         "V1-an-admission-nobody-knows": ([vote(n, "d", [*ALL, X]) for n in "abc"], "abcdf"),
     },
 )
-def test_votes(cast, expected):
+def test_a_member_is_removed_by_the_votes_of_a_majority(cast, expected):
     assert live(*ALL, *cast) == expected
 
 
-def test_an_electorate_without_the_chain_of_a_member_is_no_electorate():
+def test_an_electorate_that_lacks_a_members_chain_is_invalid():
     z = admits("x", "z")
     without_x = [vote(name, "d", [A, D, Y, z]) for name in "ayz"]
     assert live(A, D, X, Y, z, *without_x) == "adfxyz"
 
 
-def test_friends_admitted_after_ones_removal_do_not_outvote_anybody():
+def test_keys_admitted_by_a_removed_member_cannot_outvote_a_member():
     friends = [admits("a", name) for name in "xyz"]
     cast = [vote(name, "b", [A, B, *friends]) for name in "axyz"]
     assert live(A, B, *friends, *cast) == "afxyz"
@@ -196,15 +196,15 @@ def test_a_founder_that_was_voted_out_does_not_remove_the_majority():
     assert live(A, B, C, *cast, *backdated) == "abc"
 
 
-def test_a_tally_says_how_many_of_how_many():
+def test_a_tally_counts_the_voters_and_the_electorate():
     cast = [vote(name, "d", ALL) for name in "ab"]
     tally = view(MESH.roster(*ALL, *cast)).tallies[key("d")]
     assert (tally.voters, tally.electorate, tally.counts) == (2, 5, False)
     assert tally.votes == frozenset(MESH.hashes(*cast))
 
 
-def test_what_a_vote_that_does_not_suffice_lists_does_not_stand():
-    """d let z in; who voted d out with enough others lists nobody, and b wants z to stay."""
+def test_records_listed_only_by_an_insufficient_vote_are_not_kept_valid():
+    """d admitted z. The votes that removed d do not list z; only b's insufficient vote does."""
     z = admits("d", "z")
     small = [vote(name, "d", [A, C, D]) for name in "ac"] + [vote("f", "d", [A, C, D])]
     alone = vote("b", "d", [*ALL, X, Y, z], standing=[z])
@@ -223,11 +223,11 @@ def test_what_a_vote_that_does_not_suffice_lists_does_not_stand():
         ),
     },
 )
-def test_the_admission_that_speaks_for_a_member_is_one_that_stands(raws, signer):
+def test_a_member_is_described_by_an_admission_that_is_still_valid(raws, signer):
     assert view(MESH.roster(*raws)).by_key(key("y")).admission.admitted_by == key(signer)
 
 
-def test_whoever_admits_the_founder_again_is_not_in_its_chain():
+def test_a_second_admission_of_the_founder_is_not_part_of_its_chain():
     held = MESH.roster(A, admits("a", "f"))
     assert list(chain(held, key("f"))) == [MESH.genesis_raw]
 

@@ -39,14 +39,14 @@ FOREIGN = Mesh(genesis("g"))
         "garbage": [b"", b"{}", b"\xff"],
     },
 )
-def test_no_such_answer_removes_anybody_or_anything(sent):
+def test_merging_incomplete_or_invalid_records_removes_nothing(sent):
     ours = MESH.roster(*ALL, MESH.said("a", counter=2))
     after = roster.merge(ours, sent).roster
     assert view(after) == view(ours)
     assert set(ours.raws.values()) <= set(after.raws.values())
 
 
-def test_each_flaw_is_named_and_the_others_are_taken():
+def test_each_invalid_record_is_reported_and_the_valid_ones_are_merged():
     merged = roster.merge(
         MESH.empty, [b"", forged(A), FOREIGN.admission("g", "z"), B, MESH.genesis_raw]
     )
@@ -55,13 +55,13 @@ def test_each_flaw_is_named_and_the_others_are_taken():
     assert merged.added == MESH.hashes(B)
 
 
-def test_what_is_known_is_not_read_again():
+def test_known_records_leave_the_roster_unchanged():
     ours = MESH.roster(A)
     assert roster.merge(ours, [A, MESH.genesis_raw]).roster is ours
 
 
 def test_one_record_in_two_envelopes_is_kept_once():
-    """What is signed names a record: here the same two signatures stand in the other order."""
+    """The signed content identifies a record. These envelopes differ in the signatures' order."""
     made = MESH.holder("a")
     envelope = envelope_of(made)
     turned = dsse.encode(replace(envelope, signatures=envelope.signatures[::-1]))
@@ -94,7 +94,7 @@ def test_two_self_records_of_one_counter_are_both_kept_as_proof_and_no_more():
     assert kept(MESH.roster(A, *clones), "self") == set(lowest)
 
 
-def test_of_lists_and_statements_the_newest_stay():
+def test_only_the_newest_crls_and_signer_statements_are_kept():
     crls = [MESH.crl("a", number=n) for n in range(6)]
     holders = [MESH.holder("a", epoch=n) for n in range(6)]
     ours = MESH.roster(A, *crls, *holders)
@@ -102,7 +102,7 @@ def test_of_lists_and_statements_the_newest_stay():
 
 
 def test_numbers_alone_order_revocation_lists():
-    """After the way back from a new root the old one signs the next."""
+    """After a rollback from a new root, the old root signs the next CRL."""
     old = [MESH.crl("a", generation=2, number=1 + n) for n in range(6)]
     new = MESH.crl("a", generation=1, number=100)
     assert new in kept(MESH.roster(A, *old, new), "crl")
@@ -118,7 +118,7 @@ def test_unknown_kinds_are_passed_on_unread():
     assert view(ours) == view(MESH.roster(A))
 
 
-def test_a_copy_of_an_unknown_kind_with_a_spoilt_root_signature_keeps_no_good_one_out():
+def test_a_copy_with_a_bad_root_signature_does_not_displace_a_record_of_an_unknown_kind():
     good = envelope_of(unknown("a", 0))
     copies = [
         dsse.encode(dsse.with_signature(good, "root:" + "ab" * 32, value)) for value in (b"0", b"1")
@@ -139,14 +139,14 @@ def test_a_copy_of_an_unknown_kind_with_a_spoilt_root_signature_keeps_no_good_on
         ),
     },
 )
-def test_one_signer_adds_only_so_many_whatever_the_order(made, limit):
+def test_records_per_signer_are_limited_independently_of_their_order(made, limit):
     forward, backward = MESH.roster(A, *made), MESH.roster(*reversed(made), A)
     assert len(forward.entries) == limit + 1
     assert forward == backward
     assert roster.merge(forward, made).roster == forward
 
 
-def test_one_signer_admits_only_so_many():
+def test_admissions_per_signer_are_limited():
     limit = KINDS["admission"].per_signer
     many = [MESH.admission("a", "x", n=n) for n in range(limit + 5)]
     ours = MESH.roster(A, *many)
@@ -154,7 +154,7 @@ def test_one_signer_admits_only_so_many():
     assert roster.merge(ours, many).roster == ours
 
 
-def test_what_hangs_on_an_admission_that_is_not_kept_goes_with_it():
+def test_records_that_depend_on_a_dropped_admission_are_dropped_too():
     limit = KINDS["admission"].per_signer
     many = sorted(
         (MESH.admission("a", f"n{n}") for n in range(limit + 1)), key=lambda raw: MESH.hashes(raw)
@@ -167,8 +167,8 @@ def test_what_hangs_on_an_admission_that_is_not_kept_goes_with_it():
     assert MESH.hashes(child)[0] not in ours.entries
 
 
-def test_one_kind_weighs_only_so_much():
-    """48 KiB of DER each, 64 KiB as sent: not all of 64 signers' fit."""
+def test_the_total_size_of_each_kind_is_limited():
+    """Each CRL has 48 KiB of DER and 64 KiB as sent, so those of 64 signers do not all fit."""
     names = [f"n{n}" for n in range(KINDS["crl"].total)]
     admitted = [MESH.admission("f", name) for name in names]
     body = MESH.crl_body("f")
@@ -205,7 +205,7 @@ BY_VOTES = tuple(MESH.vote(by, "y", [A, B, X, Y]) for by in "fax")
         "votes, and votes that suffice": ("vote", BY_VOTES),
     },
 )
-def test_who_was_removed_stays_so_however_much_a_nearer_member_signs(kind, evidence):
+def test_a_flood_of_records_from_a_nearer_member_does_not_undo_a_removal(kind, evidence):
     ours = MESH.roster(A, B, X, Y, *evidence)
     assert key("y") in view(ours).removed
     flooded = roster.merge(ours, _fillers(kind)).roster
@@ -214,14 +214,14 @@ def test_who_was_removed_stays_so_however_much_a_nearer_member_signs(kind, evide
     assert roster.digest(again) == roster.digest(flooded)
 
 
-def test_a_batch_has_an_end():
+def test_the_size_of_a_batch_is_limited():
     garbage = [b"%d" % n for n in range(MAX_BATCH + 5)]
     merged = roster.merge(MESH.empty, [*garbage, A])
     assert "too many" in list(merged.refused.values())[-1].summary()
     assert (len(merged.refused), merged.added) == (MAX_BATCH + 1, ())
 
 
-def test_what_is_sent_first_is_of_use_by_itself():
+def test_every_prefix_of_the_sent_records_can_be_merged():
     ours = MESH.roster(*ALL, MESH.removal("a", "x"), MESH.vote("b", "x", [A, B, X]))
     sent = roster.missing(ours, ())
     for count in range(len(sent) + 1):
@@ -234,7 +234,7 @@ def test_what_is_sent_first_is_of_use_by_itself():
     ]
 
 
-def test_the_digest_tells_meshes_and_rosters_apart():
+def test_the_digest_distinguishes_meshes_and_rosters():
     digests = {
         roster.digest(one) for one in (MESH.empty, FOREIGN.empty, MESH.roster(A), MESH.roster(*ALL))
     }

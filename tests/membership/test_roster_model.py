@@ -42,7 +42,7 @@ BOUNDED = settings(
 
 @cache
 def pool():
-    """Every record the worlds are drawn from; made once, for signing is what takes time."""
+    """Return the records from which worlds are drawn. They are cached, because signing is slow."""
     admissions = [
         MESH.admission(by, who, minutes=minutes, wireguard=wg(key_of))
         for by in NAMES
@@ -85,14 +85,17 @@ def pool():
 
 @dataclass(frozen=True)
 class World:
-    """Records, and the nodes that hold each of them at first."""
+    """Records, and the nodes that have each record at the start."""
 
     records: tuple[bytes, ...]
     seed: int
 
     def split(self):
-        """Each record is held by at least one of the nodes, merged in an order of its own. All have
-        the admissions, which are always sent first."""
+        """Distribute the records over the nodes, each of which merges them in a random order.
+
+        Every record reaches at least one node. All nodes have the admissions, which are always sent
+        first.
+        """
         chance = random.Random(self.seed)
         held: list[list[bytes]] = [[] for _ in range(NODES)]
         admissions = [raw for raw in self.records if MESH.entry(raw).kind == "admission"]
@@ -113,7 +116,7 @@ class World:
 
 @st.composite
 def worlds(draw):
-    """A mesh of a few members, and some of everything on top."""
+    """Generate a mesh of a few members, plus random records of every kind."""
     records = pool()
     base = records[: draw(st.integers(0, 7))]
     some = draw(st.lists(st.sampled_from(records), max_size=25))
@@ -121,7 +124,7 @@ def worlds(draw):
 
 
 def gossiped(nodes, seed):
-    """Random pairs exchange what the other lacks until nothing moves any more."""
+    """Let random pairs exchange their missing records until the rosters converge."""
     chance = random.Random(seed)
     found = list(nodes)
     for _ in range(NODES + 1):
@@ -134,7 +137,7 @@ def gossiped(nodes, seed):
 
 
 def situations(held):
-    """What is the matter in a world, by the names of SITUATIONS."""
+    """Return the names of the SITUATIONS that occur in a roster."""
     seen = members.view(held)
     removals = [one for one in held.entries.values() if isinstance(one.body, Removal)]
     pairs = {(one.signer, getattr(one.body, "subject", None)) for one in removals}
@@ -152,7 +155,7 @@ def situations(held):
     return {name for name, so in holds.items() if so} | {one.code for one in seen.warnings}
 
 
-def test_the_worlds_hold_what_they_promise():
+def test_the_generated_worlds_cover_every_situation():
     chance = random.Random(1)
     shown: Counter[str] = Counter()
     for _ in range(60):
@@ -181,7 +184,7 @@ def test_a_merge_is_idempotent_and_loses_nothing_it_did_not_replace(world):
 
 @given(worlds())
 @BOUNDED
-def test_what_always_holds_of_a_view(world):
+def test_every_view_has_unique_members_with_provable_chains(world):
     held = MESH.roster(*world.records)
     seen = members.view(held)
     live = {one.key for one in seen.members}
@@ -198,7 +201,7 @@ def test_what_always_holds_of_a_view(world):
 
 @given(worlds(), st.sampled_from("abcde"))
 @BOUNDED
-def test_who_left_is_never_live_again(world, who):
-    """Whatever else is known or comes: a nearer removal may void this one, by removing too."""
+def test_a_member_that_left_is_never_live_again(world, who):
+    """A nearer removal may void the member's own removal, but then it removes the member too."""
     left = MESH.roster(*world.records, MESH.removal(who, who, n=5))
     assert key(who) not in {one.key for one in members.view(left).members}

@@ -14,17 +14,17 @@ A, B = (
 BOTH = TrustStore(roots=(A, B))
 
 
-def test_roots_may_ask_whoever_made_them_and_others_may_not():
+def test_only_trust_roots_are_authorized_whatever_their_origin():
     assert [trust_store.may_ask(BOTH, key(name)) for name in "abc"] == [True, True, False]
 
 
-def test_a_blocked_root_may_ask_nothing():
+def test_a_blocked_trust_root_is_not_authorized():
     blocked = trust_store.with_block(BOTH, key("a"), why="lost", now=at(1))
     assert not trust_store.may_ask(blocked, key("a"))
     assert trust_store.without(blocked, key("a")) == TrustStore(roots=(B,))
 
 
-def test_what_a_later_version_wrote_survives_a_rewrite():
+def test_fields_of_a_later_version_survive_a_rewrite():
     store = trust_store.with_block(BOTH, key("c"), why="x", now=at(1))
     document = json.loads(codec.dumps(store)) | {"later": 1}
     for name in ("roots", "blocks"):

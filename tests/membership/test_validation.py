@@ -27,7 +27,7 @@ def rule_of(error):
 
 
 def resigned(raw, payload, by):
-    """The record with another payload, signed well."""
+    """Return the record with another payload and a valid signature."""
     envelope = replace(envelope_of(raw), payload=payload, signatures=())
     signature = key_pairs.sign(pair(by), dsse.message(envelope))
     return dsse.encode(dsse.with_signature(envelope, key(by), signature))
@@ -116,7 +116,7 @@ def test_each_flaw_is_refused_by_its_own_rule(raw, rule):
         "of-another-mesh": (MESH.said("a", roots=["b"]), FOREIGN.said("b", roots=["a"])),
     },
 )
-def test_grounds_that_do_not_hold_are_refused(first, second):
+def test_grounds_that_do_not_show_mutual_trust_are_refused(first, second):
     raw = seal("removal", MESH.removal_body("a", "b", grounds=(first, second)), "a")
     with raises(Refused, "grounds-do-not-hold"):
         read(raw, MESH.id)
@@ -148,7 +148,7 @@ def test_grounds_are_verified_like_any_record(second):
         "genesis": MESH.genesis_raw,
     },
 )
-def test_every_kind_has_a_form_and_keeps_the_received_bytes(raw):
+def test_every_kind_is_parsed_and_keeps_the_received_bytes(raw):
     entry = read(raw, MESH.id)
     assert (entry.raw, entry.kind) == (raw, dsse.kind_of(envelope_of(raw)))
     assert entry.body is not None
@@ -177,7 +177,7 @@ def test_a_later_version_of_a_known_kind_is_kept_unread():
         "half-a-ground": (MESH.removal_body("a", "b"), {"grounds": (b"",)}),
     },
 )
-def test_a_record_has_limits_of_its_own(body, changes):
+def test_a_record_rejects_fields_beyond_their_limits(body, changes):
     with pytest.raises(ValueError):  # noqa: PT011  # the codec gives it path and code
         replace(body, **changes)  # type: ignore[type-var]
 
@@ -204,7 +204,7 @@ def test_the_genesis_gives_the_mesh_its_id_and_prefix():
     assert prefix_of(mesh).network_address.packed[6:] == bytes(10)
 
 
-def test_an_address_is_never_one_that_invites_use():
+def test_a_members_address_is_never_in_the_range_for_invites():
     # found by search: this key's first hash starts with ffff
     mesh, member = MeshId("00" * 16), SigningKey(f"{75098:064x}")
     address = address_of(mesh, member)

@@ -18,7 +18,7 @@ def offsets(*ahead):
 
 
 def is_off(offsets, *, now, monotonic):
-    """The highest time seen says nothing against it."""
+    """Judge the clock, with a highest seen time that does not contradict it."""
     return judge(offsets, HighestTime(time=now), now=now, monotonic=monotonic).off
 
 
@@ -36,11 +36,11 @@ def is_off(offsets, *, now, monotonic):
         ((600.0, -600.0, 0.0), True),
     ],
 )
-def test_most_of_those_that_answered_decide(ahead, off):
+def test_the_majority_of_the_responding_members_decides(ahead, off):
     assert is_off(offsets(*ahead), now=NOW, monotonic=1000.0) is off
 
 
-def test_nobody_heard_says_nothing_against_it():
+def test_without_readings_the_clock_is_trusted():
     assert not is_off(None, now=NOW, monotonic=1000.0)
 
 
@@ -49,26 +49,26 @@ def test_nobody_heard_says_nothing_against_it():
     [(600.0, 600.0, False), (600.0, 0.0, True), (0.0, 400.0, True), (0.0, -400.0, True)],
     ids=["set right since", "left wrong", "set ahead since", "set back since"],
 )
-def test_a_clock_that_was_set_since_is_judged_at_once(ahead, jump, off):
+def test_a_clock_that_was_set_after_the_readings_is_judged_by_its_new_time(ahead, jump, off):
     later = NOW + timedelta(seconds=30 + jump)
     assert is_off(offsets(ahead), now=later, monotonic=1030.0) is off
 
 
-def test_nobody_makes_a_clock_right_that_is_before_keel_was_built():
+def test_a_time_before_keel_was_built_is_wrong_even_if_members_agree():
     agreed = Offsets(ahead=(0.0, 0.0), now=BUILT - SECOND, monotonic=1000.0)
     assert "2026-01-01T00:00:00Z" in judge(agreed, None, now=BUILT - SECOND, monotonic=1000.0).why
     assert is_off(agreed, now=BUILT - SECOND, monotonic=1000.0)
     assert not is_off(agreed, now=BUILT, monotonic=1001.0)
 
 
-def test_what_another_boot_heard_is_forgotten():
+def test_readings_from_another_boot_are_ignored():
     assert not is_off(offsets(600.0), now=NOW, monotonic=3.0)
 
 
 @pytest.mark.parametrize(
     ("theirs", "seconds"), [(-5, -5.0), (0, 0.0), (1, 0.0), (2, 0.0), (7, 5.0)]
 )
-def test_only_what_is_sure_counts_as_a_difference(theirs, seconds):
+def test_the_round_trip_time_does_not_count_as_a_clock_difference(theirs, seconds):
     received = NOW + timedelta(seconds=2)
     assert ahead_by(NOW + timedelta(seconds=theirs), NOW, received).total_seconds() == seconds
 
@@ -81,9 +81,9 @@ SECOND = timedelta(seconds=1)
     [(None, True), (offsets(600.0), True), (offsets(0.0), False), (offsets(), False)],
     ids=["alone", "contradicted", "agreed", "nobody answered in this boot"],
 )
-def test_the_highest_time_seen_counts_only_while_nobody_was_heard(others, off):
+def test_the_highest_time_seen_counts_only_without_readings_from_members(others, off):
     found = judge(others, HighestTime(time=NOW + SECOND), now=NOW, monotonic=1000.0)
-    assert (found.off, "which it has seen" in found.why) == (off, others is None)
+    assert (found.off, "which was confirmed earlier" in found.why) == (off, others is None)
 
 
 @pytest.mark.parametrize(
@@ -96,5 +96,5 @@ def test_the_highest_time_seen_counts_only_while_nobody_was_heard(others, off):
     ],
     ids=["most members", "against them", "NTP", "nobody"],
 )
-def test_a_time_is_kept_only_when_somebody_vouches_for_it(others, ntp, kept):
+def test_a_time_is_stored_only_if_members_or_ntp_confirm_it(others, ntp, kept):
     assert vouched(judge(others, None, now=NOW, monotonic=1000.0), ntp=ntp) is kept

@@ -1,4 +1,4 @@
-"""Who confirms a change to the network."""
+"""How a pending network change is confirmed."""
 
 from datetime import UTC, datetime
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
@@ -77,7 +77,9 @@ def test_a_record_is_for_exactly_one_change(wrong):
         "nobody answered": (RESETTING, "", (), True),
     },
 )
-def test_when_only_the_operator_confirms(change, witnesses, sessions, operator):
+def test_the_operator_must_confirm_without_witnesses_or_with_an_affected_ssh_session(
+    change, witnesses, sessions, operator
+):
     assert bool(armed(change, witnesses, sessions).why) is operator
 
 

@@ -25,7 +25,7 @@ def write_spec(node, text):
 
 
 def make_member(root):
-    """A mesh of one whose spec then changed, and whose sync timer somebody stopped."""
+    """Return a mesh of one node whose spec has changed and whose sync timer is stopped."""
     node = FakeNet(root).node("a")
     create.create(node.host, spec_file.load(node.host))
     node.units.disable("keel-mesh-sync.timer")
@@ -43,15 +43,15 @@ def test_a_node_in_no_mesh_is_left_alone(tmp_path):
     assert apply.apply(node.host).changed == ()
 
 
-def test_apply_makes_it_so_and_says_what_it_changed(tmp_path):
+def test_apply_removes_the_differences_and_lists_its_changes(tmp_path):
     node = make_member(tmp_path)
     done = apply.apply(node.host)
-    assert [line.split()[0] for line in done.changed] == [
-        Action.RESET,
-        Action.RESET,
-        Action.WRITE_CHANNEL,
-        Action.ENABLE,
-    ]
+    assert done.changed == (
+        "change the WireGuard MTU from 1280 to 1300",
+        "change the WireGuard port from 51820 to 51999",
+        f"set the channel's address to [{store.require(node.host).address}]:4780",
+        "enable and start keel-mesh-sync.timer",
+    )
     assert apply.differences(node.host) == ()
     assert all(node.units.unit(name).active for name in ENABLED_UNITS)
     device = node.wireguard.show("keel0")
@@ -67,7 +67,7 @@ def test_a_dry_run_shows_the_steps_and_has_no_effect(tmp_path):
     assert not node.effects.done
 
 
-def test_apply_killed_anywhere_goes_on(tmp_path):
+def test_apply_killed_at_any_point_completes_when_run_again(tmp_path):
     clean = make_member(tmp_path / "clean")
     apply.apply(clean.host)
     points = list(crash_points(clean.effects))
@@ -95,7 +95,7 @@ def test_tcp_is_bound_and_unbound_as_the_spec_says(tmp_path):
     assert node.machine.tcp_bound_now() == "off"
 
 
-def test_enabling_etcd_keeps_the_operators_words(tmp_path):
+def test_enabling_etcd_keeps_the_comments_in_the_spec(tmp_path):
     node = FakeNet(tmp_path).node("a")
     write_spec(node, "# mine\noverlays: {etcd: disabled}   # not yet\n")
     spec_file.set_etcd(node.host, Overlay.ENABLED)
@@ -105,20 +105,20 @@ def test_enabling_etcd_keeps_the_operators_words(tmp_path):
     assert not node.effects.done
 
 
-def test_enabling_etcd_without_a_spec_begins_one(tmp_path):
+def test_enabling_etcd_creates_a_missing_spec(tmp_path):
     node = FakeNet(tmp_path).node("a")
     spec_file.set_etcd(node.host, Overlay.ENABLED)
     assert spec_file.load(node.host).etcd_enabled
     assert node.paths.spec.stat().st_mode & 0o777 == 0o640
 
 
-def test_a_file_that_was_named_has_to_be_there(tmp_path):
+def test_a_named_spec_file_must_exist(tmp_path):
     node = FakeNet(tmp_path).node("a")
     with pytest.raises(SpecError, match="no such file"):
         spec_file.read_strict(node.host, tmp_path / "nowhere.yaml", needed=True)
 
 
-def test_a_member_keeps_its_interface_and_nothing_changes(tmp_path):
+def test_a_change_of_the_interface_name_is_refused_and_changes_nothing(tmp_path):
     node = FakeNet(tmp_path).node("a")
     create.create(node.host, spec_file.load(node.host))
     write_spec(node, "network: {wireguard: {interface: keel7, mtu: 1300}}\n")
@@ -131,7 +131,7 @@ def test_a_member_keeps_its_interface_and_nothing_changes(tmp_path):
     assert [one.name for one in apply.differences(node.host)] == ["wireguard.mtu"]
 
 
-def test_what_a_member_cannot_become_any_more_is_a_difference(tmp_path):
+def test_a_changed_setting_that_is_fixed_for_a_member_is_reported(tmp_path):
     node = FakeNet(tmp_path).node("a")
     write_spec(node, "node: {name: a}\n")
     create.create(node.host, spec_file.load(node.host))
@@ -147,14 +147,16 @@ def test_what_a_member_cannot_become_any_more_is_a_difference(tmp_path):
 @pytest.mark.parametrize(
     ("members", "names"), [("abc", ["installation.mode", "overlays.etcd"]), ("a", [])]
 )
-def test_a_member_of_the_cluster_stays_one(tmp_path, members, names):
+def test_disabling_etcd_on_a_cluster_member_is_reported_as_a_fixed_setting(
+    tmp_path, members, names
+):
     world = World(tmp_path)
     world.mesh(members)
     assert [setting.name for setting in apply.fixed_differences(world.host("a"), Spec())] == names
 
 
 @pytest.mark.parametrize(("root", "code"), [(False, "not-root"), (True, "disk-trouble")])
-def test_a_spec_that_only_root_may_read_is_said_so(tmp_path, root, code):
+def test_an_unreadable_spec_is_reported_according_to_the_user(tmp_path, root, code):
     node = FakeNet(tmp_path).node("a")
     node.machine.root = root
 
@@ -169,8 +171,8 @@ def test_a_spec_that_only_root_may_read_is_said_so(tmp_path, root, code):
 
 
 @pytest.mark.parametrize("what", ["a directory", "far too large"])
-def test_a_spec_that_is_no_spec_is_the_operators_to_mend_and_not_a_lost_state(tmp_path, what):
-    """The words for a lost state would have the operator give the membership up."""
+def test_a_spec_that_is_not_a_usable_file_is_a_spec_error_and_not_damaged_state(tmp_path, what):
+    """The hint for damaged state would advise the operator to leave the mesh."""
     node = FakeNet(tmp_path).node("a")
     if what == "a directory":
         node.paths.spec.mkdir(parents=True)
@@ -189,12 +191,12 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
     apply.apply(node.host)
     write_spec(node, node.paths.spec.read_text() + CHANNELS)
     (found,) = apply.differences(node.host)
-    assert (found.name, found.wanted) == ("monitor.channels", "the spec's 1")
+    assert (found.name, found.wanted) == ("monitor.channels", "1 as in the spec")
     assert [step.action for step in plan_command(node.host, apply.apply).steps] == [
         Action.KEEP_CHANNELS
     ]
     (said,) = apply.apply(node.host).changed
-    assert said.startswith("keep-channels monitor.channels")
+    assert said == "update the saved copy of monitor.channels"
     assert b"a@b.example" in node.paths.spec_cache.read_bytes()
     assert "a@b.example" not in said
     assert apply.differences(node.host) == ()
@@ -202,14 +204,14 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
 
 
 @pytest.mark.parametrize("root", [True, False])
-def test_whoever_may_read_the_spec_is_shown_it(tmp_path, root):
+def test_any_user_who_can_read_the_spec_can_show_it(tmp_path, root):
     node = make_member(tmp_path)
     node.machine.root = root
     assert "51999" in cli_spec.show.run(node.host).text
 
 
-def test_a_capable_member_s_spec_is_shown_to_others_as_it_stands(tmp_path):
-    """What this node is only root may hold it against."""
+def test_only_root_gets_the_spec_checked_against_the_nodes_state(tmp_path):
+    """Other users cannot read the state, so they see the spec as it is."""
     world = World(tmp_path)
     world.mesh("a")
     node = world.net.nodes["a"]

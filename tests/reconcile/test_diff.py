@@ -51,7 +51,7 @@ AS_WANTED = NodeView(
 HOST = replace(SPEC, network=replace(Network(), tcp_bound=TcpBound.HOST))
 
 
-def test_a_node_as_wanted_differs_in_nothing():
+def test_a_node_that_matches_the_spec_has_no_differences():
     assert differences(SPEC, AS_WANTED) == ()
     assert not decide(SPEC, AS_WANTED)
 
@@ -113,7 +113,7 @@ def test_one_difference_is_one_step(spec, view, name, texts, action):
     assert step.action == action
 
 
-def test_without_an_interface_all_of_it_is_to_be_raised():
+def test_a_missing_interface_needs_all_its_settings_applied():
     found = decide(SPEC, replace(AS_WANTED, device=None))
     assert {step.action for step in found.steps} == {Action.RAISE}
     assert {step.subject for step in found.steps} == {
@@ -135,7 +135,7 @@ def test_a_node_that_cannot_run_etcd_leaves_tcp_alone():
     assert not differences(HOST, replace(view, tcp_bound="off"))
 
 
-def test_tcp_is_the_hosts_own_affair_unless_the_spec_says_otherwise():
+def test_tcp_settings_are_left_alone_unless_the_spec_asks_for_a_bound():
     for found in ("off", "tcp_retries2=5"):
         assert not differences(SPEC, replace(AS_WANTED, tcp_bound=found))
 
@@ -158,16 +158,16 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
         "a failure": (("it failed",), timedelta(days=20), "it failed"),
     },
 )
-def test_certificates_drift_when_they_end_soon_or_fail(failures, left, drift):
+def test_certificates_differ_when_they_expire_soon_or_fail_to_renew(failures, left, drift):
     found = diff.certificate_differences(failures, {"member": NOW + left}, NOW)
     assert [one.name for one in found] == ([] if drift is None else ["etcd.certificates"])
     assert all(str(drift) in one.now for one in found)
 
 
-def test_every_step_of_etcds_own_plan_is_told_as_a_thing_that_differs():
+def test_every_step_of_the_local_etcd_plan_is_shown_as_a_difference():
     steps = tuple(Step(action=one, subject="there", why="so it is") for one in local_plan.Action)
     found = list(etcd_differences(Plan(steps=steps)))
-    assert all(one.now == "so it is" for one in found)
+    assert [one.now for one in found] == [diff.ETCD_NOW[step.action] for step in steps]
     assert sorted(one.name for one in found) == [
         "etcd.cluster",
         "etcd.data",

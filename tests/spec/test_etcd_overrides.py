@@ -1,4 +1,4 @@
-"""Which settings etcd is not started with, whoever added them to keel's."""
+"""The added settings with which keel refuses to start etcd."""
 
 from pathlib import Path
 
@@ -49,23 +49,23 @@ HARMLESS = [
         "nothing",
         "a log level",
         "off",
-        "a birth's state",
+        "a bootstrap's state",
         "a quota",
         "certificates",
         "no arguments",
         "harmless arguments",
     ],
 )
-def test_what_does_no_harm_is_the_operator_s_own(added):
+def test_harmless_additions_are_allowed(added):
     assert find_override({**OWN, **added}, ENV) is None
 
 
-def test_a_guard_that_is_run_by_hand_sees_nothing_of_etcd_s():
+def test_an_environment_without_etcd_variables_is_accepted():
     assert find_override({"PATH": "/usr/bin"}, ENV) is None
 
 
 @pytest.mark.parametrize("name", HARM)
-def test_a_harmful_setting_is_named_with_what_it_does(name):
+def test_a_harmful_setting_is_named_with_its_effect(name):
     assert find_harmful_setting({**OWN, name: "true"}) == f"{name}, which {HARM[name]}"
 
 
@@ -110,7 +110,7 @@ def test_a_flag_for_one_of_keel_s_settings_is_named():
 @pytest.mark.parametrize(
     "words", ["--force-new-cluster", "-x --force-new-cluster=true", "--force-new-cluster false"]
 )
-def test_a_flag_is_as_good_as_its_variable(words):
+def test_a_harmful_flag_is_refused_like_its_variable(words):
     found = find_override({**OWN, "DAEMON_ARGS": words}, ENV)
     assert found.startswith("ETCD_FORCE_NEW_CLUSTER")
 
@@ -118,21 +118,22 @@ def test_a_flag_is_as_good_as_its_variable(words):
 @pytest.mark.parametrize(
     "name", ["ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER", "ETCD_HEARTBEAT_INTERVAL"]
 )
-def test_another_value_for_one_of_keel_s_is_named(name):
-    assert find_override({**OWN, name: "/elsewhere"}, ENV) == f"another {name} than keel's"
+def test_a_changed_value_of_a_keel_setting_is_named(name):
+    found = find_override({**OWN, name: "/elsewhere"}, ENV)
+    assert found == f"a value for {name} that differs from keel's value"
 
 
 @pytest.mark.parametrize("name", ["ETCD_PEER_CLIENT_CERT_AUTH", "ETCD_CERT_FILE"])
-def test_one_of_keel_s_that_was_taken_away_is_named(name):
-    """By an UnsetEnvironment=, or as an empty value in a later file."""
+def test_a_removed_keel_setting_is_named(name):
+    """UnsetEnvironment= removes a setting, and so does an empty value in a later file."""
     left = {key: value for key, value in OWN.items() if key != name}
-    assert find_override(left, ENV) == f"no {name}, which keel sets"
-    assert find_override({**OWN, name: ""}, ENV) == f"no {name}, which keel sets"
+    assert find_override(left, ENV) == f"no value for {name}, which keel needs"
+    assert find_override({**OWN, name: ""}, ENV) == f"no value for {name}, which keel needs"
 
 
-def test_the_gateway_that_keel_uses_is_not_shut():
+def test_disabling_the_gateway_that_keel_uses_is_refused():
     found = find_override({**OWN, "ETCD_ENABLE_GRPC_GATEWAY": "false"}, ENV)
-    assert found == "another ETCD_ENABLE_GRPC_GATEWAY than keel's"
+    assert found == "a value for ETCD_ENABLE_GRPC_GATEWAY that differs from keel's value"
 
 
 @pytest.mark.parametrize(
@@ -149,7 +150,7 @@ def test_the_gateway_that_keel_uses_is_not_shut():
     ],
     ids=["Debian's", "not keel's", "the same", "two", "a quote"],
 )
-def test_what_etcd_env_outdoes_is_named(environment, found):
+def test_unit_settings_that_etcd_env_overrides_are_named(environment, found):
     assert without_effect(UnitRuns(environment=environment), ENV) == found
 
 
@@ -180,15 +181,18 @@ BY_KEEL = UnitRuns(start=PROGRAM, before=GUARDED, user="etcd")
         "a variable that keel's drop-in unsets",
     ],
 )
-def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
+def test_harmless_changes_to_the_unit_are_allowed(runs):
     assert find_unit_override(runs) is None
 
 
 @pytest.mark.parametrize(
     ("runs", "words"),
     [
-        (replace(BY_KEEL, start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }"), "program, /opt/etcd"),
-        (replace(BY_KEEL, start="{ of another shape }"), "another program"),
+        (
+            replace(BY_KEEL, start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }"),
+            "the program /opt/etcd instead of",
+        ),
+        (replace(BY_KEEL, start="{ of another shape }"), "instead of /usr/bin/etcd"),
         (
             replace(BY_KEEL, start=PROGRAM.replace("$DAEMON_ARGS", "--wal-dir /w")),
             "ETCD_WAL_DIR, which",
@@ -197,11 +201,14 @@ def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
         (replace(BY_KEEL, environment='"DAEMON_ARGS=-x --enable-v2"'), "ETCD_ENABLE_V2, which"),
         (replace(BY_KEEL, user="root"), "the user root"),
         (replace(BY_KEEL, user=""), "the user root"),
-        (replace(BY_KEEL, before=""), "no guard of keel's"),
-        (replace(BY_KEEL, before="{ path=/bin/true ; argv[]=/bin/true }"), "no guard of keel's"),
+        (replace(BY_KEEL, before=""), "start guard (ExecStartPre=) removed or ignored"),
+        (
+            replace(BY_KEEL, before="{ path=/bin/true ; argv[]=/bin/true }"),
+            "start guard (ExecStartPre=) removed or ignored",
+        ),
         (
             replace(BY_KEEL, before=GUARDED.replace("errors=no", "errors=yes")),
-            "no guard of keel's",
+            "start guard (ExecStartPre=) removed or ignored",
         ),
     ],
     ids=[
@@ -217,7 +224,7 @@ def test_what_a_start_runs_beside_keel_s_own_is_the_operator_s(runs):
         "a guard that nobody heeds",
     ],
 )
-def test_another_program_user_or_no_guard_is_named(runs, words):
+def test_another_program_another_user_or_a_missing_guard_is_named(runs, words):
     found = find_unit_override(runs)
     assert found is not None
     assert words in found

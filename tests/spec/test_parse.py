@@ -52,8 +52,8 @@ def test_an_empty_file_means_every_default():
     assert parse_spec(b"") == parse_spec(b"# nothing yet\n") == Spec()
 
 
-def test_an_ipv4_address_in_ipv6s_clothes_is_the_ipv4_address():
-    """As some programs print it; the kernel sends nothing there from an IPv6 socket."""
+def test_an_ipv4_mapped_address_becomes_an_ipv4_address():
+    """Some programs print this form, but the kernel cannot send to it from an IPv6 socket."""
     raw = b"network: {wireguard: {endpoints: ['[::ffff:203.0.113.7]:51820']}}"
     assert [str(one) for one in parse_spec(raw).network.wireguard.endpoints] == [
         "203.0.113.7:51820"
@@ -158,7 +158,7 @@ REFUSED_VALUES = {
     "backup.recipient": ["age1xyz"],
 }
 NO_YAML = {"!!int ''", "!!bool maybe", "2001-13-45", "2001-01-01T99:00:00Z"}
-"""By what the parser itself refuses, the value's place is not known."""
+"""Values that the YAML parser rejects. Their errors have no path."""
 
 
 @pytest.mark.parametrize(
@@ -194,12 +194,12 @@ NO_SPEC = {
 
 
 @pytest.mark.parametrize(("raw", "where"), NO_SPEC.values(), ids=NO_SPEC)
-def test_what_is_no_spec_is_refused(raw, where):
+def test_an_invalid_document_is_refused(raw, where):
     assert refused(raw) == where
 
 
 def refused(raw):
-    """Where the fault is."""
+    """Return the path that the error names."""
     with pytest.raises(SpecError) as caught:
         parse_spec(raw, file=Path("/etc/keel/spec.yaml"))
     assert str(caught.value).startswith("/etc/keel/spec.yaml: ")
@@ -250,7 +250,7 @@ def test_setting_the_overlay_twice_and_back_is_stable(before):
 
 
 def test_a_form_that_cannot_be_edited_is_left_to_the_operator():
-    with pytest.raises(SpecError, match="by hand"):
+    with pytest.raises(SpecError, match="Set the value to enabled yourself"):
         set_etcd_overlay(b"---\nnode: {}\n...\n", Overlay.ENABLED)
 
 
@@ -263,7 +263,7 @@ def test_only_an_advanced_node_with_the_overlay_is_capable(mode, installed):
     assert found is (Capability.ETCD if expected else Capability.NONE)
 
 
-def test_what_a_channel_of_the_monitor_is_reached_by_is_in_no_repr():
+def test_the_repr_of_a_spec_hides_the_alert_channels_secrets():
     raw = b"monitor: {channels: [{type: webhook, url: 'https://h.example/T0k3n'},"
     raw += b" {type: command, argv: [/bin/page, T0k3n]}]}"
     shown = repr(parse_spec(raw))
@@ -272,25 +272,28 @@ def test_what_a_channel_of_the_monitor_is_reached_by_is_in_no_repr():
 
 
 ENDPOINTS = {
-    "a host name": ("vpn.example.org:51820", "vpn.example.org is no address; a host name is not"),
-    "no port": ("198.51.100.3", "as in 203.0.113.7:51820 or [2001:db8::7]:51820"),
-    "no brackets and no port": ("2001:db8:64::3", "brackets belong around an IPv6 address"),
-    "no brackets": ("2001:db8:64::3:51820", "brackets belong around an IPv6 address"),
-    "brackets for nothing": ("[198.51.100.3]:51820", "and only there"),
-    "half a bracket": ("[2001:db8::3:51820", "brackets belong around an IPv6 address"),
-    "an empty address": (":51820", "is no address"),
-    "a zone": ("[fe80::1%wan0]:51820", "means nothing to other nodes"),
-    "a port too high": ("198.51.100.3:70000", "a port is a number from 1 to 65535"),
+    "a host name": (
+        "vpn.example.org:51820",
+        "vpn.example.org is not an IP address. Host names are not supported",
+    ),
+    "no port": ("198.51.100.3", "such as 203.0.113.7:51820 or [2001:db8::7]:51820"),
+    "no brackets and no port": ("2001:db8:64::3", "write an IPv6 address in brackets"),
+    "no brackets": ("2001:db8:64::3:51820", "write an IPv6 address in brackets"),
+    "brackets for nothing": ("[198.51.100.3]:51820", "an IPv4 address without brackets"),
+    "half a bracket": ("[2001:db8::3:51820", "write an IPv6 address in brackets"),
+    "an empty address": (":51820", "the host is not an IP address"),
+    "a zone": ("[fe80::1%wan0]:51820", "other nodes cannot use an address with a zone"),
+    "a port too high": ("198.51.100.3:70000", "the port must be a number from 1 to 65535"),
 }
 
 
 @pytest.mark.parametrize(("text", "said"), ENDPOINTS.values(), ids=ENDPOINTS)
-def test_what_is_wrong_with_an_endpoint_is_said_and_nothing_else(text, said):
+def test_an_invalid_endpoint_is_refused_with_its_specific_cause(text, said):
     raw = f"network: {{wireguard: {{endpoints: ['{text}']}}}}".encode()
     with pytest.raises(SpecError) as caught:
         parse_spec(raw, file=Path("spec.yaml"))
     assert said in caught.value.summary()
-    assert ("host name" in caught.value.summary()) == ("no address" in said)
+    assert ("Host names" in caught.value.summary()) == ("not an IP address" in said)
 
 
 @pytest.mark.parametrize(
@@ -303,72 +306,73 @@ def test_what_is_wrong_with_an_endpoint_is_said_and_nothing_else(text, said):
         "http://my_hook/",
     ],
 )
-def test_a_url_that_can_be_asked_is_taken(url):
+def test_a_valid_webhook_url_is_accepted(url):
     spec = parse_spec(f"monitor: {{channels: [{{type: webhook, url: '{url}'}}]}}".encode())
     assert spec.monitor.channels == (WebhookChannel(url=url),)
 
 
+REPLACE_IT = "Remove the character, or replace it with a plain space or quote"
 TYPED = {
     "endpoint-without-quotes": (
         "network:\n  wireguard:\n    endpoints:\n      - [2001:db8::7]:51820\n",
-        'not YAML: line 4: an IPv6 endpoint belongs in quotes: "[2001:db8::7]:51820"',
+        'invalid YAML: line 4: put the IPv6 endpoint in quotes, as in "[2001:db8::7]:51820"',
     ),
     "endpoint-without-quotes-in-a-list": (
         "network: {wireguard: {endpoints: [[2001:db8::7]:51820]}}",
-        'not YAML: line 1: an IPv6 endpoint belongs in quotes: "[2001:db8::7]:51820"',
+        'invalid YAML: line 1: put the IPv6 endpoint in quotes, as in "[2001:db8::7]:51820"',
     ),
     "a-single-endpoint": (
         "network:\n  wireguard:\n    endpoints: 203.0.113.7:51820\n",
-        "network.wireguard.endpoints: expected a list, in [] also when it is a single one (line 3)",
+        "network.wireguard.endpoints: expected a list."
+        " Put even a single entry in brackets: [...] (line 3)",
     ),
     "port-in-quotes": (
         'network:\n  wireguard:\n    port: "51820"\n',
         "network.wireguard.port: expected a number from 1 to 65535,"
-        ' not "51820": leave its quotes out (line 3)',
+        ' not "51820". Remove the quotes (line 3)',
     ),
     "no-space-behind-a-colon": (
         "network:\n  wireguard:\n    port:51820\n",
-        "network.wireguard: expected a mapping; behind a colon belongs a space (line 2)",
+        "network.wireguard: expected a mapping. Put a space after the colon (line 2)",
     ),
     "no-break-space-before-a-key": (
         "# a\u00a0comment\nnetwork:\n\u00a0\u00a0wireguard:\n    port: 1\n",
-        "\u00a0\u00a0wireguard: unknown key;"
-        " known are installation, node, network, overlays, monitor, backup, etcd;"
-        " line 3 holds U+00A0 (no-break space): put a plain space or quote there, or nothing",
+        "\u00a0\u00a0wireguard: unknown key."
+        " Valid keys: installation, node, network, overlays, monitor, backup, etcd."
+        f" Note that line 3 contains U+00A0 (no-break space). {REPLACE_IT}",
     ),
     "no-break-space-behind-a-key": (
         "network:\u00a0\n  wireguard: {}\n",
-        "not YAML: line 1 holds U+00A0 (no-break space):"
-        " put a plain space or quote there, or nothing",
+        f"invalid YAML: line 1 contains U+00A0 (no-break space). {REPLACE_IT}",
     ),
     "typographic-quotes": (
         "node:\n  name: \u201cweb-1\u201d\n",
-        'node.name: "\\u201cweb-1\\u201d": a name has 1 to 63 of a-z, 0-9 and -, and neither starts'
-        " nor ends with -; line 2 holds U+201C (left double quotation mark):"
-        " put a plain space or quote there, or nothing",
+        'node.name: "\\u201cweb-1\\u201d": a name must have 1 to 63 lower-case letters, digits or'
+        " hyphens, and must not start or end with a hyphen."
+        f" Note that line 2 contains U+201C (left double quotation mark). {REPLACE_IT}",
     ),
     "form-feed": (
         "node: {}\r\n\f\r\n",
-        "not YAML: line 2 holds U+000C (form feed): put a plain space or quote there, or nothing",
+        f"invalid YAML: line 2 contains U+000C (form feed). {REPLACE_IT}",
     ),
     "tab": (
         "network:\n\twireguard: {}\n",
-        "not YAML: line 2 holds U+0009 (tab): put a plain space or quote there, or nothing",
+        f"invalid YAML: line 2 contains U+0009 (tab). {REPLACE_IT}",
     ),
     "code-fence": (
         "```yaml\nnode: {}\n```\n",
-        "not YAML: line 1: found character '`' that cannot start any token",
+        "invalid YAML: line 1: found character '`' that cannot start any token",
     ),
     "missing": (
         "monitor:\n  channels:\n    - type: mail\n",
-        "monitor.channels[0].to: missing (line 3)",
+        "monitor.channels[0].to: this key is missing (line 3)",
     ),
-    "not-a-mapping": ("- node\n", "expected a mapping"),
+    "not-a-mapping": ("- node\n", "expected a mapping of keys to values"),
 }
 
 
 @pytest.mark.parametrize(("text", "said"), TYPED.values(), ids=TYPED)
-def test_a_fault_is_told_with_its_value_its_line_and_its_cause(text, said):
+def test_an_error_names_the_value_the_line_and_the_cause(text, said):
     with pytest.raises(SpecError) as caught:
         parse_spec(text.encode(), file=Path("spec.yaml"))
     assert caught.value.summary() == f"spec.yaml: {said}"
@@ -376,14 +380,14 @@ def test_a_fault_is_told_with_its_value_its_line_and_its_cause(text, said):
 
 def test_another_encoding_is_named():
     text = "node: {name: web}\n# f\u00fcr mich\n"
-    with pytest.raises(SpecError, match="line 2: not UTF-16"):
+    with pytest.raises(SpecError, match="line 2 is not valid UTF-16"):
         parse_spec(text.encode("utf-16")[:-1])
-    with pytest.raises(SpecError, match="line 2: not UTF-8"):
+    with pytest.raises(SpecError, match="line 2 is not valid UTF-8"):
         parse_spec(text.encode("latin-1"))
     assert parse_spec(text.encode("utf-8-sig")) == parse_spec(text.encode())
 
 
-def test_no_fault_of_a_channel_quotes_what_it_is_reached_by():
+def test_an_error_about_an_alert_channel_does_not_quote_its_secret():
     for channels in (
         "https://h.example/T0k3n",
         "[{type: webhook, url: 'https://h.example:T0k3n/'}]",

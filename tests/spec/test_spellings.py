@@ -86,7 +86,7 @@ def test_another_spelling_of_a_setting_means_the_same(plain, typed):
 
 
 def use_or_refuse(raw):
-    """Do with a spec what keel does with one. Anything but a SpecError would be a bug in keel."""
+    """Use a spec as keel does. Any exception other than SpecError is a bug in keel."""
     with suppress(SpecError):
         spec = parse_spec(raw)
         codec.dumps(yaml_text.load(raw))  # for the cache

@@ -30,7 +30,7 @@ from tests.fakes.machine import FakeProc, RecordingConsole
 
 
 @pytest.mark.parametrize("wait", [0, 2])
-def test_a_held_lock_names_its_signer_after_the_wait(tmp_path, wait):
+def test_a_held_lock_names_the_holding_process_after_the_wait(tmp_path, wait):
     clock = VirtualClock()
     locks = Flocks(clock, RecordingConsole())
     with (
@@ -43,7 +43,7 @@ def test_a_held_lock_names_its_signer_after_the_wait(tmp_path, wait):
     assert clock.monotonic() == pytest.approx(wait)
 
 
-def test_who_waits_for_a_lock_for_long_is_told_for_what(tmp_path):
+def test_a_long_wait_for_a_lock_is_shown_as_progress(tmp_path):
     clock, console = VirtualClock(), RecordingConsole()
     locks = Flocks(clock, console)
     for seconds, told in ((0.5, False), (2.0, True)):
@@ -51,7 +51,7 @@ def test_who_waits_for_a_lock_for_long_is_told_for_what(tmp_path):
         first.__enter__()
         clock.after(seconds, partial(first.__exit__, None, None, None))
         with locks.hold(tmp_path / "lock", what="this node", wait_seconds=5):
-            said = f"waiting: this node is held by process {os.getpid()}"
+            said = f"Waiting: the lock for this node is held by process {os.getpid()}"
             assert set(console.waited) == ({said} if told else set())
 
 
@@ -75,7 +75,7 @@ def test_the_lock_of_a_process_that_was_killed_is_free(tmp_path):
         pass
 
 
-def test_a_lock_that_cannot_be_made_is_disk_trouble(tmp_path):
+def test_a_lock_file_that_cannot_be_created_is_a_disk_error(tmp_path):
     (tmp_path / "file").write_bytes(b"")
     with (
         pytest.raises(DiskTrouble),
@@ -98,7 +98,7 @@ def test_a_lock_holds_where_its_holders_pid_cannot_be_written():
 # clock and random
 
 
-def test_the_clock_is_aware_and_goes_on():
+def test_the_clock_is_in_utc_and_advances():
     clock = SystemClock()
     before = clock.monotonic()
     clock.sleep(0.001)
@@ -108,8 +108,8 @@ def test_the_clock_is_aware_and_goes_on():
     assert offset.total_seconds() == 0
 
 
-def test_the_time_of_a_suspend_has_passed():
-    """The kernel counts it in its boot time alone; a namespace shifts that."""
+def test_the_monotonic_clock_includes_the_time_of_a_suspend():
+    """Only the kernel's boot time includes a suspend. A time namespace shifts that clock."""
     says = "from keel.system.clock import SystemClock; print(SystemClock().monotonic())"
     become_root = () if os.geteuid() == 0 else ("--map-root-user",)
     suspended = ["unshare", *become_root, "--time", "--boottime=600", "--fork"]
@@ -119,7 +119,7 @@ def test_the_time_of_a_suspend_has_passed():
     assert 590 < float(done.stdout) - SystemClock().monotonic() <= 600
 
 
-def test_random_gives_what_is_asked_for():
+def test_the_random_source_returns_bytes_and_rsa_keys():
     random = SystemRandom()
     assert len(random.bytes(32)) == 32
     assert random.bytes(32) != random.bytes(32)
@@ -169,7 +169,7 @@ def test_the_state_of_a_unit_is_parsed():
         "it runs": ("ActiveState=active\nSubState=running", False),
     },
 )
-def test_a_unit_comes_up_by_its_first_try_alone(said, comes_up):
+def test_a_unit_counts_as_starting_only_on_its_first_attempt(said, comes_up):
     proc = FakeProc()
     proc.answers["systemctl", "show"] = said.encode()
     assert Systemd(proc).state("etcd.service").comes_up is comes_up
@@ -181,14 +181,14 @@ def test_a_unit_that_is_not_there_is_inactive():
     )
 
 
-def test_systemd_says_whose_pass_this_is(monkeypatch):
+def test_the_triggering_unit_is_read_from_systemds_environment(monkeypatch):
     monkeypatch.delenv("TRIGGER_UNIT", raising=False)
     assert Systemd(FakeProc()).woken_by() == ""
     monkeypatch.setenv("TRIGGER_UNIT", "keel-mesh-etcd-fast.timer")
     assert Systemd(FakeProc()).woken_by() == "keel-mesh-etcd-fast.timer"
 
 
-def test_a_systemd_that_does_not_say_when_it_started_counts_from_now():
+def test_a_timer_counts_from_now_if_systemds_start_time_is_unknown():
     proc = FakeProc()
     Systemd(proc).schedule("a.service", seconds=120)
     assert proc.calls[1].argv[3] == "--on-active=120s"
@@ -229,7 +229,7 @@ SESSIONS = """\
 """
 
 
-def test_the_far_ends_of_ssh_sessions_are_found_once_each():
+def test_each_remote_address_of_an_ssh_session_is_found_once():
     proc = FakeProc()
     proc.answers["ss",] = SESSIONS.encode()
     assert LinuxMachine(proc, VirtualClock()).ssh_sessions() == tuple(
@@ -238,7 +238,7 @@ def test_the_far_ends_of_ssh_sessions_are_found_once_each():
 
 
 @pytest.mark.parametrize("line", ['0 users:(("sshd",pid=5,fd=4))', '0 0 a b:1 users:(("sshd",'])
-def test_what_ss_never_prints_is_refused(line):
+def test_malformed_output_of_ss_is_rejected(line):
     proc = FakeProc()
     proc.answers["ss",] = line.encode()
     with pytest.raises(BadValue):
@@ -297,18 +297,18 @@ def _link(name, kind, *addresses, **flags):
         "a link that was filtered away": ([{}], []),
     },
 )
-def test_underlay_addresses(links, expected):
+def test_underlay_addresses_are_filtered_and_ordered(links, expected):
     found = underlay_addresses(json.dumps(links), overlays=["keel0"])
     assert found == tuple(ip_address(each) for each in expected)
 
 
 @pytest.mark.parametrize("text", ["", "{}1", '["a"]', '[{"addr_info":[1]}]'])
-def test_what_ip_does_not_print_is_refused(text):
+def test_malformed_output_of_ip_is_rejected(text):
     with pytest.raises(BadValue):
         underlay_addresses(text, overlays=[])
 
 
-def test_endpoints_leave_out_what_wg_shows():
+def test_endpoints_leave_out_wireguard_interfaces():
     proc = FakeProc()
     proc.answers["wg", "show", "interfaces"] = b"keel0 wg1\n"
     proc.answers["ip",] = json.dumps(
@@ -340,7 +340,7 @@ def _sysctls(root, **values):
         "neither": ({}, {}, "off"),
     },
 )
-def test_tcp_is_bounded_by_what_the_kernel_has(tmp_path, before, after, said):
+def test_the_tcp_bound_uses_the_setting_that_the_kernel_has(tmp_path, before, after, said):
     directory = _sysctls(tmp_path, **before)
     assert LinuxMachine(FakeProc(), VirtualClock(), root=tmp_path).bound_tcp() == said
     assert {name: int((directory / name).read_text()) for name in before} == after
@@ -349,7 +349,7 @@ def test_tcp_is_bounded_by_what_the_kernel_has(tmp_path, before, after, said):
 @pytest.mark.parametrize(
     ("shown", "synchronized"), [(b"yes\n", True), (b"no\n", False), (None, False)]
 )
-def test_ntp_is_asked_of_systemd(shown, synchronized):
+def test_the_ntp_state_comes_from_timedatectl(shown, synchronized):
     class Systemd(FakeProc):
         def run(self, argv, **_):
             assert argv[0] == "timedatectl"
@@ -370,14 +370,16 @@ def test_only_keels_own_bound_is_undone(tmp_path, before, after):
 def test_a_setting_that_cannot_be_written_is_reported_as_it_is(tmp_path):
     directory = _sysctls(tmp_path, tcp_retries2=15)
     (directory / "tcp_retries2").unlink()
-    (directory / "tcp_retries2").symlink_to("/proc/sys/kernel/ngroups_max")  # no root may write it
+    (directory / "tcp_retries2").symlink_to(
+        "/proc/sys/kernel/ngroups_max"
+    )  # read-only even for root
     assert LinuxMachine(FakeProc(), VirtualClock(), root=tmp_path).bound_tcp() == "off"
 
 
 # console
 
 
-def test_on_a_pipe_a_line_per_change_and_a_heartbeat():
+def test_on_a_pipe_progress_prints_each_change_and_a_heartbeat():
     clock, stream = VirtualClock(), io.StringIO()
     console = StderrConsole(clock, stream)
     for _ in range(20):
@@ -393,7 +395,7 @@ def test_on_a_pipe_a_line_per_change_and_a_heartbeat():
     ]
 
 
-def test_on_a_terminal_one_live_line_that_goes_before_anything_else_is_said(monkeypatch):
+def test_on_a_terminal_the_progress_line_is_truncated_and_cleared_before_other_output(monkeypatch):
     monkeypatch.setenv("COLUMNS", "20")
     stream = Typed()
     console = StderrConsole(VirtualClock(), stream)
@@ -407,11 +409,11 @@ def test_on_a_terminal_one_live_line_that_goes_before_anything_else_is_said(monk
     ("how", "shown"),
     [
         ({"colour": True}, "\r\x1b[K\x1b[2mx\x1b[0m\r\x1b[K"),
-        ({"live": False}, "x\n"),  # others write to it as well
+        ({"live": False}, "x\n"),  # Other output shares the stream.
     ],
     ids=["dim", "whole lines"],
 )
-def test_how_a_live_line_looks(how, shown):
+def test_the_progress_line_can_be_dimmed_or_printed_as_whole_lines(how, shown):
     stream = Typed()
     console = StderrConsole(VirtualClock(), stream, **how)
     console.waiting("x")
@@ -419,7 +421,7 @@ def test_how_a_live_line_looks(how, shown):
     assert stream.getvalue() == shown
 
 
-def test_a_reader_that_is_gone_stops_nothing():
+def test_a_closed_stream_does_not_stop_the_console():
     stream = io.StringIO()
     console = StderrConsole(VirtualClock(), stream)
     stream.close()

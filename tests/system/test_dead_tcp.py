@@ -1,4 +1,4 @@
-"""Which of etcd's connections are dead, by the kernel's own table, and how they are ended."""
+"""Finding etcd's dead connections in the kernel's table, and closing them."""
 
 from ipaddress import IPv6Network
 
@@ -59,11 +59,11 @@ TAKEN = Connection(local="[fdfa:e1b9:e037::1]:2380", remote="[fdfa:e1b9:e037::2]
         "none at all": ("", ()),
     },
 )
-def test_dead_is_who_answers_neither_probe_nor_data(text, found):
+def test_a_connection_is_dead_if_a_probe_or_data_stays_unacknowledged(text, found):
     assert tuple(find_dead(HEAD + text, MESH, 2380)) == found
 
 
-def test_each_dead_connection_is_ended_by_itself(tmp_path):
+def test_each_dead_connection_is_closed_separately(tmp_path):
     table = tmp_path / "proc/net/tcp6"
     table.parent.mkdir(parents=True)
     table.write_text(HEAD + line() + line(unanswered=0) + line(near=f"{HERE}:8AF1"))
@@ -79,6 +79,6 @@ def test_each_dead_connection_is_ended_by_itself(tmp_path):
     ]
 
 
-def test_without_the_kernels_table_it_says_so(tmp_path):
+def test_a_missing_kernel_table_is_an_error(tmp_path):
     with pytest.raises(DiskTrouble, match="tcp6"):
         close_dead_connections(FakeProc(), MESH, 2380, root=tmp_path)

@@ -1,4 +1,4 @@
-"""etcd as a unit and files of a machine: rules U1 to U3, and what a kill leaves."""
+"""etcd's unit and files on a machine (U1 to U3), also after a kill."""
 
 from functools import partial
 from ipaddress import IPv6Address
@@ -32,7 +32,7 @@ def laid(node):
     return {name: (node.paths.etcd_config / name).read_bytes() for name in names}
 
 
-def test_the_overlay_is_its_package_or_without_any_package_of_keels_etcd(node):
+def test_etcd_is_available_with_the_overlay_package_or_with_etcd_beside_a_pip_installation(node):
     unit, etcd = unit_of(node), node.paths.etcd_program
     etcd.parent.mkdir(parents=True, exist_ok=True)
     etcd.touch()
@@ -46,7 +46,7 @@ def test_the_overlay_is_its_package_or_without_any_package_of_keels_etcd(node):
     assert unit.installed()
 
 
-def test_exactly_the_files_are_installed_and_only_changes_are_told(node):
+def test_exactly_the_given_files_are_installed_and_only_changes_are_reported(node):
     unit = unit_of(node)
     assert unit.lay(FILES) == ("etcd.env", "member.pem")
     assert unit.lay(FILES) == ()
@@ -56,7 +56,7 @@ def test_exactly_the_files_are_installed_and_only_changes_are_told(node):
     assert unit.laid("etcd.env") is None
 
 
-def test_the_drop_in_is_written_once_and_the_units_are_loaded_again(node):
+def test_the_drop_in_is_written_once_and_systemd_is_reloaded(node):
     unit = unit_of(node)
     assert unit.write_drop_in(b"[Service]\n")
     assert not unit.write_drop_in(b"[Service]\n")
@@ -64,8 +64,8 @@ def test_the_drop_in_is_written_once_and_the_units_are_loaded_again(node):
     assert node.paths.etcd_drop_in.stat().st_mode & 0o777 == 0o644
 
 
-@pytest.mark.parametrize(("data", "judged"), [(False, 1), (True, 0)], ids=["birth", "data"])
-def test_only_a_start_without_data_is_judged_before(node, data, judged):
+@pytest.mark.parametrize(("data", "judged"), [(False, 1), (True, 0)], ids=["bootstrap", "data"])
+def test_only_a_start_without_data_is_checked_in_advance(node, data, judged):
     calls: list[int] = []
 
     def judge():
@@ -97,7 +97,7 @@ def test_a_start_unmasks_and_enables_what_is_not_enabled(node, runtime):
 
 
 @pytest.mark.parametrize("stale", [False, True], ids=["loaded", "stale"])
-def test_a_start_loads_the_units_again_only_when_their_files_changed(node, stale):
+def test_a_start_reloads_systemd_only_when_unit_files_changed(node, stale):
     unit = node.units.unit("etcd.service")
     unit.enabled, unit.stale = True, stale
     unit_of(node).start()
@@ -105,7 +105,7 @@ def test_a_start_loads_the_units_again_only_when_their_files_changed(node, stale
     assert node.effects.done == [*reloads, "start etcd.service"]
 
 
-def test_a_unit_that_was_changed_and_not_read_yet_starts_nothing(node):
+def test_a_changed_unit_is_refused_after_the_reload(node):
     changed = node.units.unit(ETCD_UNIT)
     changed.enabled = changed.stale = True
     changed.runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")
@@ -123,7 +123,7 @@ def test_a_stop_masks_so_that_no_boot_and_no_upgrade_starts_it(node):
     ]
 
 
-def test_data_is_what_has_a_write_ahead_log(node):
+def test_data_counts_as_present_only_with_a_write_ahead_log(node):
     unit = unit_of(node)
     assert unit.data_state() is DataState.ABSENT
     node.paths.etcd_data.mkdir(parents=True)
@@ -132,7 +132,7 @@ def test_data_is_what_has_a_write_ahead_log(node):
     (node.paths.etcd_data / "member/snap/db").touch()
     assert unit.data_state() is DataState.NO_LOG
     node.paths.etcd_log.mkdir()
-    (node.paths.etcd_log / "0.tmp").touch()  # made ahead, and in no use
+    (node.paths.etcd_log / "0.tmp").touch()  # preallocated and unused
     assert unit.data_state() is DataState.NO_LOG
     (node.paths.etcd_log / f"{0:016x}-{0:016x}.wal").touch()
     assert unit.data_state() is DataState.PRESENT
@@ -177,7 +177,7 @@ def stray(node, *, marked):
     return unit_of(node)
 
 
-def test_only_a_marked_stray_is_removed(node):
+def test_a_marked_stray_member_is_removed(node):
     unit = stray(node, marked=True)
     assert unit.stray() is StrayMember.MARKED
     unit.remove_stray()
@@ -186,7 +186,7 @@ def test_only_a_marked_stray_is_removed(node):
     assert not node.paths.stray_marker.exists()
 
 
-def test_anybody_else_s_member_is_refused_by_name(node):
+def test_an_unmarked_stray_member_is_refused_with_its_path(node):
     unit = stray(node, marked=False)
     assert unit.stray() is StrayMember.FOREIGN
     with pytest.raises(Refused, match="etcd-stray-foreign|default") as caught:
@@ -203,7 +203,7 @@ def test_a_marker_without_data_is_no_stray(node):
     assert unit_of(node).stray() is StrayMember.NONE
 
 
-def test_an_address_is_usable_when_a_socket_can_have_it(node):
+def test_an_address_is_usable_when_a_socket_can_bind_to_it(node):
     unit = unit_of(node)
     assert unit.address_usable(LOCALHOST)
     assert not unit.address_usable(IPv6Address("fd0a:1b2c:3d4e::dead:1"))

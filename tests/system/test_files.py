@@ -18,7 +18,7 @@ def files():
     return DurableFiles()
 
 
-def test_what_was_written_is_read_with_its_mode(tmp_path, files):
+def test_a_written_file_has_its_content_and_its_mode(tmp_path, files):
     os.umask(0o077)
     files.write(tmp_path / "a", b"one", mode=0o644)
     files.write(tmp_path / "a", b"two", mode=0o640)
@@ -54,19 +54,19 @@ def test_reading_refuses_what_is_not_a_bounded_regular_file(tmp_path, files, mak
         files.read(tmp_path / "f", max_bytes=10)
 
 
-def test_bytes_that_the_disk_lost_are_damage_and_no_trouble(files):
-    """The kernel says so of its own file, too: nothing is mapped at its begin."""
+def test_a_read_error_counts_as_a_damaged_file(files):
+    """Reading /proc/self/mem gives that error, because nothing is mapped at address 0."""
     with pytest.raises(StateCorrupt, match="cannot be read: input/output error"):
         files.read(Path("/proc/self/mem"))
 
 
-def test_a_path_through_a_file_is_trouble_and_not_absence(tmp_path, files):
+def test_a_path_through_a_file_is_an_error_and_not_a_missing_file(tmp_path, files):
     (tmp_path / "f").write_bytes(b"")
     with pytest.raises(DiskTrouble):
         files.read(tmp_path / "f/g")
 
 
-def test_exactly_the_bound_may_be_read(tmp_path, files):
+def test_a_file_of_exactly_the_size_limit_is_read(tmp_path, files):
     (tmp_path / "f").write_bytes(b"x" * 10)
     assert files.read(tmp_path / "f", max_bytes=10) == b"x" * 10
 
@@ -91,7 +91,7 @@ def test_create_makes_a_file_once(tmp_path, files):
     assert os.listdir(tmp_path) == ["f"]
 
 
-def test_make_dir_makes_parents_and_mends_the_mode(tmp_path, files):
+def test_make_dir_creates_parents_and_corrects_the_mode(tmp_path, files):
     files.make_dir(tmp_path / "a/b/c")
     for made in ("a", "a/b", "a/b/c"):
         assert (tmp_path / made).stat().st_mode & 0o777 == 0o700
@@ -99,7 +99,7 @@ def test_make_dir_makes_parents_and_mends_the_mode(tmp_path, files):
     assert (tmp_path / "a/b/c").stat().st_mode & 0o777 == 0o750
 
 
-def test_make_dir_does_nothing_when_all_is_so(tmp_path):
+def test_make_dir_does_nothing_if_the_directory_is_correct(tmp_path):
     disk = RecordingDisk(tmp_path, Effects())
     files = DurableFiles(disk)
     files.make_dir(tmp_path / "a")
@@ -125,7 +125,7 @@ def test_temporary_files_are_hidden_and_swept_when_their_writer_is_gone(tmp_path
     )
 
 
-def test_remove_takes_files_links_and_trees_but_not_what_a_link_leads_to(tmp_path, files):
+def test_remove_deletes_files_links_and_trees_but_not_link_targets(tmp_path, files):
     kept = tmp_path / "kept"
     kept.mkdir()
     (kept / "f").write_bytes(b"x")
@@ -154,16 +154,14 @@ def test_rename_moves_a_tree_and_never_over_another(tmp_path, files):
 @cases(
     "number, remedy",
     {
-        "full": (errno.ENOSPC, "make room"),
-        "read-only": (errno.EROFS, "read-only"),
+        "full": (errno.ENOSPC, "free some disk space"),
+        "read-only": (errno.EROFS, "make the file system writable"),
         "not permitted": (errno.EACCES, "permissions"),
         "broken": (errno.EIO, "dmesg"),
     },
 )
 @pytest.mark.parametrize("primitive", ["create", "sync_file", "rename", "sync_dir"])
-def test_trouble_with_the_disk_has_a_remedy_and_leaves_the_old_file(
-    tmp_path, primitive, number, remedy
-):
+def test_a_disk_error_has_a_remedy_and_keeps_the_old_file(tmp_path, primitive, number, remedy):
     disk = RecordingDisk(tmp_path, Effects())
     files = DurableFiles(disk)
     files.write(tmp_path / "f", b"old")
@@ -177,7 +175,7 @@ def test_trouble_with_the_disk_has_a_remedy_and_leaves_the_old_file(
         assert files.read(tmp_path / "f") == b"old"
 
 
-def test_an_owner_that_does_not_exist_is_trouble_and_leaves_nothing(tmp_path, files):
+def test_an_unknown_owner_is_an_error_and_leaves_no_file(tmp_path, files):
     with pytest.raises(DiskTrouble):
         files.write(tmp_path / "f", b"x", owner="no-such-user-here")
     assert os.listdir(tmp_path) == []
@@ -214,7 +212,7 @@ def _furnish(root):
 
 @pytest.mark.parametrize("unsynced", Unsynced)
 @pytest.mark.parametrize(("operate", "allowed"), OPERATIONS)
-def test_a_power_cut_anywhere_leaves_the_old_or_the_new_and_the_new_once_returned(
+def test_a_power_cut_leaves_the_old_or_the_new_state_and_only_the_new_after_the_call(
     tmp_path, operate, allowed, unsynced
 ):
     live = tmp_path / "live"

@@ -1,4 +1,4 @@
-"""What keel lays by itself where no package brought its units."""
+"""The units and scripts that keel installs when it was not installed as a package."""
 
 import subprocess
 from ipaddress import IPv6Network
@@ -72,7 +72,7 @@ def test_an_interpreter_may_have_any_path(tmp_path):
     assert done.stdout.endswith("entry() mesh up\n")
 
 
-def test_etcds_part_comes_with_a_node_that_may_carry_it(machine):
+def test_etcds_files_are_installed_only_on_a_node_that_can_run_etcd(machine):
     machine.installation.complete(etcd=False)
     assert (ETCDS in machine.laid(), machine.proc.calls) == (False, [])
     prepare = "/usr/local/libexec/keel/prepare-etcd"
@@ -84,7 +84,7 @@ def test_etcds_part_comes_with_a_node_that_may_carry_it(machine):
     assert machine.console.said == ["stopped the empty member"]
 
 
-def test_again_it_changes_nothing_and_a_newer_version_replaces(machine):
+def test_installing_again_changes_nothing_but_replaces_outdated_files(machine):
     machine.installation.complete(etcd=True)
     before = machine.laid()
     machine.installation.complete(etcd=True)
@@ -94,7 +94,7 @@ def test_again_it_changes_nothing_and_a_newer_version_replaces(machine):
     assert (machine.laid(), machine.units.reloads) == (before, 2)
 
 
-def test_beside_the_package_nothing_is_installed_and_what_was_goes(machine):
+def test_with_the_package_present_the_local_files_are_removed(machine):
     machine.installation.complete(etcd=True)
     packaged = Paths(machine.root).packaged
     packaged.parent.mkdir(parents=True)
@@ -103,7 +103,7 @@ def test_beside_the_package_nothing_is_installed_and_what_was_goes(machine):
     assert list(machine.laid()) == [str(packaged.relative_to(machine.root))]
 
 
-def test_all_that_was_installed_is_taken_away(machine):
+def test_clear_removes_all_installed_files(machine):
     machine.installation.complete(etcd=True)
     drop_in = Paths(machine.root).etcd_drop_in
     drop_in.parent.mkdir(parents=True)
@@ -143,7 +143,7 @@ def test_a_unit_sees_its_interpreter(seen, line):
     assert text == f"[Service]\n{line}\n"
 
 
-def test_etcds_guard_is_the_one_that_there_is():
+def test_the_drop_in_uses_the_packaged_or_the_local_guard():
     prefix = IPv6Network("fd00:1:2:3::/64")
     packaged, local = (
         etcdconf.render_drop_in(prefix, guard=guard).decode() for guard in (GUARD, LOCAL_GUARD)

@@ -20,15 +20,15 @@ def gauge(proc=None):
 
 
 class Impatient(VirtualClock):
-    """Every look at it is nearly a whole try later."""
+    """A clock that advances by almost one attempt's timeout at every reading."""
 
     def monotonic(self):
         self.sleep(TRY_SECONDS - 0.1)
         return super().monotonic()
 
 
-def test_nobody_is_waited_for_longer_than_a_try_takes():
-    """A full backlog answers nothing."""
+def test_a_connection_attempt_times_out():
+    """A listener with a full backlog does not respond."""
     with socket.socket(socket.AF_INET6) as full:
         full.bind(("::1", 0))
         full.listen(0)
@@ -44,7 +44,7 @@ def test_nobody_is_waited_for_longer_than_a_try_takes():
     assert found == {LOCALHOST: (None,)}
 
 
-def test_tries_end_with_the_time():
+def test_no_attempt_starts_after_the_deadline():
     found = LinuxMachine(FakeProc(), Impatient()).connect_times(
         [IPv6Address("::1")], 1, tries=5, timeout_seconds=0.5
     )
@@ -60,7 +60,7 @@ def test_the_disk_is_measured_without_a_trace(tmp_path):
     assert (before.st_mtime_ns, before.st_ctime_ns) == (after.st_mtime_ns, after.st_ctime_ns)
 
 
-def test_where_nothing_can_be_written_nothing_is_said(tmp_path, monkeypatch):
+def test_an_unwritable_disk_gives_no_measurement(tmp_path, monkeypatch):
     assert gauge().sync_seconds(Path("/proc")) is None
     monkeypatch.setattr(os, "fdatasync", lambda _: os.close(-1))  # fails, as on a full disk
     assert gauge().sync_seconds(tmp_path) is None
@@ -74,14 +74,14 @@ def test_where_nothing_can_be_written_nothing_is_said(tmp_path, monkeypatch):
         "missing": (Completed(returncode=127, stdout=b"", stderr=b""), None),
     },
 )
-def test_the_installed_etcd_says_its_version(said, version):
+def test_the_version_of_the_installed_etcd_is_read(said, version):
     proc = FakeProc()
     proc.answers["etcd", "--version"] = said
     assert gauge(proc).etcd_version() == version
 
 
 class SlowDisk:
-    """Between two looks at this clock three seconds pass."""
+    """A clock that advances by three seconds at every reading."""
 
     def __init__(self):
         self.passed = 0.0
@@ -97,8 +97,8 @@ class SlowDisk:
         raise AssertionError(seconds)
 
 
-def test_a_disk_that_takes_seconds_is_measured_before_who_asked_gives_up(tmp_path):
-    """Or it would be taken for a member that does not answer."""
+def test_a_slow_disk_is_measured_before_the_request_times_out(tmp_path):
+    """Otherwise the member would be reported as offline."""
     clock = SlowDisk()
     assert LinuxMachine(FakeProc(), clock).sync_seconds(tmp_path) == 3.0
     assert clock.passed < TIMEOUT_SECONDS / 2

@@ -1,4 +1,4 @@
-"""The monitor's channels as they are: a real web server, a real program, mail's own program."""
+"""The alert channels, against a real web server and real programs."""
 
 import socket
 import sys
@@ -47,7 +47,7 @@ def server(status):
 
 
 def here(argv, *_):
-    """No unit of their own: the tests' machine need not run systemd."""
+    """Run the program without a transient unit, so that the tests do not need systemd."""
     return argv
 
 
@@ -58,7 +58,7 @@ def program(scratch, status=0):
     return path
 
 
-def test_a_webhook_gets_the_document_whatever_the_environment_says(monkeypatch):
+def test_a_webhook_gets_the_document_and_ignores_proxy_variables(monkeypatch):
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1/")
     with server(204) as (url, taken):
         Notifiers(Programs()).webhook(url, b'{"a":1}', timeout_seconds=10.0)
@@ -68,16 +68,17 @@ def test_a_webhook_gets_the_document_whatever_the_environment_says(monkeypatch):
 @pytest.mark.parametrize(
     ("status", "says"),
     [
-        (300, "it sends elsewhere, which is not followed: give the URL that it names"),
-        (302, "it sends elsewhere, which is not followed: give the URL that it names"),
-        (404, "see whether its URL is right"),
-        (500, "the fault is on its side"),
+        (300, "keel does not follow redirects, so use the final URL"),
+        (302, "keel does not follow redirects, so use the final URL"),
+        (404, "check the URL"),
+        (500, "check the server's log"),
     ],
 )
-def test_a_webhook_that_says_no_did_not_take_it(status, says):
+def test_an_http_error_or_redirect_fails_the_webhook(status, says):
     with server(status) as (url, _), pytest.raises(AlertFailed) as caught:
         Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=10.0)
-    assert caught.value.summary() == f"an alert was not taken: it answered {status}: {says}"
+    problem = f"the server responded with status {status} ({says})"
+    assert caught.value.summary() == f"cannot deliver an alert: {problem}"
     assert "--test" in caught.value.remedy()
 
 
@@ -96,16 +97,19 @@ def without_tls():
 @pytest.mark.parametrize(
     ("there", "problem"),
     [
-        (nullcontext("http://127.0.0.1:1/s3cret"), "it cannot be reached: see its name and port"),
-        (without_tls(), "no TLS with it: this host does not trust its certificate, or it speaks"),
-        (silent(), "no answer within 1 s: see whether it runs"),
-        (nullcontext("http://a..b/s3cret"), "its URL cannot be asked ("),
-        (nullcontext("http://*x/s3cret"), "its URL cannot be asked ("),
-        (nullcontext("http://[::1/s3cret"), "its URL cannot be asked ("),
+        (
+            nullcontext("http://127.0.0.1:1/s3cret"),
+            "the server is unreachable. Check the URL's host",
+        ),
+        (without_tls(), "the TLS handshake failed. Check that the server supports TLS, and"),
+        (silent(), "the delivery timed out after 1 s. Check that the receiver is running"),
+        (nullcontext("http://a..b/s3cret"), "the request could not be sent ("),
+        (nullcontext("http://*x/s3cret"), "the request could not be sent ("),
+        (nullcontext("http://[::1/s3cret"), "the request could not be sent ("),
     ],
     ids=["nobody", "no tls", "silence", "empty label", "odd host", "half a bracket"],
 )
-def test_why_a_webhook_took_nothing_is_said_without_its_secret(there, problem):
+def test_a_webhooks_failure_is_explained_without_its_secret(there, problem):
     with there as url, pytest.raises(AlertFailed) as caught:
         Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=1.0)
     assert caught.value.problem.startswith(problem)
@@ -113,7 +117,7 @@ def test_why_a_webhook_took_nothing_is_said_without_its_secret(there, problem):
 
 
 def dribble(listener, head):
-    """To whoever connects: a byte before each read's time is over, and no end."""
+    """Accept one connection, and send bytes forever, each before a read would time out."""
     with suppress(OSError):  # either side closed it
         met, _ = listener.accept()
         met.sendall(head)
@@ -129,7 +133,7 @@ def dribbling(head=b""):
         yield f"http://127.0.0.1:{listener.getsockname()[1]}/s3cret"
 
 
-def test_who_dribbles_is_given_one_limit_in_all_and_the_others_are_told_at_once():
+def test_a_slow_webhook_has_one_total_timeout_and_does_not_delay_other_channels():
     found, told = Notifiers(Programs()), threading.Event()
     with dribbling() as url:
         hook = partial(found.webhook, url, b"{}", timeout_seconds=3.0)
@@ -138,14 +142,15 @@ def test_who_dribbles_is_given_one_limit_in_all_and_the_others_are_told_at_once(
         assert next(ended) == ("pager", None)
         assert time.monotonic() - began < 3.0
         problems = {name: error.problem for name, error in ended if error is not None}
-    assert problems == dict.fromkeys("xy", "no answer within 3 s: see whether it runs")
+    timed_out = "the delivery timed out after 3 s. Check that the receiver is running"
+    assert problems == dict.fromkeys("xy", timed_out)
     assert time.monotonic() - began < 6.0
 
 
-def test_what_comes_with_a_redirect_is_not_read():
+def test_the_body_of_a_redirect_is_not_read():
     with (
         dribbling(b"HTTP/1.1 302 Found\r\nLocation: /x\r\n\r\n") as url,
-        pytest.raises(AlertFailed, match="it sends elsewhere"),
+        pytest.raises(AlertFailed, match="does not follow redirects"),
     ):
         Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=10.0)
 
@@ -159,7 +164,7 @@ class Recorded:
         return Completed(returncode=0, stdout=b"", stderr=b"")
 
 
-def test_programs_run_outside_keels_sandbox_and_what_mail_leaves_behind_goes_on():
+def test_programs_run_outside_keels_sandbox_and_mail_delivery_may_outlive_them():
     proc = Recorded()
     found = Notifiers(proc)
     found.mail("root@localhost", "subject", "text", timeout_seconds=30.0)
@@ -172,15 +177,15 @@ def test_programs_run_outside_keels_sandbox_and_what_mail_leaves_behind_goes_on(
     assert command[command.index("--") :] == ["--", "/usr/bin/page", "$${m}", "$$5"]
 
 
-def test_a_command_that_fails_did_not_take_it(tmp_path):
-    with pytest.raises(AlertFailed, match="ended with status 7"):
+def test_a_failing_command_fails_the_alert(tmp_path):
+    with pytest.raises(AlertFailed, match="failed with status 7"):
         Notifiers(Programs(), launcher=here).command(
             [str(program(tmp_path, 7))], b"", timeout_seconds=10.0
         )
 
 
 class Missing:
-    """systemd-run, of a program that is not there."""
+    """Fails as systemd-run does for a missing program."""
 
     def __init__(self, returncode, said=""):
         self._failed = ProcFailed(["systemd-run"], returncode, said)
@@ -192,16 +197,16 @@ class Missing:
 @pytest.mark.parametrize(
     "proc", [Missing(203), Missing(1, "Failed to find executable /x"), Missing(127)]
 )
-def test_a_program_that_is_not_there_is_told_with_what_to_do(proc):
+def test_a_missing_program_is_reported_with_a_remedy(proc):
     found = Notifiers(proc)
     with pytest.raises(AlertFailed) as caught:
         found.mail("root@localhost", "subject", "text", timeout_seconds=1.0)
-    assert caught.value.problem == f"{SENDMAIL} is missing or cannot be run: {MAIL_SERVER}"
-    with pytest.raises(AlertFailed, match="/x is missing or cannot be run: see the path"):
+    assert caught.value.problem == f"{SENDMAIL} is missing or not executable. {MAIL_SERVER}"
+    with pytest.raises(AlertFailed, match=r"/x is missing or not executable\. Check the path"):
         found.command(["/x"], b"", timeout_seconds=1.0)
 
 
-def test_a_command_that_does_not_end_did_not_take_it():
+def test_a_command_that_hangs_fails_the_alert():
     argv = [sys.executable, "-c", "import time; time.sleep(60)"]
-    with pytest.raises(AlertFailed, match="did not end in 0 s"):
+    with pytest.raises(AlertFailed, match="timed out after 0 s"):
         Notifiers(Programs(), launcher=here).command(argv, b"", timeout_seconds=0.3)

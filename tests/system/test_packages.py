@@ -34,6 +34,6 @@ def test_a_package_has_an_installed_version_and_a_candidate():
     assert candidate == version or MACHINE.is_newer(candidate, than=version)
 
 
-def test_an_unknown_package_has_neither():
+def test_an_unknown_package_has_no_version_and_no_candidate():
     assert MACHINE.installed_version("keel-no-such-package") == ""
     assert MACHINE.candidate_version("keel-no-such-package") == ""

@@ -48,21 +48,21 @@ def test_a_program_that_does_not_read_its_stdin_is_no_failure(programs):
 @cases(
     "argv, returncode, summary",
     {
-        "status": (["false"], 1, "false ended with status 1"),
+        "status": (["false"], 1, "false failed with exit status 1"),
         "stderr": (_shell("echo first >&2; echo last words >&2; exit 2"), 2, "last words"),
         "signal": (_shell("kill -TERM $$"), -15, "signal 15"),
         "not found": (["no-such-program-here"], NOT_FOUND, "not found"),
         "not executable": (["/etc"], NOT_EXECUTABLE, "ermission denied"),
     },
 )
-def test_failures_say_how_it_ended(programs, argv, returncode, summary):
+def test_a_failure_says_how_the_program_ended(programs, argv, returncode, summary):
     with pytest.raises(ProcFailed) as caught:
         programs.run(argv)
     assert caught.value.returncode == returncode
     assert summary in caught.value.summary()
 
 
-def test_what_runs_too_long_is_killed_with_its_children(programs, tmp_path):
+def test_a_program_that_times_out_is_killed_with_its_children(programs, tmp_path):
     before = time.monotonic()
     with pytest.raises(DeadlinePassed):
         programs.run(
@@ -73,7 +73,7 @@ def test_what_runs_too_long_is_killed_with_its_children(programs, tmp_path):
     assert not _runs(child)
 
 
-def test_what_is_left_in_the_background_neither_blocks_nor_survives(programs, tmp_path):
+def test_a_background_child_neither_blocks_nor_survives(programs, tmp_path):
     done = programs.run(_shell(f"sleep 60 & echo $! >{tmp_path}/pid; echo said"))
     assert done.stdout == b"said\n"
     assert not _runs(int((tmp_path / "pid").read_text()))
@@ -85,12 +85,12 @@ def test_output_is_bounded(programs):
 
 
 @pytest.mark.parametrize("argv", ["true", []], ids=["a string", "nothing"])
-def test_only_lists_of_arguments_are_taken(programs, argv):
+def test_only_a_nonempty_list_of_arguments_is_accepted(programs, argv):
     with pytest.raises(Internal):
         programs.run(argv)
 
 
-def test_what_is_told_of_a_program_can_be_pasted_and_hides_stdin():
+def test_a_logged_command_can_be_pasted_and_hides_stdin():
     told = []
     programs = Programs(told.append)
     programs.run(["cat", "-", "/dev/null", "--"], stdin=b"secret")
@@ -99,7 +99,7 @@ def test_what_is_told_of_a_program_can_be_pasted_and_hides_stdin():
 
 
 def _runs(pid):
-    """Alive and not a zombie; the kill has been sent, the kernel may take a moment."""
+    """Return whether the process is still alive a moment after it was killed."""
     for _ in range(100):
         try:
             os.kill(pid, 0)

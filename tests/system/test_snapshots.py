@@ -1,4 +1,4 @@
-"""keel.system.snapshots on real files; what etcd itself writes is shown in the lab."""
+"""keel.system.snapshots on real files. The lab tests the files that etcd writes."""
 
 import hashlib
 
@@ -16,7 +16,7 @@ def snapshot(path, data, digest=None):
     return path
 
 
-def test_a_digest_of_all_before_it_verifies_a_file_of_any_size(tmp_path):
+def test_a_snapshot_of_any_size_is_verified_by_its_trailing_digest(tmp_path):
     disk = SnapshotDisk()
     small = snapshot(tmp_path / "small", BLOCKS)
     large = snapshot(tmp_path / "large", bytes(2 * PIECE + 512))
@@ -35,13 +35,13 @@ def test_a_digest_of_all_before_it_verifies_a_file_of_any_size(tmp_path):
         "no-whole-blocks": BLOCKS[1:] + hashlib.sha256(BLOCKS[1:]).digest(),
     },
 )
-def test_anything_else_does_not(tmp_path, data):
+def test_a_file_without_a_valid_digest_fails_verification(tmp_path, data):
     path = tmp_path / "snapshot"
     path.write_bytes(data)
     assert not SnapshotDisk().sync_and_verify(path)
 
 
-def test_a_file_that_is_not_there_is_the_disks_trouble(tmp_path):
+def test_a_missing_file_is_a_disk_error(tmp_path):
     with pytest.raises(DiskTrouble):
         SnapshotDisk().sync_and_verify(tmp_path / "none")
     with pytest.raises(DiskTrouble):

@@ -1,4 +1,4 @@
-"""keel.system.wireguard: the exact commands, against wg and ip that are played."""
+"""keel.system.wireguard: the exact commands, against fakes of wg and ip."""
 
 import base64
 import json
@@ -71,7 +71,7 @@ class Played:
         self.proc.answers[SHOW_DEVICE] = _dump()
 
     def changes(self):
-        """Every command but those that only look, with its stdin."""
+        """Return every command that changes something, with its stdin."""
         looking = (SHOW_LINK, SHOW_DEVICE)
         return [(" ".join(c.argv), c.stdin) for c in self.proc.calls if c.argv not in looking]
 
@@ -94,13 +94,13 @@ def test_an_interface_of_another_kind_is_refused(played):
         "wireguard-go": ("tun", WgBackend.USERSPACE),
     },
 )
-def test_the_backend_is_seen_at_the_kind_of_link(played, kind, backend):
+def test_the_backend_is_derived_from_the_kind_of_link(played, kind, backend):
     played.proc.answers[SHOW_LINK] = _link(kind=kind, addresses=("fd00:1:2::1/128",))
     device = played.tools.show("keel0")
     assert (device.backend, device.addresses, device.port) == (backend, (ADDRESS,), 51820)
 
 
-def test_the_kernels_interface_is_made_with_its_key_by_stdin(played):
+def test_a_kernel_interface_is_created_and_gets_its_key_on_stdin(played):
     made = iter([ABSENT, _link(up=False, mtu=1420), _link(up=False, mtu=1420)])
     played.proc.answers[SHOW_LINK] = lambda _: next(made)
     played.proc.answers[SHOW_DEVICE] = _dump(port=0)
@@ -114,13 +114,13 @@ def test_the_kernels_interface_is_made_with_its_key_by_stdin(played):
     assert played.units.effects.done == []
 
 
-def test_one_that_is_up_keeps_its_socket_and_gets_only_its_key(played):
+def test_an_interface_that_is_up_keeps_its_socket_and_gets_only_its_key(played):
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.changes() == [("wg set keel0 private-key /dev/stdin", PRIVATE_TEXT)]
-    assert len(played.proc.calls) == 3  # a join waits for each: link and device are read once
+    assert len(played.proc.calls) == 3  # Link and device are read only once.
 
 
-def test_one_that_is_as_wanted_is_left_alone(played):
+def test_an_interface_that_matches_is_left_alone(played):
     played.proc.answers[SHOW_DEVICE] = _dump(key=wg_pair(PRIVATE).public)
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.changes() == []
@@ -139,16 +139,14 @@ def test_one_that_is_as_wanted_is_left_alone(played):
         ),
     },
 )
-def test_a_port_that_another_program_has_is_named_and_the_same_command_goes_on(
-    played, command, words
-):
+def test_a_port_in_use_is_reported_with_its_number(played, command, words):
     played.proc.answers[SHOW_LINK] = _link(up=False)
     played.proc.answers[SHOW_DEVICE] = _dump(port=0)
     played.proc.answers[tuple(command)] = _failed(words)
     with pytest.raises(PortTaken) as caught:
         played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert caught.value.exit is Exit.INCOMPLETE
-    assert "has UDP port 51820" in caught.value.summary()
+    assert "UDP port 51820 is already in use" in caught.value.summary()
     assert "sport = :51820" in caught.value.remedy()
 
 
@@ -161,7 +159,7 @@ def test_the_mtu_is_never_under_1280(played):
 @pytest.mark.parametrize(
     "words", ["Error: Unknown device type.", "RTNETLINK answers: Operation not supported"]
 )
-def test_without_the_kernels_wireguard_goes_unit_is_started_and_waited_for(played, words):
+def test_without_kernel_support_the_unit_of_wireguard_go_is_started_and_awaited(played, words):
     links = iter([ABSENT, ABSENT, *[_link(kind="tun")] * 9])
     dumps = iter([_failed("Unable to access interface"), *[_dump()] * 9])
     played.proc.answers[SHOW_LINK] = lambda _: next(links)
@@ -173,7 +171,7 @@ def test_without_the_kernels_wireguard_goes_unit_is_started_and_waited_for(playe
     assert played.clock.monotonic() == pytest.approx(0.2)
 
 
-def test_a_wireguard_go_that_makes_nothing_is_given_up_by_name(played):
+def test_a_wireguard_go_that_creates_no_interface_times_out_with_the_units_name(played):
     played.proc.answers[SHOW_LINK] = ABSENT
     played.proc.answers[ADD_LINK] = _failed("Error: Unknown device type.", 2)
     with pytest.raises(DeadlinePassed, match=UNIT):
@@ -181,7 +179,7 @@ def test_a_wireguard_go_that_makes_nothing_is_given_up_by_name(played):
     assert played.clock.monotonic() == pytest.approx(10, abs=0.2)
 
 
-def test_another_failure_to_make_it_is_not_taken_for_a_missing_module(played):
+def test_another_error_is_not_mistaken_for_a_missing_kernel_module(played):
     played.proc.answers[SHOW_LINK] = ABSENT
     played.proc.answers[ADD_LINK] = _failed("RTNETLINK answers: Operation not permitted", 2)
     with pytest.raises(ProcFailed):
@@ -263,7 +261,7 @@ def test_dropping_the_kernels_interface_deletes_it_once(played):
     assert played.units.effects.done == []
 
 
-def test_dropping_wireguard_goes_stops_its_unit(played):
+def test_dropping_a_wireguard_go_interface_stops_its_unit(played):
     played.units.unit(UNIT).active = True
     played.proc.answers[SHOW_LINK] = _link(kind="tun")
     played.tools.drop_interface("keel0")
@@ -271,13 +269,13 @@ def test_dropping_wireguard_goes_stops_its_unit(played):
     assert played.units.effects.done == [f"stop {UNIT}"]
 
 
-def test_a_host_that_switches_ipv6_off_has_it_on_this_interface(played):
+def test_ipv6_is_enabled_on_the_interface_if_the_host_disables_it(played):
     played.switch.write_text("1\n")
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.switch.read_text() == "0\n"
 
 
-def test_where_it_cannot_be_switched_on_the_place_is_named(played):
+def test_a_failure_to_enable_ipv6_names_the_sysctl_file(played):
     """As in a container, whose /proc/sys is read-only."""
     played.switch.unlink()
     played.switch.mkdir()
@@ -310,7 +308,7 @@ def _raise(tools):
         "a peer": (("wg", "set"), lambda tools: tools.set_peer("keel0", PEER)),
     },
 )
-def test_what_wg_and_ip_will_not_do_is_a_failure(played, command, act):
+def test_a_failure_of_wg_or_ip_is_an_error(played, command, act):
     played.proc.answers[command] = _failed("Operation not permitted")
     with pytest.raises(ProcFailed):
         act(played.tools)

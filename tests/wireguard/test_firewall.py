@@ -46,6 +46,6 @@ def test_the_text_is_exactly_this():
 
 
 @pytest.mark.parametrize("name", ["", "keel0; flush ruleset", 'a"b', "x" * 16, "-a"])
-def test_a_name_that_is_no_interface_is_not_rendered(name):
+def test_an_invalid_interface_name_is_not_rendered(name):
     with pytest.raises(Internal):
         ruleset(interface=name, prefix=PREFIX, address=IPv6Address("fd01:2345:6789::a"))

@@ -22,7 +22,7 @@ def make_peer(number, **over):
     return WgPeer(**(fields | over))  # type: ignore[arg-type]
 
 
-# what wg and ip print
+# the output of wg and ip
 
 
 def test_a_dump_is_parsed_and_the_private_key_is_not_in_it():
@@ -78,7 +78,7 @@ NO_PEER = "(none)\t(none)\t0\toff\n"
         ),
     },
 )
-def test_what_wg_does_not_print_is_refused(text):
+def test_malformed_output_of_wg_is_rejected(text):
     with pytest.raises(BadValue):
         parse_dump(text)
 
@@ -121,7 +121,7 @@ def test_a_link_without_a_kind_or_addresses_is_parsed():
         "link info is a list": json.dumps([_link(linkinfo=[])]),
     },
 )
-def test_what_ip_does_not_print_is_refused(text):
+def test_malformed_output_of_ip_is_rejected(text):
     with pytest.raises(BadValue):
         parse_link(text)
 
@@ -185,7 +185,7 @@ def test_what_ip_does_not_print_is_refused(text):
         ),
     },
 )
-def test_peers_become_as_wanted_one_by_one(wanted, there, changes):
+def test_the_plan_has_the_changes_that_lead_to_the_wanted_peers(wanted, there, changes):
     assert plan_peers(wanted, there) == changes
 
 
@@ -195,14 +195,14 @@ ENDPOINTS = st.sampled_from([None, PUBLIC, ROAMED])
 
 @st.composite
 def matchings(draw):
-    """Keys to addresses, no two alike."""
+    """Generate a mapping from keys to distinct addresses."""
     keys = draw(st.lists(NUMBERS, unique=True))
     addresses = draw(st.permutations(range(1, 7)))
     return dict(zip(keys, addresses, strict=False))
 
 
 def _apply(change, device):
-    """What `wg set` does, and refuses to be asked for a theft."""
+    """Simulate `wg set`, and assert that no peer takes an address from another peer."""
     peers = {peer.key: peer for peer in device.peers}
     match change:
         case str():
@@ -227,7 +227,7 @@ def _apply(change, device):
 
 
 @given(wanted=matchings(), there=matchings(), endpoint=ENDPOINTS, known=ENDPOINTS)
-def test_from_any_peers_to_any_others_no_step_steals_and_a_rerun_from_any_step_ends_the_same(
+def test_no_step_of_a_plan_takes_a_peers_address_and_a_rerun_from_any_step_converges(
     wanted, there, endpoint, known
 ):
     peers = [

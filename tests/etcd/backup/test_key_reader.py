@@ -1,4 +1,4 @@
-"""Reading all keys: each exactly once, at a cost for etcd that follows their number."""
+"""Reading all keys: each key exactly once, at a cost for etcd that is linear in their number."""
 
 import random
 from bisect import bisect_left
@@ -33,7 +33,7 @@ class Index:
         self.requests += 1
         self.cost += count + READ_COST * len(names)
         if sum(name in self.large for name in names) > 2:
-            raise EtcdError(GrpcCode.EXHAUSTED, "the answer has too many bytes")
+            raise EtcdError(GrpcCode.EXHAUSTED, "the response is too large")
         keys = tuple(KeyValue(key=name, value=self.large.get(name, b"")) for name in names)
         return KeyPage(keys=keys, count=count)
 
@@ -74,7 +74,7 @@ def test_the_first_and_the_last_possible_keys_are_read(keys):
     read(Index(keys))
 
 
-def test_a_compaction_meanwhile_ends_only_a_reading_that_needs_its_revision():
+def test_a_compaction_fails_only_a_read_that_needs_the_exact_revision():
     index = Index(b"%d" % number for number in range(500))
     exact, newer = read_all(index, 1), read_all(index, 1, or_newer=True)
     next(exact), next(newer)

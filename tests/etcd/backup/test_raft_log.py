@@ -1,4 +1,4 @@
-"""etcd's write-ahead log: how far it goes, who votes, and that its tail can be committed."""
+"""Reading etcd's write-ahead log for its end and its voters, and committing its tail."""
 
 import io
 import random
@@ -23,7 +23,7 @@ def read(earlier, last):
 
 @pytest.fixture
 def commit_tail(tmp_path):
-    """The last file after keel has committed its entries."""
+    """Return a function that commits the last file's entries and returns the file's content."""
 
     def committed(log, last):
         file = tmp_path / "last.wal"
@@ -48,12 +48,12 @@ def snapshot(term, index, voters):
 
 @dataclass
 class Member:
-    """A member that writes what chance and its leaders say, and knows what is true."""
+    """A member that writes a random log, and tracks the state that the log must yield."""
 
     chance: random.Random
     records: Records = field(default_factory=lambda: [(METADATA, message([(1, 1), (2, 5)]))])
     entries: list[tuple[int, tuple[int, int] | None]] = field(default_factory=list)
-    """The term of each, and the change of a member in it."""
+    """Each entry's term and membership change."""
     term: int = 1
     committed: int = 0
 
@@ -91,7 +91,7 @@ def what_id(what):
 
 
 def files_of(records, chance):
-    """Cut into files anywhere, each carrying on the last one's checksum."""
+    """Split the records into files at random. Each file continues the previous checksum."""
     files, seed = [], 0
     while records:
         count = chance.randint(1, len(records))
@@ -102,7 +102,7 @@ def files_of(records, chance):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_it_says_what_the_member_wrote(seed, commit_tail):
+def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
     chance = random.Random(seed)
     member = Member(chance)
     for _ in range(chance.randint(1, 120)):
@@ -113,7 +113,7 @@ def test_it_says_what_the_member_wrote(seed, commit_tail):
     assert log.last == Position(member.entries[-1][0], len(member.entries))
     assert log.commit == member.committed
     assert log.voters == member.voters(up_to=len(member.entries))
-    told = member.committed  # it is no voter
+    told = member.committed  # The member is not a voter.
     assert log.recoverable == Position(member.entries[told - 1][0] if told else 0, told)
 
     whole = commit_tail(log, last)
@@ -124,14 +124,14 @@ def test_it_says_what_the_member_wrote(seed, commit_tail):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_torn_end_is_cut_off_and_what_is_before_it_counts(seed, commit_tail):
+def test_a_torn_tail_is_cut_off_and_earlier_entries_are_kept(seed, commit_tail):
     chance = random.Random(seed)
     good = [entry(3, index) for index in range(1, 30)]
     kept, _ = file_of(good)
     end = len(kept.rstrip(b"\0")) + 7 & ~7
     whole, _ = file_of([*good, entry(3, 30), entry(3, 31)])
     spoilt = bytearray(whole)
-    at = chance.randrange(end + 11, end + 40)  # behind its length and its kind
+    at = chance.randrange(end + 11, end + 40)  # after the record's length and type
     spoilt[at] ^= 1 << chance.randrange(8)
     log = read((), bytes(spoilt))
     assert log.last.index == 29
@@ -150,11 +150,11 @@ def test_a_torn_end_is_cut_off_and_what_is_before_it_counts(seed, commit_tail):
         b"\x02" + bytes(7) + b"\x18\x01",
     ],
 )
-def test_what_is_no_log_says_nothing(raw):
+def test_other_data_is_read_as_an_empty_log(raw):
     assert read((), raw) == RaftLog()
 
 
-def test_a_first_file_begins_with_a_snapshot_of_nothing():
+def test_the_first_file_begins_with_an_empty_snapshot():
     records = [(SNAPSHOT, b""), entry(1, 1, change=(ADD_VOTER, 4)), entry(1, 2)]
     log = read((), file_of(records)[0])
     assert (log.last, log.voters) == (Position(1, 2), frozenset({4}))
@@ -166,7 +166,7 @@ def test_a_snapshot_from_the_leader_is_the_end_of_a_learners_log():
     assert (log.last, log.voters) == (Position(4, 900), frozenset({1, 2}))
 
 
-def test_a_field_of_another_kind_ends_the_log():
+def test_a_field_of_an_unknown_wire_type_ends_the_log():
     records = [entry(1, 1), (ENTRY, b"\x0d\x01\x02\x03\x04"), entry(1, 2)]
     assert read((), file_of(records)[0]).last == Position(1, 1)
 
@@ -194,7 +194,7 @@ def test_a_record_that_would_not_fit_into_memory_is_refused():
         read((), length.to_bytes(8, "little") + bytes(length))
 
 
-def test_the_newest_log_is_by_term_first():
+def test_logs_are_ordered_by_term_and_then_by_index():
     logs = [
         read((), written(member=1, cluster=2, voters=[1], term=term, index=index))
         for term, index in ((2, 90), (3, 5), (2, 91))

@@ -1,4 +1,4 @@
-"""When a bootstrap starts, waits or is given up, from every interrupted state."""
+"""When a bootstrap starts, waits or is abandoned, from every interrupted state."""
 
 import itertools
 from datetime import UTC, datetime, timedelta
@@ -72,7 +72,7 @@ def with_joiner():
     return view(candidate(B), joiner=C)
 
 
-def test_the_two_earliest_granted_that_answer_are_chosen():
+def test_the_two_earliest_enrolled_members_that_respond_are_chosen():
     decision = plan_bootstrap(
         view(candidate(C, answers=False), candidate(D), candidate(B), candidate(E)), NOW
     )
@@ -80,7 +80,7 @@ def test_the_two_earliest_granted_that_answer_are_chosen():
     assert decision.members == (H, D, B)
 
 
-def test_who_joins_comes_after_two_that_are_ready_already():
+def test_two_ready_members_are_preferred_to_a_joining_node():
     log = reserved(view(candidate(B), candidate(C), joiner=D))
     assert log.formations[0].members == (H, B, C)
     assert log.formations[0].joiner is None
@@ -90,36 +90,48 @@ def test_who_joins_comes_after_two_that_are_ready_already():
 @pytest.mark.parametrize(
     ("at", "expected"),
     [
-        (view(), NoBootstrap(why="1 of 3 members are ready for a cluster")),
-        (view(candidate(B)), NoBootstrap(why="2 of 3 members are ready for a cluster")),
+        (view(), NoBootstrap(why="1 of 3 members are ready to start etcd")),
+        (view(candidate(B)), NoBootstrap(why="2 of 3 members are ready to start etcd")),
         (
             view(candidate(B), joiner=C, log=BootstrapLog(formed=F1)),
-            NoBootstrap(why="the cluster is there"),
+            NoBootstrap(why="the etcd cluster already exists"),
         ),
-        (replace(with_joiner(), sees_leader=True), NoBootstrap(why="a leader was seen")),
+        (
+            replace(with_joiner(), sees_leader=True),
+            NoBootstrap(why="a member's etcd already has a leader"),
+        ),
     ],
     ids=["alone", "two", "formed", "a leader"],
 )
-def test_no_bootstrap_without_need(at, expected):
+def test_no_bootstrap_starts_with_too_few_members_or_an_existing_cluster(at, expected):
     assert plan_bootstrap(at, NOW) == expected
 
 
 @pytest.mark.parametrize(
-    ("at", "waiting_for"),
+    ("at", "waiting_for", "why"),
     [
-        (view(candidate(B), candidate(C, answers=False)), "node-c"),
-        (replace(with_joiner(), change_pending=True), "its network change"),
-        (replace(with_joiner(), signer_ready=False), "the signer's own grant"),
+        (
+            view(candidate(B), candidate(C, answers=False)),
+            "node-c",
+            "three members must be reachable",
+        ),
+        (replace(with_joiner(), change_pending=True), "the signer", "network change"),
+        (
+            replace(with_joiner(), signer_ready=False),
+            "the signer's own certificate",
+            "one of the first members",
+        ),
     ],
-    ids=["a silent member", "an open window", "no grant of its own"],
+    ids=["a silent member", "a pending network change", "no certificate"],
 )
-def test_a_bootstrap_waits_and_says_for_whom(at, waiting_for):
+def test_a_waiting_bootstrap_names_what_it_waits_for(at, waiting_for, why):
     decision = plan_bootstrap(at, NOW)
     assert isinstance(decision, Waiting)
     assert decision.waiting_for == waiting_for
+    assert why in decision.why
 
 
-def test_a_reservation_has_token_id_and_an_hour():
+def test_a_reservation_has_a_cluster_id_and_lasts_an_hour():
     log = reserved(replace(with_joiner(), log=BootstrapLog(epoch=7)))
     assert log == BootstrapLog(
         epoch=7,
@@ -140,18 +152,18 @@ def test_a_reservation_has_token_id_and_an_hour():
 
 
 @pytest.mark.parametrize("joiner", [C, D], ids=["the same again", "the second of two"])
-def test_who_joins_while_a_reservation_stands_waits(joiner):
+def test_a_joining_node_waits_while_a_reservation_is_open(joiner):
     log = reserved(with_joiner())
     decision = plan_bootstrap(view(candidate(B), joiner=joiner, log=log), NOW)
     assert isinstance(decision, Waiting)
-    assert decision.waiting_for == f"formation {F1}"
+    assert (decision.waiting_for, decision.since) == ("a joining node", NOW)
 
 
-def test_a_confirmed_formation_stands_after_its_record_expired():
+def test_a_confirmed_formation_remains_after_its_record_has_expired():
     log = confirm(reserved(with_joiner()), C.key)
     decision = plan_bootstrap(view(candidate(B), candidate(C), log=log), NOW + 3 * RECORD_LIFE)
     assert isinstance(decision, Waiting)
-    assert decision.waiting_for == f"a leader of formation {F1}"
+    assert (decision.waiting_for, decision.since) == ("the election of a leader", NOW)
 
 
 def test_a_cancelled_claim_frees_the_reservation_but_a_confirmed_one_stays():
@@ -167,7 +179,7 @@ def confirmed_and_halved():
     return view(candidate(D), candidate(E), log=log, removed=(B, C))
 
 
-def test_a_formation_without_a_quorum_is_given_up_before_another_is_begun():
+def test_a_formation_without_a_quorum_is_abandoned_before_another_begins():
     at = confirmed_and_halved()
     decision = plan_bootstrap(at, NOW)
     assert isinstance(decision, AbandonBootstrap)
@@ -178,7 +190,7 @@ def test_a_formation_without_a_quorum_is_given_up_before_another_is_begun():
     assert new.formations[0].over
 
 
-def test_one_that_is_left_of_it_beside_another_signer_is_for_a_person():
+def test_a_formation_that_lost_its_signer_and_its_quorum_waits_for_the_operator():
     log = confirm(reserved(with_joiner()), C.key)
     at = replace(view(candidate(D), log=log, removed=(H, B)), signer=E)
     waits = plan_bootstrap(at, NOW)
@@ -186,14 +198,14 @@ def test_one_that_is_left_of_it_beside_another_signer_is_for_a_person():
     assert "keel mesh leave" in waits.why
 
 
-def test_two_of_three_that_are_left_could_still_elect():
+def test_a_formation_is_kept_while_two_members_could_still_elect_a_leader():
     at = confirmed_and_halved()
     one_left = replace(at, removed=frozenset({B.key}), log=note_given_up(at.log, F1, H.key))
     decision = plan_bootstrap(one_left, NOW)
     assert isinstance(decision, Waiting)  # H and C are two of three: they could still elect
 
 
-def test_a_log_that_lacks_what_was_started_here_starts_no_bootstrap():
+def test_no_bootstrap_starts_if_the_log_lacks_a_formation_that_this_node_began():
     at = replace(view(candidate(B), candidate(C)), started_here=frozenset({F2}))
     waits = plan_bootstrap(at, NOW)
     assert isinstance(waits, Waiting)
@@ -214,8 +226,11 @@ events = st.lists(
 @settings(max_examples=300, deadline=None)
 @given(story=events)
 def test_never_two_formations_that_could_both_elect_a_leader(story):
-    """Members start a formation once it is confirmed, and a quorum of one elects a leader unless
-    it gave it up: whatever happens, at most one formation ever has such a quorum."""
+    """In any history, at most one formation has a quorum that could elect a leader.
+
+    Members start a formation once it is confirmed. A quorum elects a leader unless its members have
+    abandoned the formation.
+    """
     others, log, now = (B, C, D, E), BootstrapLog(), NOW
     removed: set[SigningKey] = set()
     for number, (what, which) in enumerate(story):

@@ -1,4 +1,4 @@
-"""Adding, promoting and taking out learners, and the order of their queue."""
+"""Adding, promoting and removing learners, and the order of their queue."""
 
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
@@ -62,7 +62,7 @@ def health_of(name, *, applied=1000, commit=1000, leader=LEADER):
 @pytest.mark.parametrize("beyond", [-1, 2**64])
 @pytest.mark.parametrize("number_of", ["member_id", "leader", "commit", "applied"])
 def test_a_health_report_with_a_number_beyond_64_bits_is_refused(number_of, beyond):
-    with pytest.raises(ValueError, match="64 bits"):
+    with pytest.raises(ValueError, match="64-bit numbers"):
         replace(health_of("b"), **{number_of: beyond})  # type: ignore[arg-type]
 
 
@@ -75,7 +75,7 @@ def pending(name, *, ago=timedelta()):
 
 
 def view(*members, voters="abc", health=None, line=(), opens=None):
-    """Of three voters that all hear a, and whoever is given besides."""
+    """Return a view of three voters whose leader is a, plus the given members."""
     reports = tuple(health_of(name) for name in voters) if health is None else health
     by_id = {one.member_id: one for one in reports}
     everybody = (*(listed(name) for name in voters), *members)
@@ -92,7 +92,7 @@ UNSTARTED = listed("d", learner=True, started=False)
 
 
 def brief(result):
-    """What was decided, in a word or two."""
+    """Summarize a decision in a few words."""
     match result:
         case AddLearner(node=Candidate(name=name)):
             return f"add {name}"
@@ -114,7 +114,7 @@ TABLE = {
     ),
     "nobody in the line answers": (
         view(line=(queued("d", answers=False), queued("e", answers=False))),
-        "wait for d, e: a place goes to those who answer now",
+        "wait for d, e: no node in the queue responds",
     ),
     "a voter is silent": (
         view(line=(queued("d"),), health=VOTERS[:2]),
@@ -122,17 +122,17 @@ TABLE = {
     ),
     "a learner that has not started": (
         view(UNSTARTED, line=(queued("e"),), opens=pending("d", ago=0.9 * HOUR)),
-        "wait for d: its etcd has not started yet",
+        "wait for d: etcd has not started on d yet",
     ),
     "one that never started": (view(UNSTARTED, opens=pending("d", ago=HOUR)), "take d out"),
     "nobody's, and started": (
         view(replace(LEARNS, key=None)),
-        "wait for its removal: etcd lists it, and it is no node of the mesh",
+        "wait for the removal of d: etcd lists d, which is not a member of the mesh",
     ),
-    "a dead learner": (view(LEARNS), "wait for d: its etcd does not answer"),
+    "a dead learner": (view(LEARNS), "wait for d: etcd on d does not respond"),
     "a learner that hears no leader": (
         view(LEARNS, health=(*VOTERS, health_of("d", leader=""))),
-        "wait for d: its etcd hears no leader",
+        "wait for d: etcd on d has no leader",
     ),
     "a slow learner, a day later": (
         view(
@@ -141,16 +141,16 @@ TABLE = {
             opens=pending("d", ago=24 * HOUR),
             line=(queued("e"),),
         ),
-        "wait for d: it catches up: applied 899 of 1000",
+        "wait for d: d is catching up (applied 899 of 1000 log entries)",
     ),
     "near": (view(LEARNS, health=(*VOTERS, health_of("d", applied=900))), "promote d"),
     "near, a voter silent": (
         view(LEARNS, health=(*VOTERS[:2], health_of("d"))),
-        "wait for c: every voter has to answer first",
+        "wait for c: every voter must be healthy",
     ),
     "it hears another leader than that one itself": (
         view(LEARNS, health=(*VOTERS, health_of("d", leader="c"))),
-        "wait for the next pass: the leader changed just now",
+        "wait for the next attempt: the members do not agree on the leader",
     ),
 }
 
@@ -161,7 +161,7 @@ def test_the_planner_takes_one_step(case):
     assert brief(learner_plan.plan_change(observed, NOW)) == wanted
 
 
-def test_whoever_was_taken_out_is_last_in_the_line_until_it_is_a_voter():
+def test_a_removed_learner_is_last_in_the_queue_until_it_becomes_a_voter():
     log = learner_plan.retire(LearnerLog(), key("d"), EtcdMemberId(7))
     assert [one.name for one in learner_plan.in_order((queued("d"), queued("e")), log)] == [
         "e",
@@ -180,7 +180,9 @@ def test_whoever_was_taken_out_is_last_in_the_line_until_it_is_a_voter():
         "it answers": (25, "e", "d", False),
     },
 )
-def test_a_silent_learner_is_reported(hours, line, answers, reported):
+def test_an_unresponsive_learner_that_blocks_the_queue_is_reported_after_a_day(
+    hours, line, answers, reported
+):
     observed = view(
         LEARNS,
         health=(*VOTERS, *(health_of(name) for name in answers)),
@@ -190,7 +192,7 @@ def test_a_silent_learner_is_reported(hours, line, answers, reported):
     assert (learner_plan.silent_learner(observed, NOW) is not None) is reported
 
 
-def test_a_clock_that_ran_ahead_gives_a_learner_no_more_than_its_hour():
+def test_a_start_time_in_the_future_does_not_extend_a_learners_hour():
     log = LearnerLog(open=pending("d", ago=-timedelta(days=365)))
     result = learner_plan.update_log(log, (LEARNS,), NOW)
     assert result.open == pending("d")

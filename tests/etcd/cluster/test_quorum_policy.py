@@ -1,4 +1,4 @@
-"""Who may be taken out of etcd's list, and what is said when somebody must not."""
+"""Which members may be removed from etcd, and the texts of the refusals."""
 
 from ipaddress import IPv6Address
 
@@ -29,8 +29,10 @@ def at(name):
 
 
 def members(text):
-    """`a b- c! d? e~`: a healthy voter, one that is down, a removed one, a learner, one that this
-    node blocked."""
+    """Build members from a text such as `a b- c! d? e~`.
+
+    In this example a is a healthy voter, b is down, c is removed, d is a learner, and e is blocked.
+    """
     return [
         ClusterMember(
             id=EtcdMemberId(ord(word[0])),
@@ -69,7 +71,7 @@ def members(text):
         "a learner counts toward no quorum": ("a b c-? d", "d", QuorumImpact.OPEN),
     },
 )
-def test_what_it_means_when_a_member_goes(cluster, subject, wanted):
+def test_the_impact_of_a_removal_on_the_quorum_is_classified(cluster, subject, wanted):
     assert impact_of(members(cluster), at(subject)) is wanted
 
 
@@ -82,14 +84,15 @@ SHUT = {
 
 @pytest.mark.parametrize("found", SHUT)
 @pytest.mark.parametrize("command", ["keel mesh leave", "keel mesh remove w"])
-def test_a_shut_gate_is_refused_by_its_own_rule_and_opened_by_its_own_word(found, command):
+def test_each_dangerous_removal_has_its_own_rule_and_its_own_override(found, command):
     cluster, rule, word = SHUT[found]
     assert impact_of(members(cluster), at("w")) is found
     for consent in (Override(), *(one for _, _, one in SHUT.values() if one != word)):
         with pytest.raises(Refused) as caught:
             refuse(found, members(cluster), at("w"), consent, command=command)
         assert (caught.value.rule, caught.value.exit) == (rule, Exit.REFUSED)
-        assert "w " in caught.value.summary()
+        action = "leave the mesh" if command == "keel mesh leave" else "remove w"
+        assert caught.value.summary().startswith(f"cannot {action}")
     refuse(found, members(cluster), at("w"), word, command=command)
 
 
@@ -100,7 +103,7 @@ def test_a_shut_gate_is_refused_by_its_own_rule_and_opened_by_its_own_word(found
         (QuorumImpact.ENDS_CLUSTER, "--end-cluster"),
     ],
 )
-def test_going_all_the_same_is_offered_only_to_a_node_that_is_out_already(found, option):
+def test_the_override_is_suggested_only_to_a_node_that_is_already_removed(found, option):
     hints = {}
     for command in ("keel mesh leave", "keel mesh remove w"):
         with pytest.raises(Refused) as caught:
@@ -111,8 +114,8 @@ def test_going_all_the_same_is_offered_only_to_a_node_that_is_out_already(found,
     assert f"`keel mesh leave {option} --confirm w`" in hints["keel mesh leave"]
 
 
-def test_where_nobody_is_off_nobody_is_to_be_brought_back():
-    """By votes one of two voters would lose its peer and keep its place in etcd."""
+def test_the_hint_advises_leave_when_every_voter_is_healthy():
+    """A vote would cut off one of two voters while it is still a member of etcd."""
     with pytest.raises(Refused) as caught:
         refuse(
             QuorumImpact.ENDS_CLUSTER,
@@ -121,24 +124,27 @@ def test_where_nobody_is_off_nobody_is_to_be_brought_back():
             Override(),
             command="keel mesh remove",
         )
-    assert "every voter serves: in a minute `keel mesh leave` on w" in caught.value.remedy()
+    assert (
+        "wait a minute, then run `keel mesh leave` on w. Every voter is healthy"
+        in caught.value.remedy()
+    )
 
 
-def test_a_doubt_about_the_others_is_said_and_has_no_name():
-    """Of five by a record one may be a learner: that counts as one voter more, which is cut off."""
+def test_a_possible_learner_is_mentioned_without_a_name():
+    """One of a record's five members may be a learner. That counts as another cut-off voter."""
     doubt = replace(members("x~")[0], name="")
     cluster = [*members("a- b- c- d!- w-"), doubt]
     assert impact_of(cluster, at("w")) is QuorumImpact.ENDS_CLUSTER
     with pytest.raises(Refused) as caught:
         refuse(QuorumImpact.ENDS_CLUSTER, cluster, at("w"), Override(), command="keel mesh remove")
-    wanted = "a, b, c would be left of 5 voters, and 3 have to agree; one of them may be a learner"
+    wanted = "3 of 5 voters, and only a, b, c would remain (one of them may be only a learner)"
     assert wanted in caught.value.summary()
 
 
 @pytest.mark.parametrize("voters", range(2, 10))
 @pytest.mark.parametrize("off_first", [True, False])
-def test_whoever_goes_without_a_quorum_the_rest_serves_again_once_it_is_back(voters, off_first):
-    """However many are off, and however many the operator takes out one after the other."""
+def test_after_allowed_removals_the_remaining_voters_can_regain_a_quorum(voters, off_first):
+    """This holds for any number of offline voters, and for any number of removals in a row."""
     for off in range(voters + 1):
         cluster = members(" ".join("abcdefghi"[n] + "-" * (n < off) for n in range(voters)))
         for subject in sorted(cluster, key=lambda one: one.healthy is off_first):
@@ -156,16 +162,16 @@ def test_whoever_goes_without_a_quorum_the_rest_serves_again_once_it_is_back(vot
     [
         ("a b c d e", ""),
         ("a b c d", ""),
-        ("a b e", "2 voters are left: etcd has no fault tolerance"),
-        ("a e", "1 voter is left: etcd has no fault tolerance"),
+        ("a b e", "etcd has only 2 voters, and stops if a voter fails"),
+        ("a e", "etcd has only 1 voter, and stops if a voter fails"),
         ("a b c e?", ""),
         ("a b", ""),
-        ("a b c- e-", "once 3 of these are up: a, b, c"),
-        ("a b c!- e-", "this ends the etcd cluster of a, b, c, e: it never takes a write again"),
-        ("a!- e-", "Its data stays on their disks"),
+        ("a b c- e-", "until 3 of these voters are running: a, b, c"),
+        ("a b c!- e-", "ends the etcd cluster of a, b, c, e, which can never accept a write again"),
+        ("a!- e-", "The data stays on the disks of those members"),
     ],
 )
-def test_what_follows_is_said_before_by_name(cluster, wanted):
+def test_the_warnings_before_a_removal_name_the_affected_voters(cluster, wanted):
     found = warnings(impact_of(members(cluster), at("e")), members(cluster), at("e"))
     assert len(found) == bool(wanted)
     assert wanted in "".join(found)
@@ -186,13 +192,13 @@ def test_what_follows_is_said_before_by_name(cluster, wanted):
         "of two, when the one that stays is silent": ("a- b!", "", "b"),
     },
 )
-def test_the_removed_go_one_by_one_while_the_others_are_a_quorum(cluster, steps, waits):
+def test_removed_members_leave_etcd_one_by_one_while_a_quorum_remains(cluster, steps, waits):
     due, waiting = plan(members(cluster))
     assert [one.name for one in due] == list(steps)
-    assert [one.what for one in waiting] == [f"the end of {x}'s place in etcd" for x in waits]
+    assert [one.what for one in waiting] == [f"the removal of {x} from etcd" for x in waits]
 
 
-def test_it_is_said_which_voters_a_removal_waits_for():
+def test_a_waiting_removal_names_the_voters_that_it_needs():
     (waiting,) = plan(members("a b! c- d-"))[1]
     assert waiting.waiting_for == "c, d"
     both = plan(members("a b!- c!- d-"))[1]

@@ -1,4 +1,4 @@
-"""The planner of `keel mesh etcd form`: one row a rule."""
+"""The planner of `keel mesh etcd form`, with one row for each rule."""
 
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
@@ -111,7 +111,7 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
     "the first granted go first": (
         signer(enrolled("b", since=3), enrolled("d", since=2), enrolled("e", since=1)),
         ["give-birth m, d, e"],
-        ["the place of b"],
+        ["the addition of b to etcd"],
     ),
     "a grant was revoked": (
         signer(replace(enrolled("b"), granted_since=None), enrolled("d")),
@@ -147,28 +147,28 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
     "formed, a ready one is not in it, and another has no certificate": (
         signer(enrolled("b"), peer("d"), begun=True, formed=True),
         ["enrol d", "queue-learner b", "queue-learner d"],
-        ["the place of b", "the place of d"],
+        ["the addition of b to etcd", "the addition of d to etcd"],
     ),
     "formed, a silent one stops nobody": (
         signer(enrolled("b"), silent("d"), begun=True, formed=True),
         ["queue-learner b"],
-        ["the place of b"],
+        ["the addition of b to etcd"],
     ),
     "formed, no trust is needed of whoever has its certificate": (
         signer(enrolled("b", trusts_you=False), begun=True, formed=True),
         ["queue-learner b"],
-        ["the place of b"],
+        ["the addition of b to etcd"],
     ),
     "formed, whose data has served gets in no line": (
         signer(enrolled("b", stage=Stage.FORMED, formation=F1), formed=True, formations={F1}),
         [],
-        ["the place of b"],
+        ["the addition of b to etcd"],
     ),
 }
 
 
 @pytest.mark.parametrize("row", PLANS)
-def test_what_is_next(row):
+def test_the_plan_has_the_remaining_steps_and_waits(row):
     seen, wanted, waiting = PLANS[row]
     plan = decide(seen)
     assert [f"{step.action} {step.subject}" for step in plan.steps] == wanted
@@ -182,7 +182,7 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     "a window there": (
         view(peer("b", says(window_open=True)), THIRD),
         "form-window",
-        ("b:",),
+        ("a network change on b ",),
     ),
     "another holds the root": (
         view(other_signer="b"),
@@ -193,9 +193,13 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     "without one who answers": (
         view(without=frozenset({key("d")})),
         "form-without-answers",
-        ("d was to be left out",),
+        ("cannot leave out d:",),
     ),
-    "a silent one": (view(peer("b"), silent("d")), "form-silent", ("d: no answer", "--without d")),
+    "a silent one": (
+        view(peer("b"), silent("d")),
+        "form-silent",
+        ("from d (no answer in time)", "--without d"),
+    ),
     "a second silent one": (
         view(peer("b"), silent("d"), silent("e"), without=frozenset({key("d")})),
         "form-silent",
@@ -209,44 +213,48 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     "another cluster": (
         view(peer("b", says(stage=Stage.FORMED, formation=F2)), THIRD, formations=frozenset({F1})),
         "form-other-cluster",
-        ("b is in a cluster",),
+        ("cluster that this node does not know includes b ",),
     ),
     "another root there": (
         signer(peer("b", says(root=OTHER_ROOT)), enrolled("d")),
         "form-other-root",
-        ("b trusts",),
+        ("cannot sign with is already trusted on b ",),
     ),
     "a root here that it does not hold": (
         view(trusts_a_root=True),
         "form-other-root",
-        ("this node trusts",),
+        ("cannot sign with is already trusted on this node",),
     ),
     "another root won": (
         signer(peer("b", says(root=OTHER_ROOT)), THIRD, established=False),
         "form-lost",
-        ("b trusts another",),
+        ("another node has already created an etcd root, which is trusted on b ",),
     ),
     "another identity": (
         signer(peer("b", says(root=ROOT, intermediate=Serial("ff"))), THIRD),
         "form-other-identity",
-        ("b has a certificate",),
+        ("no record of issuing the intermediate certificate of b ",),
     ),
     "not a trust root": (
         view(peer("b", says(trusts_you=False)), peer("d", says(trusts_you=False))),
         "form-not-trusted",
-        ("b: `keel mesh trust add --root m`; d: `keel mesh trust add --root m`",),
+        ("`keel mesh trust add --root m` on b, d,",),
     ),
     "not a trust root of a ready one outside": (
         signer(peer("b", says(trusts_you=False)), formed=True),
         "form-not-trusted",
-        ("b:",),
+        ("is not a trust root of b ", "`keel mesh trust add --root m` on b,"),
     ),
-    "reserved for another": (view(reserved_for="b"), "form-reserved", ("reserved for b",)),
-    "too few": (view(peer("b")), "form-too-few", ("2 of 3", "m, b")),
+    "reserved for another": (
+        view(reserved_for="b"),
+        "form-reserved",
+        ("b is already forming the cluster, and has reserved this node",),
+    ),
+    "too few": (view(peer("b")), "form-too-few", ("2 of the 3", "m, b")),
     "too few without the silent one": (
         view(peer("b"), silent("d"), without=frozenset({key("d")})),
         "form-too-few",
-        ("not ready: d",),
+        ("Not ready: d",),
     ),
 }
 

@@ -1,4 +1,4 @@
-"""Go or no-go for machines and paths before a cluster is formed: one row a limit."""
+"""The checks of machines and links before a cluster is formed, with one row for each limit."""
 
 from ipaddress import IPv6Address
 
@@ -37,19 +37,19 @@ def verdicts(members):
     return {(check.what, check.where): (check.value, check.verdict) for check in checks(members)}
 
 
-def test_at_its_limits_everything_is_fit():
+def test_values_exactly_at_the_limits_pass():
     results = checks(pair(LINK))
     assert Verdict.NO_GO not in {check.verdict for check in results}
     assert {check.verdict for check in results} == {Verdict.GO}
     assert all(check.remedy == "" for check in results)
     assert verdicts(pair(LINK)) == {
-        ("clock", "a"): ("this one", Verdict.GO),
+        ("clock", "a"): ("this node", Verdict.GO),
         ("mtu", "a"): ("1280", Verdict.GO),
         ("disk-free", "a"): ("1024 MiB", Verdict.GO),
         ("disk-sync", "a"): ("100.0 ms", Verdict.GO),
         ("etcd-version", "a"): ("3.5.16", Verdict.GO),
         ("foreign-etcd", "a"): ("none", Verdict.GO),
-        ("clock", "b"): ("this one", Verdict.GO),
+        ("clock", "b"): ("this node", Verdict.GO),
         ("mtu", "b"): ("1280", Verdict.GO),
         ("disk-free", "b"): ("1024 MiB", Verdict.GO),
         ("disk-sync", "b"): ("100.0 ms", Verdict.GO),
@@ -94,7 +94,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("row", BAD)
-def test_beyond_a_limit_one_check_says_no_and_what_to_do(row):
+def test_a_value_beyond_a_limit_fails_one_check_with_a_remedy(row):
     members, what, value = BAD[row]
     results = checks(members)
     (bad,) = [check for check in results if check.verdict is Verdict.NO_GO]
@@ -103,7 +103,7 @@ def test_beyond_a_limit_one_check_says_no_and_what_to_do(row):
     assert Verdict.NO_GO in {check.verdict for check in results}
 
 
-def test_ten_is_newer_than_nine():
+def test_versions_are_compared_numerically():
     members = (
         alone(replace(GOOD, keel="0.9.0")),
         alone(replace(GOOD, keel="0.10.0"), name="b", address=B),
@@ -112,18 +112,18 @@ def test_ten_is_newer_than_nine():
     assert verdicts(members)["keel-version", "b"][1] is Verdict.GO
 
 
-def test_a_disk_that_cannot_be_measured_stops_nobody():
+def test_a_disk_that_cannot_be_measured_does_not_fail_the_check():
     members = (alone(replace(GOOD, sync_seconds=None)),)
     assert verdicts(members)["disk-sync", "a"] == ("<unknown>", Verdict.UNKNOWN)
     assert Verdict.NO_GO not in {check.verdict for check in checks(members)}
 
 
-def test_a_path_to_whoever_was_not_asked_is_left_out():
+def test_a_link_to_a_member_that_was_not_examined_is_left_out():
     members = (alone(replace(GOOD, links=(LINK,))),)
     assert not [check for check in checks(members) if check.what == "round-trip"]
 
 
-def test_nobody_has_more_measured_than_is_bounded():
+def test_an_oversized_measurement_request_is_rejected():
     with pytest.raises(ValueError, match="too much"):
         Measure(peers=(A,) * 33)
     with pytest.raises(ValueError, match="too much"):

@@ -13,13 +13,13 @@ from tests.etcdstate import make
 from tests.etcdstate.make import F1
 
 ENV = f"ETCD_INITIAL_ADVERTISE_PEER_URLS={peer_url(make.address('c'))}\n".encode()
-"""As much of it as tells whose it is: the guard lays all of it again."""
+"""Enough of etcd.env to identify the member. The guard installs the whole file again."""
 MINE = Marker(formation=F1, attempt=1)
 
 
 @dataclass
 class Answers:
-    """PeerChecks with fixed answers; records what was asked."""
+    """PeerChecks that gives fixed answers and records the queries."""
 
     led: tuple[IPv6Address, ...] = ()
     lived: int | None = None
@@ -35,7 +35,7 @@ class Answers:
 
 
 def install(node, *, cluster=None, record=None):
-    """What a member has on disk after it took a record and laid its files."""
+    """Create the state of a member that has accepted a record and installed etcd's files."""
     node.clock.wrong_by = pki.NOW - node.clock.world.now()
     paths, record = node.paths, record or make.record()
     for directory in (paths.leaf(1), paths.etcd_config, paths.etcd_marker.parent):
@@ -51,7 +51,7 @@ def install(node, *, cluster=None, record=None):
 
 
 def with_data(node, marker=MINE):
-    """And etcd ran here."""
+    """Add the data of an etcd that has run."""
     node.paths.etcd_log.mkdir(parents=True)
     (node.paths.etcd_log / "0.wal").touch()
     node.paths.etcd_marker.write_bytes(codec.dumps(marker))

@@ -1,4 +1,4 @@
-"""Whose data is wrong, by the hashes of all."""
+"""Finding the members with corrupt data by comparing all hashes."""
 
 import pytest
 
@@ -21,10 +21,10 @@ X, Y, Z = ((9, 4, one) for one in (1, 2, 3))
     ],
     ids=["one", "two of five", "none", "one silent", "no majority", "two voters", "silence", "no"],
 )
-def test_what_most_voters_have_is_right(said, wrong):
+def test_members_that_differ_from_the_majority_are_found(said, wrong):
     assert differing(dict(enumerate(said))) == wrong
 
 
 @pytest.mark.parametrize(("said", "same"), [((X, X), True), ((X, Y), False), ((X, None), False)])
-def test_only_the_same_word_of_all_is_agreement(said, same):
+def test_agreement_needs_the_same_hash_from_every_member(said, same):
     assert agree(dict(enumerate(said))) is same

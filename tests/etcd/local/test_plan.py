@@ -1,4 +1,4 @@
-"""A member's own Plan, rebuilt from every interrupted state."""
+"""The plan for this node's etcd, from every interrupted state."""
 
 import itertools
 from collections.abc import Callable
@@ -63,7 +63,7 @@ def waits_for(view):
     return [one.waiting_for for one in decide(view, NOW).waiting]
 
 
-def test_from_a_taken_record_to_a_started_etcd():
+def test_the_plan_leads_from_an_accepted_record_to_a_started_etcd():
     plan = decide(FRESH, NOW)
     assert [step.action for step in plan.steps] == [
         "remove-stray",
@@ -77,16 +77,16 @@ def test_from_a_taken_record_to_a_started_etcd():
     assert plan.waiting[0].waiting_for == f"{make.address('a')}, {make.address('b')}"
 
 
-def test_who_comes_into_a_cluster_that_serves_waits_for_no_election():
+def test_a_new_member_of_a_running_cluster_waits_for_its_promotion():
     coming = replace(STARTED, record=make.record(state=RecordState.EXISTING))
     (waiting,) = decide(coming, NOW).waiting
     assert waiting.text == (
-        f"a vote in the cluster waits for {make.address('a')}, {make.address('b')}: etcd copies the"
-        " cluster's data first, as a learner"
+        f"the promotion to voter is waiting for {make.address('a')}, {make.address('b')}:"
+        " this node must first copy the cluster's data as a learner"
     )
     for view in (STARTED, replace(coming, cluster=make.cluster(Stage.FORMED))):
         (waiting,) = decide(view, NOW).waiting
-        assert waiting.what == "the election of a leader"
+        assert waiting.what == "the startup of etcd"
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_who_comes_into_a_cluster_that_serves_waits_for_no_election():
         "killed between marker and start", "killed before the log was begun",
     ],
 )  # fmt: skip
-def test_the_steps_that_are_left(view, expected):
+def test_the_plan_has_only_the_remaining_steps(view, expected):
     assert actions(view) == expected
 
 
@@ -125,46 +125,51 @@ def test_the_steps_that_are_left(view, expected):
     ("change", "whom"),
     [
         ({"has_grant": False}, "the signer"),
-        ({"capable": False}, "the package keel-overlay-etcd"),
+        (
+            {"capable": False},
+            "the package keel-overlay-etcd and `installation.mode: cloud_advanced`",
+        ),
         ({"confirmed": False}, "the inviter"),
-        ({"change_pending": True}, "the change to the network"),
-        ({"clock_off": True}, "the clock"),
+        ({"change_pending": True}, "a pending network change"),
+        ({"clock_off": True}, "a correct clock"),
         ({"record": None}, "the signer"),
     ],
     ids=lambda value: next(iter(value)) if isinstance(value, dict) else "",
 )
-def test_a_start_waits_and_says_for_whom(change, whom):
+def test_a_delayed_start_names_what_it_waits_for(change, whom):
     view = replace(FRESH, **change)  # type: ignore[arg-type]
     assert Action.START_ETCD not in actions(view)
     assert waits_for(view) == [whom]
 
 
 @pytest.mark.parametrize("view", [IDLE, FRESH], ids=["idle", "starting"])
-def test_a_wrong_clock_issues_no_leaf(view):
+def test_no_certificate_is_issued_while_the_clock_is_wrong(view):
     view = replace(view, clock_off=True)
     assert Action.ISSUE_LEAF not in actions(view)
     assert Action.INSTALL_FILES not in actions(view)
-    assert waits_for(view) == ["the clock"]
+    assert waits_for(view) == ["a correct clock"]
 
 
 @pytest.mark.parametrize(
     "change", [{}, {"clock_off": True, "has_leaf": True}, {"clock_off": True, "has_grant": False}]
 )
-def test_only_a_leaf_that_is_to_be_issued_waits_for_the_clock(change):
+def test_the_plan_waits_for_the_clock_only_to_issue_a_certificate(change):
     assert waits_for(replace(IDLE, **change)) == []  # type: ignore[arg-type]
 
 
-def test_what_runs_is_not_stopped_by_a_wait():
+def test_a_pending_network_change_does_not_affect_a_running_etcd():
     assert actions(replace(FORMED, change_pending=True)) == []
     assert waits_for(replace(FORMED, change_pending=True)) == []
     assert waits_for(replace(STARTED, change_pending=True)) == waits_for(STARTED)
 
 
-def test_a_quorum_is_waited_for_by_the_names_that_are_known():
+def test_the_wait_for_a_quorum_names_the_known_members():
     assert waits_for(replace(STARTED, record=None)) == ["the other members"]
     assert STARTED.record is not None
     alone = replace(STARTED.record, members=(STARTED.address,))
-    assert waits_for(replace(STARTED, record=alone)) == ["the start of etcd"]
+    assert waits_for(replace(STARTED, record=alone)) == ["the other members of the mesh"]
+    named = replace(STARTED, names={make.address(name): name for name in "ab"})
+    assert waits_for(named) == ["a, b"]
 
 
 @pytest.mark.parametrize(
@@ -212,12 +217,12 @@ def test_a_plan_is_refused_by_its_own_rule(view, rule):
     assert caught.value.remedy()
 
 
-def test_data_of_a_formation_that_was_given_up_makes_no_state_an_older_one():
+def test_the_marker_of_an_abandoned_formation_does_not_make_the_state_look_outdated():
     cluster = replace(IDLE.cluster, given_up=(F1,))
     assert decide(replace(IDLE, cluster=cluster, marker=MINE), NOW).steps == decide(IDLE, NOW).steps
 
 
-# every step, executed on the view as the orchestrator would on the machine
+# The effect of each step on the view, as it would be on a real machine.
 
 
 EFFECTS: dict[str, Callable[[MemberView], MemberView]] = {
@@ -232,7 +237,7 @@ EFFECTS: dict[str, Callable[[MemberView], MemberView]] = {
 
 
 def settled(view):
-    """One step, look again; the others elect a leader as soon as this one runs."""
+    """Apply one step at a time. The other members elect a leader as soon as this etcd runs."""
     for _ in range(20):
         steps = decide(view, NOW).steps
         if not steps and view.running is not None:
@@ -268,7 +273,7 @@ def test_an_idle_member_never_starts_anything():
 NO_GUARD = replace(ON, foreign="no guard of keel's before it")
 
 
-def test_what_a_unit_without_keel_s_drop_in_would_run_is_not_judged():
+def test_a_unit_is_not_checked_for_overrides_before_keels_drop_in_is_written():
     off = replace(FORMED, running=None, drop_in_current=False, unit=replace(NO_GUARD, active=False))
     steps = [step.action for step in decide(off, NOW).steps]
     assert steps == [Action.WRITE_DROP_IN, Action.START_ETCD]

@@ -1,4 +1,4 @@
-"""The guard on a whole fake node: what it observes, asks and writes, and what a kill leaves."""
+"""The start guard on a fake node: what it reads, queries and writes, also when it is killed."""
 
 import json
 from dataclasses import dataclass
@@ -62,7 +62,7 @@ def rule_of(node, peers=None):
     ],
     ids=["a foreign setting", "no cluster"],
 )
-def test_what_no_address_would_change_waits_for_none(tmp_path, stage, environment, rule):
+def test_a_certain_refusal_does_not_wait_for_the_address(tmp_path, stage, environment, rule):
     node = install(FakeNet(tmp_path).node("c"), cluster=make.cluster(stage))
     before = node.clock.monotonic()
     with raises(Refused, rule):
@@ -70,17 +70,17 @@ def test_what_no_address_would_change_waits_for_none(tmp_path, stage, environmen
     assert node.clock.monotonic() == before
 
 
-def test_another_program_of_the_unit_is_refused(node):
+def test_a_unit_that_starts_another_program_is_refused(node):
     install(node, cluster=make.cluster(Stage.FORMED))
     with_data(node)
     node.units.unit(ETCD_UNIT).runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")
     with raises(Refused, "start-settings-foreign") as caught:
         run(node)
-    assert "would start etcd with another program, /opt/etcd" in str(caught.value)
+    assert "would run etcd with the program /opt/etcd instead of" in str(caught.value)
     assert not node.paths.etcd_loaded.exists()
 
 
-def test_a_guard_that_is_run_by_hand_leaves_what_is_told_of_a_running_etcd(node):
+def test_running_the_guard_manually_keeps_the_record_of_the_running_etcd(node):
     install(node, cluster=make.cluster(Stage.FORMED))
     with_data(node)
     run(node)
@@ -92,7 +92,7 @@ def test_a_guard_that_is_run_by_hand_leaves_what_is_told_of_a_running_etcd(node)
 
 def test_an_etcd_counts_as_guarded_only_by_the_guard_of_its_own_invocation(node):
     install(node)
-    assert was_guarded(node.host, node.units.state(ETCD_UNIT))  # it does not run
+    assert was_guarded(node.host, node.units.state(ETCD_UNIT))  # etcd is not running
     node.units.on_start[ETCD_UNIT] = lambda: bool(run_for(node))
     node.units.start(ETCD_UNIT)
     assert was_guarded(node.host, node.units.state(ETCD_UNIT))
@@ -103,7 +103,7 @@ def test_an_etcd_counts_as_guarded_only_by_the_guard_of_its_own_invocation(node)
     assert not was_guarded(node.host, node.units.state(ETCD_UNIT))
 
 
-def test_an_etcd_that_started_again_meanwhile_is_judged_by_the_next_look(node):
+def test_an_etcd_that_restarted_during_the_check_is_left_to_the_next_check(node):
     install(node)
     node.units.on_start[ETCD_UNIT] = lambda: bool(run_for(node))
     node.units.start(ETCD_UNIT)
@@ -117,7 +117,7 @@ def run_for(node):
     return guard(node.host, Answers(), invocation=life)
 
 
-def test_a_bootstrap_is_marked_before_it_starts_and_tells_what_it_loads(node):
+def test_a_bootstrap_writes_the_marker_and_records_the_loaded_settings(node):
     peers = Answers()
     allowed = run(install(node), peers)
     assert allowed.state is RecordState.NEW
@@ -128,15 +128,15 @@ def test_a_bootstrap_is_marked_before_it_starts_and_tells_what_it_loads(node):
     assert loaded == {"invocation": "abc"}
 
 
-def test_a_restart_is_due_when_the_settings_are_others_than_those_loaded(node):
+def test_a_restart_is_due_when_the_settings_differ_from_the_loaded_ones(node):
     run(install(node))
-    assert not restart_due(node.host)  # it does not run
+    assert not restart_due(node.host)  # etcd is not running
     node.units.start(ETCD_UNIT)
     assert not restart_due(node.host)
     env = node.paths.etcd_config / "etcd.env"
     born = env.read_bytes()
     env.write_bytes(born.replace(b'"new"', b'"existing"').replace(b"=new", b"=existing"))
-    assert not restart_due(node.host)  # only a first start reads that
+    assert not restart_due(node.host)  # Only the first start reads that setting.
     env.write_bytes(born + b"ETCD_QUOTA_BACKEND_BYTES=1\n")
     assert restart_due(node.host)
     env.write_bytes(born)
@@ -145,7 +145,7 @@ def test_a_restart_is_due_when_the_settings_are_others_than_those_loaded(node):
     assert restart_due(node.host)
 
 
-def test_a_bootstrap_beside_a_leader_that_waits_for_it_joins_instead(node):
+def test_a_bootstrap_becomes_a_join_if_a_leader_already_expects_this_member(node):
     node.etcd_at = lambda _: cast(EtcdApi, Listed(OURS, listed("abc", started="ab")))
     peers = Answers(led=(make.address("a"),))
     assert run(install(node), peers).state is RecordState.EXISTING
@@ -156,7 +156,7 @@ def test_a_bootstrap_beside_a_leader_that_waits_for_it_joins_instead(node):
 
 @pytest.mark.parametrize("lost", ["the data", "the marker as well", "what this boot knows as well"])
 def test_a_learner_that_served_and_has_no_data_never_starts(node, lost):
-    """Before its first start nobody is asked whether it served."""
+    """Before the learner's first start, the guard does not ask whether it has served."""
     node.etcd_at = lambda _: cast(EtcdApi, Listed(OURS, listed("abcd", started="abcd")))
     record = make.record(epoch=2, state=RecordState.EXISTING, names="abcd")
     run(install(node, record=record))
@@ -168,7 +168,7 @@ def test_a_learner_that_served_and_has_no_data_never_starts(node, lost):
     assert rule_of(node) == "start-data-missing"
 
 
-def test_a_start_over_its_own_data_asks_how_long_it_lived(node):
+def test_a_start_with_existing_data_compares_the_disk_age(node):
     with_data(install(node))
     node.paths.disk_age.write_bytes(codec.dumps(Lived(counter=3)))
     peers = Answers(lived=3)
@@ -177,7 +177,7 @@ def test_a_start_over_its_own_data_asks_how_long_it_lived(node):
     assert rule_of(node, Answers(lived=4)) == "start-restored"
 
 
-def test_a_record_of_another_formation_is_none(node):
+def test_a_record_of_another_formation_counts_as_missing(node):
     other = make.record(make.formation(name=F2), epoch=2)
     assert rule_of(install(node, record=other)) == "start-no-record"
 
@@ -191,8 +191,8 @@ def test_without_roots_or_a_crl_nothing_starts(node, lost):
     assert rule_of(node) == "start-not-laid"
 
 
-def test_what_a_start_loads_is_installed_again(node):
-    """Whatever was changed or lost there. The client port has no certificate of its own yet."""
+def test_the_guard_reinstalls_the_files_that_etcd_loads(node):
+    """That repairs changed or lost files. The client port has no separate certificate yet."""
     (install(node).paths.etcd_config / "crl.der").write_bytes(b"x")
     run(node)
     laid = {path.name: path.read_bytes() for path in node.paths.etcd_config.iterdir()}
@@ -213,7 +213,7 @@ def test_without_its_record_a_member_starts_with_what_was_installed(node):
 
 
 @pytest.mark.parametrize("name", ["cluster.json", "record", "trust.pem", "lived"])
-def test_a_state_file_that_was_emptied_stops_with_its_path(node, name):
+def test_an_empty_state_file_stops_the_start_and_is_named(node, name):
     (install(node).paths.etcd / name).write_bytes(b"")
     with pytest.raises(StateCorrupt) as caught:
         run(node)
@@ -221,26 +221,26 @@ def test_a_state_file_that_was_emptied_stops_with_its_path(node, name):
     assert marker_of(node) is None
 
 
-def test_an_emptied_marker_stops_with_its_path(node):
+def test_an_empty_marker_stops_the_start_and_is_named(node):
     with_data(install(node)).paths.etcd_marker.write_bytes(b"")
     with pytest.raises(StateCorrupt, match=r"marker\.json"):
         run(node)
 
 
-def test_the_address_is_waited_for_and_given_up_after_a_minute(tmp_path):
+def test_the_guard_waits_one_minute_for_the_mesh_address(tmp_path):
     node = install(FakeNet(tmp_path).node("c"))
     before = node.clock.monotonic()
     assert rule_of(node) == "start-no-address"
     assert 60 <= node.clock.monotonic() - before < 61
 
 
-def test_a_late_address_is_enough(tmp_path):
+def test_the_start_succeeds_if_the_address_appears_late(tmp_path):
     node = install(FakeNet(tmp_path).node("c"))
     node.clock.world.after(30, lambda: at_its_address(node))
     assert run(node).state is RecordState.NEW
 
 
-def test_killed_anywhere_it_comes_to_the_same_end(tmp_path):
+def test_a_guard_killed_at_any_point_reaches_the_same_result_when_run_again(tmp_path):
     clean = install(at_its_address(FakeNet(tmp_path / "clean").node("c")))
     run(clean)
     points = list(crash_points(clean.effects))
@@ -258,7 +258,7 @@ def test_killed_anywhere_it_comes_to_the_same_end(tmp_path):
 
 @dataclass
 class Listed:
-    """As much of an etcd as awaits() and served() ask of one."""
+    """The part of an etcd client that is_awaited() and served_before() use."""
 
     cluster_id: int = 0
     lists: tuple[EtcdMember, ...] = ()
@@ -299,7 +299,7 @@ SAID = {
 
 
 @pytest.mark.parametrize("case", SAID)
-def test_what_the_record_s_cluster_says_of_a_member_that_has_no_data(case):
+def test_the_member_list_shows_whether_a_member_without_data_is_expected_or_has_served(case):
     etcds, waits_for_it, has_served = SAID[case]
     by_address = {make.address(name): etcd for name, etcd in zip("ab", etcds, strict=False)}
 

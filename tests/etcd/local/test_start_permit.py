@@ -1,4 +1,4 @@
-"""A bootstrap's start permit: good once, in this boot, for seconds, for what was judged."""
+"""A bootstrap's start permit is valid once, in this boot, briefly, and for unchanged files."""
 
 import json
 
@@ -33,20 +33,20 @@ def consume(node, *, boot=BOOT, later=1.0):
     return start_permit.consume(node.files, node.paths, boot=boot, now=now, invocation="abc")
 
 
-def test_a_bootstrap_that_was_judged_may_start_once(permitted):
+def test_a_permitted_bootstrap_may_start_once(permitted):
     assert marker_of(permitted) is not None
     assert consume(permitted)
     assert json.loads(permitted.paths.etcd_loaded.read_bytes())["invocation"] == "abc"
     assert not consume(permitted)
 
 
-def test_there_is_no_permit_for_what_is_refused(node):
+def test_a_refused_start_gets_no_permit(node):
     etcd_start_check.permit(node.host, Answers(led=(make.address("a"),)))
     assert not consume(node)
     assert marker_of(node) is None
 
 
-def test_an_address_that_is_not_there_is_not_waited_for(tmp_path):
+def test_issuing_a_permit_does_not_wait_for_a_missing_address(tmp_path):
     node = install(FakeNet(tmp_path).node("c"))
     before = node.clock.monotonic()
     etcd_start_check.permit(node.host, Answers())
@@ -70,15 +70,15 @@ CHANGES = {
         *("etcd_drop_in", "etcd_condition", "etcd_permit"),
     )
 } | {
-    "laid": lambda node: (node.paths.etcd_config / "member.pem").write_bytes(b"other"),
-    "laid-gone": lambda node: (node.paths.etcd_config / "crl.der").unlink(),
-    "laid-more": lambda node: (node.paths.etcd_config / "more").touch(),
+    "installed": lambda node: (node.paths.etcd_config / "member.pem").write_bytes(b"other"),
+    "installed-missing": lambda node: (node.paths.etcd_config / "crl.der").unlink(),
+    "installed-extra": lambda node: (node.paths.etcd_config / "more").touch(),
     "data": with_data,
 }
 
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
-def test_a_permit_is_good_for_nothing_else_than_was_judged(permitted, change):
+def test_a_permit_is_invalid_after_any_checked_file_changes(permitted, change):
     change(permitted)
     assert not consume(permitted)
 
@@ -88,20 +88,20 @@ def test_a_permit_is_good_for_nothing_else_than_was_judged(permitted, change):
     [("other", 1.0), (BOOT, start_permit.PERMIT_SECONDS + 1.0), (BOOT, -1.0)],
     ids=["another-boot", "late", "of-the-future"],
 )
-def test_a_permit_of_another_time_is_none(permitted, boot, later):
+def test_a_permit_from_another_time_or_boot_is_invalid(permitted, boot, later):
     assert not consume(permitted, boot=boot, later=later)
     assert not consume(permitted)  # used up by the attempt
 
 
 @pytest.mark.parametrize("part", [{"time": "now"}, {"loads": None}], ids=["time", "loads"])
-def test_a_permit_without_a_part_is_none(permitted, part):
+def test_a_malformed_permit_is_invalid(permitted, part):
     permit = json.loads(permitted.paths.etcd_permit.read_bytes())
     permitted.paths.etcd_permit.write_text(json.dumps({**permit, **part}))
     assert not consume(permitted)
 
 
-def test_a_second_start_judged_while_etcd_begins_takes_nothing_from_its_life(permitted):
-    """Its start waits in systemd's queue, so that whoever looks sees none and starts it again."""
+def test_a_second_permit_does_not_overwrite_the_record_of_a_starting_etcd(permitted):
+    """The first start is still queued in systemd, so a pass sees no etcd and starts it again."""
     assert consume(permitted)
     told = permitted.paths.etcd_loaded.read_bytes()
     etcd_start_check.permit(permitted.host, Answers())
@@ -115,5 +115,5 @@ def test_the_guard_lets_a_permitted_bootstrap_start(node, capsys):
     permit["time"] = etcdguard.SystemClock().monotonic()
     node.paths.etcd_permit.write_text(json.dumps(permit))
     assert etcdguard.run(node.paths) == Exit.DONE
-    assert "judged a moment ago" in capsys.readouterr().err
+    assert "keel has just checked this start" in capsys.readouterr().err
     assert not node.paths.etcd_permit.exists()  # nothing permits the second start

@@ -1,4 +1,4 @@
-"""May etcd start? Every refusal by its own rule."""
+"""The rules that decide whether etcd may start, with one case for each refusal."""
 
 from datetime import timedelta
 
@@ -53,7 +53,7 @@ LEARNER = replace(FIRST, record=make.record(epoch=2, state=RecordState.EXISTING,
         "a bootstrap", "a bootstrap over an empty directory", "killed before the log was begun",
         "killed after the marker",
         "the marker of data that was moved aside", "a learner", "a learner sees the leader",
-        "the cluster was born and waits for it",
+        "the cluster exists and expects this member",
         "a start again before it was formed", "a start again beside a leader", "formed",
         "formed without its record", "lived as long as peers remember",
     ],
