@@ -93,7 +93,7 @@ def _wait_or_fail(view: ChainView, waiting: Waiting, now: datetime) -> StepResul
         return waits(waiting)
     expiry = min(late)
     expires = "expires" if expiry > now else "expired"
-    if waiting.waiting_for == local_plan.CLOCK:
+    if waiting.waiting_for in (local_plan.CLOCK, local_plan.CLOCK_CONFIRMATION):
         first = "check the clock with `keel mesh doctor`"
     else:
         first = "make sure that the signer is online"

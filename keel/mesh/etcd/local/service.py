@@ -194,7 +194,7 @@ def until_clock_trusted(host: Host, node: Node, what: str) -> Waiting | None:
             "no other member has responded since the boot, and NTP has not synchronized the clock."
             " Run `keel mesh doctor`"
         )
-        return Waiting(what=what, waiting_for="a confirmation of the clock", why=why)
+        return Waiting(what=what, waiting_for=local_plan.CLOCK_CONFIRMATION, why=why)
     return None
 
 
