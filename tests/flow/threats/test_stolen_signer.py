@@ -13,7 +13,6 @@ from keel.mesh.membership.records import MAX_COUNTER, SIGNING, Direction, Signin
 from keel.mesh.node import store
 from keel.types import LOCALHOST, Secret
 from tests.flow.arranged import given
-from tests.flow.commands import typed
 from tests.flow.growing import voters
 from tests.flow.held import crl
 from tests.flow.threats.threats_kit import (
@@ -85,7 +84,7 @@ def test_a_signer_that_uses_up_the_epochs_can_have_no_successor(world):
     for name in "bc":
         run(world, name, VOTE_OUT)
     run(world, "c", "mesh trust add --root b")
-    assert typed(world, "b", "mesh etcd signer replace")[0] != 0
+    assert refusal(world, "b", "mesh etcd signer replace") == "signer-epoch"
     for name in "bc":
         assert signer_epoch(State(world.host(name))) == MAX_COUNTER
         assert signer_at(world, name) == "a"
