@@ -100,7 +100,7 @@ def apply(host: Host) -> Report:
     return report(
         "keel.apply/1",
         _describe_changes(done.changed, is_complete=not notes),
-        changed=done.changed,
+        changed=[f"{step.action} {step.subject}: {step.why}" for step in done.value.steps],
         waiting=render.waiting_rows(done.value.left.waiting),
         restart_due=done.value.restart_due,
         notes=(*notes, *old_port),

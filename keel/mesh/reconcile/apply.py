@@ -17,7 +17,7 @@ from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import diff, tend
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done, Incomplete, Plan
+from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
 from keel.record_types import replace
 from keel.spec.model import Overlay, Spec
@@ -29,8 +29,10 @@ RESTART = "restart etcd with the new settings"
 
 
 class Applied(Struct, frozen=True, kw_only=True):
-    """The work that `apply` could not complete."""
+    """The work that `apply` has done, and the work that it could not complete."""
 
+    steps: tuple[Step, ...] = ()
+    """The completed steps."""
     left: Plan = Plan()
     """The work on etcd that has to wait."""
     restart_due: bool = False
@@ -108,24 +110,28 @@ def apply(host: Host) -> Done[Applied]:
     network = _change_network(host, spec)
     if isinstance(network, Incomplete):
         return Done(value=Applied(waiting=network))
-    changed = list(dict.fromkeys((*network, *_apply_mesh(host, spec))))
+    steps = list(dict.fromkeys((*network, *_apply_mesh(host, spec))))
     if not spec.etcd_enabled:
-        return Done(value=Applied(), changed=tuple(changed))
+        return _done(Applied(steps=tuple(steps)))
     with store.between_passes(host):
         before = _etcd_plan(host, spec, node)
         left = local_etcd.reconcile(host, node)
-        changed += [step.text for step in before.steps]
+        steps += before.steps
         if start_guard.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting is None:
-                changed.append(RESTART)
+                steps.append(Step(action="restart", subject=ETCD_UNIT, why=RESTART))
             else:
                 left = replace(left, waiting=(*left.waiting, waiting))
     due = start_guard.restart_due(host)
-    return Done(value=Applied(left=left, restart_due=due), changed=tuple(changed))
+    return _done(Applied(steps=tuple(steps), left=left, restart_due=due))
 
 
-def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[PendingChange]:
+def _done(applied: Applied) -> Done[Applied]:
+    return Done(value=applied, changed=tuple(step.text for step in applied.steps))
+
+
+def _change_network(host: Host, spec: Spec) -> tuple[Step, ...] | Incomplete[PendingChange]:
     """Change the port, the MTU and the endpoints, and return the steps that were taken.
 
     The change must be confirmed, unless this node has no other member from which to be cut off.
@@ -133,7 +139,7 @@ def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[Pend
     with commit_confirm.changing(host) as node:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
-        changed = tuple(step.text for step in steps if step.action in included)
+        changed = tuple(step for step in steps if step.action in included)
         if not any(step.action == Action.RESET for step in steps):
             return ()
         if not others(node):
@@ -143,7 +149,7 @@ def _change_network(host: Host, spec: Spec) -> tuple[str, ...] | Incomplete[Pend
     return commit_confirm.change_settings(host, spec) or changed
 
 
-def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
+def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
     with store.locked_node(host) as node:
         steps = diff.decide(spec, _observe(host, spec, node)).steps
         due = {step.action for step in steps}
@@ -159,7 +165,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[str, ...]:
             spec_file.update_cache(host)
     if Action.ENABLE in due:  # This is outside the lock, because the started units take it.
         units.start_units(host)
-    return tuple(step.text for step in steps)
+    return steps
 
 
 def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
