@@ -3,11 +3,11 @@
 Disk = dict[str, bytes]
 
 KEPT = ("mesh/pending-join/",)
-"""What a refused join may leave: keys for the next try, and messages seen."""
+"""A refused join may leave its keys here for the next attempt."""
 
 
 def disk(node):
-    """Every file of keel's state and of the operator's spec."""
+    """Return the content of keel's state and configuration files, by path."""
     found: Disk = {}
     for top in ("var/lib/keel", "etc/keel", "etc/systemd", "etc/etcd"):
         for path in sorted((node.root / top).rglob("*")):

@@ -1,4 +1,4 @@
-"""Create, invite, join, sync and leave as whole nodes."""
+"""Create, invite, join, sync and leave on simulated nodes."""
 
 import pytest
 
@@ -17,7 +17,7 @@ from keel.unit_names import CHANNEL_SOCKET, FAST_TIMER, TEND_UNIT
 @pytest.mark.parametrize(
     ("mode", "enrolled"), [("cloud", False), ("cloud_advanced", True)], ids=["plain", "capable"]
 )
-def test_the_command_brings_the_cluster_along_where_it_can_run(world, tmp_path, mode, enrolled):
+def test_join_enrols_only_a_node_that_can_run_etcd(world, tmp_path, mode, enrolled):
     world.node("a")
     world.node("b", mode=mode)
     world.create("a")
@@ -25,12 +25,13 @@ def test_the_command_brings_the_cluster_along_where_it_can_run(world, tmp_path, 
     token.write_bytes(world.make_invite("a").token.reveal())
     report = cli_mesh.join.run(world.host("b"), token_file=str(token), discard_pending=False)
     assert isinstance(report, Report)
-    assert report.text == f"member/{world.loaded('b').address} joined"
+    about_etcd = ["etcd starts when the mesh has three members that can run etcd."]
+    assert report.text.splitlines() == ["Joined the mesh as b.", *(about_etcd if enrolled else ())]
     assert (files.load_intermediate(world.host("b")) is not None) is enrolled
 
 
-def test_a_confirmation_changes_the_joiners_peer_and_nothing_else_of_the_interface(world):
-    """The joiner waits for the answer meanwhile."""
+def test_a_confirmation_changes_only_the_joiners_peer(world):
+    """The joiner is waiting for the answer, so the inviter must not reset its interface."""
     for name in "ab":
         world.node(name, mode="cloud")
     world.create("a")
@@ -41,10 +42,10 @@ def test_a_confirmation_changes_the_joiners_peer_and_nothing_else_of_the_interfa
     touched = [what for what in inviter.effects.done if what.startswith(("wg ", "firewall"))]
     key = world.loaded("b").identity.wireguard.public
     assert {what for what in touched if key not in what} == set()
-    assert inviter.host.wireguard.show("keel0").peers  # type: ignore[union-attr]  # it is raised
+    assert inviter.host.wireguard.show("keel0").peers  # the interface is up
 
 
-def test_systemd_loads_its_units_again_only_where_it_has_an_older_one(world):
+def test_systemd_is_reloaded_only_if_it_has_an_outdated_unit(world):
     fresh, older, killed = (world.node(name, mode="cloud") for name in "abc")
     world.create("a")
     assert fresh.units.reloads == 0
@@ -62,7 +63,7 @@ def test_systemd_loads_its_units_again_only_where_it_has_an_older_one(world):
     assert killed.units.reloads == 1
 
 
-def test_a_peer_that_wireguard_does_not_take_keeps_nobody_elses_from_being_set(world):
+def test_a_peer_that_wireguard_rejects_does_not_affect_other_peers(world):
     world.mesh("abcd", mode="cloud")
     world.sync("b")
     address = {name: world.loaded(name).address for name in "acd"}
@@ -78,11 +79,11 @@ def test_a_peer_that_wireguard_does_not_take_keeps_nobody_elses_from_being_set(w
     device.refuses = {key}
     world.leave("c")
     world.settle()
-    assert address["c"] in world.peers("b")  # not even gone, and the rest goes on
+    assert address["c"] in world.peers("b")  # the peer stays, but the sync continues
     assert not world.loaded("b").view.by_address(address["c"])
 
 
-def test_the_signer_starts_its_own_etcd_while_the_others_are_told(world):
+def test_the_signer_starts_its_etcd_while_it_notifies_the_other_members(world):
     world.mesh("ab", spare="c")
     world.tend("a")
     signer = world.net.nodes["a"]
@@ -99,8 +100,8 @@ def test_the_signer_starts_its_own_etcd_while_the_others_are_told(world):
     assert len(world.etcd.births()) == 1
 
 
-def test_a_record_that_comes_while_the_tend_runs_is_not_forgotten(world):
-    """systemd starts no second pass while one runs: the fast timer is what remains."""
+def test_a_record_that_arrives_during_a_tend_starts_the_fast_timer(world):
+    """systemd starts no second tend while one is running, so the fast timer must do that."""
     world.mesh("ab", spare="c")
     member = world.net.nodes["b"]
     member.units.on_start[TEND_UNIT] = lambda: None
@@ -108,7 +109,7 @@ def test_a_record_that_comes_while_the_tend_runs_is_not_forgotten(world):
     assert member.units.unit(FAST_TIMER).active
 
 
-def test_who_was_alone_tells_where_it_is_in_the_pass_that_finds_the_others(world):
+def test_a_node_that_was_cut_off_announces_its_new_endpoint_in_the_first_sync(world):
     world.mesh("ab")
     world.net.cut("a", "b")
     world.sync("b")
@@ -121,7 +122,7 @@ def test_who_was_alone_tells_where_it_is_in_the_pass_that_finds_the_others(world
     assert told.endpoints == (moved,)
 
 
-def test_a_member_that_asks_hears_of_damage_by_its_kind_and_the_journal_has_the_path(world):
+def test_the_path_of_a_damaged_file_goes_to_the_journal_and_not_to_the_caller(world):
     world.mesh("ab")
     damaged = world.host("a").paths.etcd_cluster
     damaged.write_bytes(b"{")
@@ -136,11 +137,11 @@ def test_a_member_that_asks_hears_of_damage_by_its_kind_and_the_journal_has_the_
             Probe(),
             ProbeAnswer,
         )
-    assert caught.value.summary() == "a: a file of its state cannot be read"
+    assert caught.value.summary() == "a: a state file of keel is damaged or missing"
     assert str(damaged) in "\n".join(world.net.nodes["a"].console.said)
 
 
-def test_a_dry_run_of_create_shows_the_root_that_a_capable_founder_makes(world):
+def test_a_dry_run_of_create_lists_the_root_only_if_the_node_can_run_etcd(world):
     for name, mode in (("a", "cloud_advanced"), ("b", "cloud")):
         world.node(name, mode=mode)
     steps = {name: [step.action for step in world.plan(name, create.create).steps] for name in "ab"}

@@ -1,4 +1,4 @@
-"""Every refusal of a token and of a join: its own reason, exit status 3, nothing changed."""
+"""Each refusal of a token or a join has its own rule and exit status 3, and changes nothing."""
 
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -27,7 +27,7 @@ from tests.raises import raises
 
 @arranged
 def one_invited(scratch):
-    """a founded a mesh and invited b, who has not answered yet."""
+    """a has created a mesh and an invite for b. b has not used the invite yet."""
     made = World(scratch)
     for name in "abc":
         made.node(name)
@@ -40,7 +40,7 @@ world = given(one_invited)
 
 
 def refuse(world, who, token, *, by="a"):
-    """The refusal; neither side's state may differ from before."""
+    """Return the refusal of a join, and check that the state of both nodes is unchanged."""
     nodes = [world.net.nodes[name] for name in (who, by)]
     before = [(disk(node), node.installation.laid) for node in nodes]
     with pytest.raises(Refused) as caught:
@@ -51,13 +51,13 @@ def refuse(world, who, token, *, by="a"):
     return caught.value
 
 
-def test_a_token_whose_only_endpoint_is_inside_the_mesh(world):
+def test_a_token_whose_only_endpoint_is_inside_the_mesh_is_refused(world):
     token = world.tokens["b"]
     inside = replace(token, endpoints=(replace(token.endpoints[0], host=token.address),))
     assert refuse(world, "b", inside).rule == "endpoint-inside-mesh"
 
 
-# --- a mesh that is not made
+# --- refusals of create
 
 
 def _clock_of_2002(node):
@@ -65,18 +65,18 @@ def _clock_of_2002(node):
     return "clock-off"
 
 
-def _name_of_no_node(node):
+def _invalid_hostname(node):
     node.paths.spec.write_text(SPEC.format(mode="cloud", name="a").replace("name: a", ""))
     node.machine.name = "!"
     return "no-name"
 
 
-def _interface_of_anothers(node):
+def _foreign_interface(node):
     node.wireguard.taken.add("keel0")
     return "interface-taken"
 
 
-@pytest.mark.parametrize("spoil", [_clock_of_2002, _name_of_no_node, _interface_of_anothers])
+@pytest.mark.parametrize("spoil", [_clock_of_2002, _invalid_hostname, _foreign_interface])
 def test_a_refused_create_leaves_nothing_behind(fresh, spoil):
     node = fresh.node("a")
     rule = spoil(node)
@@ -85,7 +85,7 @@ def test_a_refused_create_leaves_nothing_behind(fresh, spoil):
     assert not list(node.paths.mesh.parent.rglob("*"))
 
 
-# --- by what became of the invite
+# --- refusals because of the invite's state
 
 
 def _spent(world):
@@ -102,7 +102,7 @@ def _cancelled(world):
 
 
 def _claimed(world):
-    """c got its answer, and its confirmation never came."""
+    """c has received the answer, but its confirmation never arrives."""
     world.net.lose("request", source="c", path="/v1/hello", count=99)
     with pytest.raises(PeerError):
         world.join("c", world.tokens["b"])
@@ -124,12 +124,12 @@ def _name_claimed(world):
 @cases(
     "arrange, rule, says",
     {
-        "spent": (_spent, "join-spent", "used already, by node c"),
+        "spent": (_spent, "join-spent", "already used by node c"),
         "expired": (_expired, "join-expired", "expired at 2026-01-02"),
         "cancelled": (_cancelled, "join-cancelled", "was cancelled"),
         "claimed by another": (_claimed, "join-claimed", "claimed by node c"),
-        "name of a member": (_name_taken, "join-name", "another node is called c"),
-        "name claimed": (_name_claimed, "join-name", "another node is called c"),
+        "name of a member": (_name_taken, "join-name", "already has a member named c"),
+        "name claimed": (_name_claimed, "join-name", "another node named c has claimed"),
     },
 )
 def test_the_inviter_says_why_and_nothing_changes(world, arrange, rule, says):
@@ -138,7 +138,7 @@ def test_the_inviter_says_why_and_nothing_changes(world, arrange, rule, says):
     assert (refusal.rule, says in refusal.summary()) == (rule, True)
 
 
-def test_who_discarded_its_join_is_told_that_the_claim_is_its_own_and_how_to_end_it(world):
+def test_a_claim_of_a_discarded_join_is_refused_with_the_command_that_cancels_it(world):
     token = world.tokens["b"]
     world.net.lose("reply", path="/v1/join", count=99)
     with pytest.raises(PeerError):
@@ -147,12 +147,12 @@ def test_who_discarded_its_join_is_told_that_the_claim_is_its_own_and_how_to_end
     joiner.discard_pending(world.host("b"), world.spec("b"))
     refusal = refuse(world, "b", token)
     assert refusal.rule == "join-claimed"
-    assert "before its join was discarded" in refusal.remedy()
+    assert "from a discarded join of the same machine" in refusal.remedy()
     end = f"keel mesh invite --cancel {token.invite}"
     assert f"`{end}`" in refusal.remedy()
     another = refuse(world, "b", world.invite("a"))
     assert another.rule == "join-name"
-    assert f"claimed invite {token.invite} and has not confirmed" in another.summary()
+    assert f"claimed invite {token.invite}, and has not joined yet" in another.summary()
     assert f"`{end}`" in another.remedy()
 
 
@@ -164,7 +164,7 @@ def test_who_discarded_its_join_is_told_that_the_claim_is_its_own_and_how_to_end
         "1970": datetime(1970, 1, 1, tzinfo=UTC) - datetime(2026, 1, 1, tzinfo=UTC),
     },
 )
-def test_a_wrong_clock_is_told_both_and_joins_once_it_is_right(world, wrong_by):
+def test_a_wrong_clock_is_refused_with_both_times_until_it_is_corrected(world, wrong_by):
     clock = world.net.nodes["b"].clock
     clock.wrong_by = wrong_by
     refusal = refuse(world, "b", world.tokens["b"])
@@ -180,8 +180,8 @@ def test_a_wrong_clock_is_told_both_and_joins_once_it_is_right(world, wrong_by):
     assert world.net.nodes["b"].paths.signing_key.read_bytes() == begun
 
 
-def test_a_temporary_peer_that_nothing_used_for_a_minute_is_made_again(world):
-    """Of a joiner whose clock went back WireGuard ignores every handshake, until it forgets it."""
+def test_a_temporary_peer_is_reset_after_a_minute_without_use(world):
+    """After a joiner's clock is set back, WireGuard ignores that peer until it is removed."""
     world.net.nodes["b"].clock.wrong_by = timedelta(minutes=10)
     refuse(world, "b", world.tokens["b"])
     (state,) = load_invites(world.host("a"))
@@ -198,10 +198,10 @@ def keys_begun(world, name):
     return (paths.pending_join(world.tokens[name].mesh) / "signing.key").read_bytes()
 
 
-# --- by what the joiner is already
+# --- refusals because of the joiner's state
 
 
-def test_a_member_refuses_another_meshs_token_and_tells_the_way_out(world):
+def test_a_member_refuses_a_token_of_another_mesh_and_advises_to_leave(world):
     world.create("c")
     foreign = world.invite("c")
     world.join("b", world.tokens["b"])
@@ -210,7 +210,7 @@ def test_a_member_refuses_another_meshs_token_and_tells_the_way_out(world):
     assert "keel mesh leave" in refusal.remedy()
 
 
-def test_a_join_of_another_mesh_that_may_be_open_there_is_not_forgotten(world):
+def test_an_unfinished_join_to_another_mesh_must_be_discarded_first(world):
     world.create("c")
     foreign = world.invite("c")
     world.net.lose("reply", source="b", path="/v1/join", count=99)
@@ -220,13 +220,13 @@ def test_a_join_of_another_mesh_that_may_be_open_there_is_not_forgotten(world):
     refusal = refuse(world, "b", foreign, by="c")
     assert refusal.rule == "pending-join"
     assert "--discard-pending" in refusal.remedy()
-    with pytest.raises(Refused, match="was begun here"):
+    with pytest.raises(Refused, match="has an unfinished join"):
         world.create("b")
     joined = world.join("b", foreign, discard=True)
     assert joined.node.mesh == foreign.mesh
 
 
-# --- by the wrong key: silence, with its causes
+# --- joins that get no response
 
 
 @cases(
@@ -243,33 +243,34 @@ def test_a_wrong_token_meets_silence_and_nothing_changes(world, spoil):
     before = [disk(world.net.nodes[name]) for name in "ab"]
     with raises(PeerError, "no-answer") as caught:
         world.join("b", spoil(world.tokens["b"]))
-    assert "one of three" in caught.value.remedy()
+    for cause in ("the inviter's UDP port", "check that keel is running", "ignores a wrong token"):
+        assert cause in caught.value.remedy()
     assert [disk(world.net.nodes[name]) for name in "ab"] == before
     assert world.net.nodes["b"].wireguard.devices == {}
 
 
-def test_a_token_that_was_used_long_ago_is_met_with_silence_and_the_hint_says_so(world):
-    """Its invite is forgotten, and its temporary peer with it: also where the clocks claimed that
-    a day had passed."""
+def test_a_token_that_was_used_long_ago_gets_no_response_and_the_hint_says_why(world):
+    """The invite and its temporary peer are deleted once the clocks say that a day has passed."""
     world.join("c", world.tokens["b"])
     world.settle()
     for name in "abc":
         world.net.nodes[name].clock.wrong_by = timedelta(hours=25)
-    world.sync("a")  # hears that the others' clocks say so, too
+    world.sync("a")  # learns that the other members' clocks agree
     world.sync("a")
     for name in "abc":
         world.net.nodes[name].clock.wrong_by = timedelta()
     with raises(PeerError, "no-answer") as caught:
         world.join("b", world.tokens["b"])
-    assert "used or ended a day ago" in caught.value.remedy()
+    assert "used, cancelled or expired more than a day ago" in caught.value.remedy()
 
 
-def test_an_inviter_behind_a_firewall_that_drops_what_comes_in_is_named_with_the_cure(world):
-    """ufw's default: the handshake passes, by the open UDP port, and nothing inside it."""
+def test_a_firewall_on_the_inviter_is_named_with_the_command_that_opens_it(world):
+    """With ufw's defaults and an open UDP port, the handshake works but the tunnel is blocked."""
     world.net.shut.add("a")
     with raises(PeerError, "no-answer") as caught:
         world.join("b", world.tokens["b"])
-    assert "`ufw allow in on keel0` there" in caught.value.remedy()
+    assert "a firewall on the inviter" in caught.value.remedy()
+    assert "`ufw allow in on keel0`" in caught.value.remedy()
     world.net.shut.clear()
     world.join("b", world.tokens["b"])
     assert world.agree("ab")
@@ -320,7 +321,7 @@ def _request(world, *, bad_mac):
 # --- invites
 
 
-def test_a_claimed_invite_that_is_cancelled_removes_its_claimant_for_good(world):
+def test_cancelling_a_claimed_invite_removes_its_claimant_permanently(world):
     world.net.lose("request", source="b", path="/v1/hello", count=99)
     with pytest.raises(PeerError):
         world.join("b", world.tokens["b"])
@@ -343,8 +344,8 @@ def test_a_claimed_invite_that_is_cancelled_removes_its_claimant_for_good(world)
     assert sorted(m.display for m in world.loaded("a").view.members) == ["a", "b"]
 
 
-def test_etcd_s_part_is_installed_on_members_alone(world):
-    """Debian's own etcd is stopped by it."""
+def test_the_files_for_etcd_are_installed_only_after_the_admission(world):
+    """The installation stops Debian's own etcd, so it must wait until the node is admitted."""
     a, installation = world.net.nodes["a"], world.net.nodes["b"].installation
     installed, handler = [], a.handler
 
@@ -357,8 +358,8 @@ def test_etcd_s_part_is_installed_on_members_alone(world):
     assert (installed[0], installation.laid) == (False, True)
 
 
-def test_an_invite_that_is_cancelled_while_it_is_redeemed_admits_nobody(fresh):
-    """The etcd part asks other members, with no lock held: the operator may be quicker."""
+def test_an_invite_that_is_cancelled_during_a_join_admits_no_node(fresh):
+    """The inviter holds no lock while it prepares etcd, so the operator can cancel then."""
     for name in "ab":
         fresh.node(name)
     fresh.create("a")

@@ -1,4 +1,4 @@
-"""Leaving a mesh, and what etcdctl is given."""
+"""Leaving a mesh, and the environment for etcdctl."""
 
 from pathlib import Path
 
@@ -16,14 +16,14 @@ from tests.flow.network.pending_change_kit import mesh_of
 from tests.raises import raises
 
 
-def test_who_is_alone_leaves_without_a_word(world):
+def test_the_only_member_leaves_without_sending_a_message(world):
     mesh_of(world, "a")
     left = world.leave("a")
     assert (left.told, left.not_told) == ((), ())
     assert store.load(world.host("a")) is None
 
 
-def test_who_leaves_gives_tcp_back_to_the_kernel(world):
+def test_a_leave_removes_the_limit_on_tcp_retransmissions(world):
     mesh_of(world, "ab")
     machine = world.host("b").machine
     machine.bound_tcp()
@@ -36,10 +36,10 @@ def voters(world):
     return len(cluster.voters())
 
 
-def test_a_voter_leaves_and_the_others_take_it_out_of_their_list(tmp_path):
+def test_a_voter_that_leaves_is_cleaned_up_and_removed_from_etcd(tmp_path):
     world = three_in_a_cluster(tmp_path)
     paths = world.host("c").paths
-    world.host("c").units.start(FAST_TIMER, block=False)  # something is open just then
+    world.host("c").units.start(FAST_TIMER, block=False)  # as if a change were in progress
     world.leave("c")
     assert store.load(world.host("c")) is None
     assert world.host("c").units.state("etcd.service").enabled == "masked"
@@ -59,17 +59,17 @@ def test_a_voter_leaves_and_the_others_take_it_out_of_their_list(tmp_path):
     assert voters(world) == 2
 
 
-def test_a_pass_that_is_at_work_has_its_end_before_the_node_is_out(tmp_path):
+def test_a_leave_is_refused_while_a_tend_is_running(tmp_path):
     world = three_in_a_cluster(tmp_path)
     host = world.host("c")
-    with host.locks.hold(host.paths.tend_lock, what="the tend"), pytest.raises(LockHeld):
+    with host.locks.hold(host.paths.tend_lock, what="the etcd state"), pytest.raises(LockHeld):
         world.leave("c")
     assert world.loaded("c").view.removed == {}
     assert world.leave("c").told == ("a", "b")
     assert store.load(host) is None
 
 
-def test_a_change_to_the_network_that_begins_while_the_gates_are_asked_stops_a_leave(tmp_path):
+def test_a_network_change_that_starts_during_the_checks_stops_a_leave(tmp_path):
     world = three_in_a_cluster(tmp_path)
     world.net.delay("c", "a", 1.0)
     world.net.clock.after(1.0, lambda: world.open_window("c", "b"))
@@ -84,7 +84,7 @@ def everything(world, name):
 
 
 def planned(world, name):
-    """What a dry run of a leave shows; it changes nothing."""
+    """Return the actions in a dry run of leave, and check that the dry run changes nothing."""
     before, peers = everything(world, name), world.peers(name)
     found = [step.action for step in world.plan(name, leave.leave).steps]
     after = everything(world, name)
@@ -112,12 +112,12 @@ def test_a_dry_run_shows_the_steps_and_changes_nothing(tmp_path):
     assert voters(world) == 2
 
 
-def test_a_dry_run_of_one_that_is_alone_tells_nobody(world):
+def test_a_dry_run_on_the_only_member_lists_no_message(world):
     mesh_of(world, "a")
     assert planned(world, "a") == ["sign-removal", "lower", "move-aside"]
 
 
-def test_one_of_two_voters_leaves_by_consent_alone(tmp_path):
+def test_one_of_two_voters_can_leave_only_with_the_override(tmp_path):
     world = three_in_a_cluster(tmp_path)
     world.leave("c")
     world.timers("a", "b", rounds=3)

@@ -1,5 +1,7 @@
-"""A leave that meets a pass of the same node's, at each effect of the pass: what is left once both
-have ended is a node in no mesh."""
+"""A leave that starts during a sync or a tend on the same node, before each effect of that pass.
+
+When both have finished, the node must be in no mesh.
+"""
 
 import pytest
 
@@ -13,7 +15,7 @@ from tests.flow.world import World
 
 @arranged
 def stopped(tmp_path):
-    """Three voters; c's etcd was stopped, so that a pass installs its files and starts it."""
+    """Three voters. etcd on c is stopped, so the next tend installs its files and starts it."""
     world = World(tmp_path)
     world.cluster("abc")
     host = world.host("c")
@@ -39,7 +41,7 @@ def effects_of(world, run):
 
 
 def leave(world):
-    """Whether it came to its end."""
+    """Run leave on c, and return whether the command got the locks and finished."""
     try:
         world.leave("c")
     except LockHeld:
@@ -48,7 +50,7 @@ def leave(world):
 
 
 def meet(world, number, run):
-    """The pass, and a leave just before its effect of that number; before which one it was."""
+    """Run the pass, with a leave just before the effect of that number. Return that effect."""
     effects = world.net.nodes["c"].effects
     seen: list[str] = []
     came: list[bool] = []
@@ -64,7 +66,7 @@ def meet(world, number, run):
     try:
         run(world)
     except KeelError:
-        assert came[-1:] == [True]  # it is in no mesh any more, and says so
+        assert came[-1:] == [True]  # the pass may fail only because the node has left
     finally:
         effects.crash_on = None
     if came[-1:] == [False]:
@@ -73,7 +75,7 @@ def meet(world, number, run):
 
 
 def left_behind(world):
-    """What there is on a node that left and should not be."""
+    """Return the files, services and interfaces that the leave should have removed."""
     host, node = world.host("c"), world.net.nodes["c"]
     found = [
         str(path.relative_to(node.root))
@@ -95,7 +97,7 @@ def left_behind(world):
 
 @pytest.mark.lives
 @pytest.mark.parametrize("run", [tend, sync])
-def test_what_a_pass_does_beside_a_leave_leaves_nothing_behind(tmp_path, run):
+def test_a_pass_that_runs_during_a_leave_leaves_no_state_behind(tmp_path, run):
     count = len(effects_of(stopped(tmp_path / "clean"), run))
     assert count > 5
     wrong = {}
@@ -107,9 +109,11 @@ def test_what_a_pass_does_beside_a_leave_leaves_nothing_behind(tmp_path, run):
     assert wrong == {}
 
 
-def test_of_three_voters_one_is_removed_while_another_leaves(tmp_path):
-    """Between the gates of the leave and its word two are left: it goes out of etcd's list while
-    its etcd still runs, or the last one would wait for it for ever."""
+def test_the_last_voter_keeps_its_quorum_after_a_removal_during_a_leave(tmp_path):
+    """b is removed after c's checks, which leaves two voters.
+
+    c must then leave etcd's member list while its etcd is running. Otherwise a loses the quorum.
+    """
     world = World(tmp_path)
     world.cluster("abc")
     world.timers()

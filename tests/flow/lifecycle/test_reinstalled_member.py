@@ -1,5 +1,4 @@
-"""A machine that is installed again, or another one, joins under a name that was used before: it is
-a new member, and nothing of the old one's comes back with it."""
+"""A machine that joins under a former member's name is a new member, and inherits nothing."""
 
 import shutil
 
@@ -21,7 +20,7 @@ def spec(world, name, called):
 
 
 def reinstall(world, name):
-    """Nothing of keel's or etcd's is left on the machine."""
+    """Delete all state of keel and etcd from the machine."""
     node = world.net.nodes[name]
     off(world, name)
     for place in node.root.iterdir():
@@ -35,7 +34,7 @@ def reinstall(world, name):
 
 
 def listed(world):
-    """c, and etcd counts it still: there was no quorum to take it out."""
+    """Remove c from the mesh while etcd has no quorum, so that etcd still lists c."""
     off(world, "b")
     world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
     world.confirm("a")
@@ -44,12 +43,12 @@ def listed(world):
 
 
 def unheard(world):
-    """The same, and nobody has looked since."""
+    """Remove c, and run no sync or tend afterwards."""
     world.remove("a", "c")
 
 
 @pytest.mark.parametrize("gone", [remove, unheard, listed])
-def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
+def test_a_removed_voter_joins_again_as_a_new_member(tmp_path, gone):
     world = three_voters(tmp_path)
     old = world.loaded("c").address
     gone(world)
@@ -57,7 +56,7 @@ def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
     world.admit("c")
     world.timers("a", "c", rounds=3)
     if not world.net.nodes["b"].alive:
-        assert learners(world) == []  # no quorum: it waits, and the old one is still listed
+        assert learners(world) == []  # without a quorum, the new c cannot be added
         world.boot("b")
     grow(world, *"abc")
     world.timers()
@@ -68,7 +67,7 @@ def test_a_removed_voter_comes_back_as_a_new_one(tmp_path, gone):
     assert world.agree("abc")
 
 
-def test_one_that_was_off_for_all_of_it_takes_both_in_turn(tmp_path):
+def test_an_offline_member_learns_of_both_the_removal_and_the_new_join(tmp_path):
     world = four_voters(tmp_path)
     off(world, "d")
     world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
@@ -84,7 +83,7 @@ def test_one_that_was_off_for_all_of_it_takes_both_in_turn(tmp_path):
     assert world.agree("abcd")
 
 
-def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
+def test_a_removed_member_stays_out_when_another_machine_takes_its_name(tmp_path):
     world = three_voters(tmp_path)
     remove(world)
     spec(world, "d", "c")
@@ -100,7 +99,7 @@ def test_another_machine_takes_the_name_and_the_old_one_stays_out(tmp_path):
     assert world.formed(["a", "b", "d"])
 
 
-def test_one_that_was_installed_again_and_not_removed_is_told_to_remove_it_first(tmp_path):
+def test_a_reinstalled_member_must_be_removed_before_it_joins_again(tmp_path):
     world = three_voters(tmp_path)
     reinstall(world, "c")
     with raises(Refused, "join-name") as refused:

@@ -1,4 +1,4 @@
-"""`keel mesh remove` and `leave` on whole nodes: by right, by votes, or on this node only."""
+"""`keel mesh remove` on simulated nodes: removals by right, votes, and blocks."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def removed(world, name, whom, mode=Mode.PLAIN):
 
 
 def live(world, name):
-    """The members by this node's roster, in one word."""
+    """Return the names of the members in this node's roster, as one string."""
     return "".join(sorted(member.display for member in world.loaded(name).view.members))
 
 
@@ -50,7 +50,7 @@ def world(scratch):
     return made
 
 
-def test_by_right_it_is_gone_from_every_member_at_once(world):
+def test_a_removal_by_the_inviter_reaches_every_member_at_once(world):
     gone = world.loaded("b").address
     found = removed(world, "a", "b")
     assert (found.means, found.counts) == (Means.REMOVAL, True)
@@ -63,7 +63,7 @@ def test_by_right_it_is_gone_from_every_member_at_once(world):
     ("seconds", "told"),
     [pytest.param(14.0, True, id="14 s"), pytest.param(16.0, False, id="16 s")],
 )
-def test_whoever_answers_within_15_seconds_has_let_it_go_by_then(world, seconds, told):
+def test_a_member_counts_as_notified_if_it_responds_within_15_seconds(world, seconds, told):
     world.net.delay("a", "d", seconds / 2)
     host, node = world.host("a"), world.loaded("a")
     begun = host.clock.monotonic()
@@ -87,7 +87,7 @@ def test_nothing_is_signed_before_the_change_is_confirmed(world):
     assert live(world, "a") == "acd"
 
 
-def test_a_member_that_is_heard_no_more_is_not_heard_on_the_channel_either(world):
+def test_a_member_with_a_pending_removal_cannot_use_the_channel(world):
     node = world.net.nodes["a"]
     node.machine.sessions = (world.loaded("b").address,)
     world.remove("a", "b")
@@ -98,8 +98,8 @@ def test_a_member_that_is_heard_no_more_is_not_heard_on_the_channel_either(world
         rpc.call(world.host("b"), b, me, PROBE, Probe(), ProbeAnswer)
 
 
-def test_who_was_off_learns_it_before_it_obeys_the_removed(world):
-    """d comes back and hears b first: b is told to wait until d has asked the others."""
+def test_a_member_that_was_offline_catches_up_before_it_serves_a_removed_member(world):
+    """After its boot, d refuses b's requests until it has synced with another member."""
     world.net.nodes["d"].power_off()
     assert removed(world, "a", "b").not_told == ("d",)
     world.boot("d")
@@ -122,7 +122,7 @@ def test_who_was_off_learns_it_before_it_obeys_the_removed(world):
     assert live(world, "d") == "acd"
 
 
-def test_who_was_cut_off_from_all_is_behind_until_one_answers(world):
+def test_a_node_that_was_cut_off_is_behind_until_a_member_responds(world):
     world.net.partition("d", "abc")
     world.sync("d")
     host = world.host("d")
@@ -136,10 +136,10 @@ def test_who_was_cut_off_from_all_is_behind_until_one_answers(world):
     world.net.heal()
     world.sync("d")
     catch_up.refuse_while_behind(host, "b")
-    assert tends.starts == before + 1  # what waited for the others waits for no timer
+    assert tends.starts == before + 1  # the tend starts at once, without its timer
 
 
-def test_who_is_alone_is_never_behind(fresh):
+def test_the_only_member_is_never_behind(fresh):
     fresh.node("a", mode="cloud")
     fresh.create("a")
     fresh.boot("a")
@@ -148,7 +148,7 @@ def test_who_is_alone_is_never_behind(fresh):
     catch_up.refuse_while_behind(fresh.host("a"), "b")
 
 
-def test_mutual_roots_of_the_operators_give_the_right(world):
+def test_members_that_trust_each_other_may_remove_each_other(world):
     world.trust("b", "c")
     world.trust("c", "b")
     world.timers()
@@ -158,19 +158,19 @@ def test_mutual_roots_of_the_operators_give_the_right(world):
 
 
 @pytest.mark.parametrize("who", ["one", "joined"])
-def test_a_root_on_one_side_gives_no_right(world, who):
+def test_trust_on_one_side_gives_no_right_to_remove(world, who):
     if who == "one":
         world.trust("b", "c")
         world.timers()
         found = removed(world, "b", "c")
-    else:  # a joiner trusts its inviter; that is no operator's word
+    else:  # a joiner trusts its inviter automatically, which gives no right
         world.trust("a", "b")
         world.timers()
         found = removed(world, "b", "a")
     assert (found.means, found.counts) == (Means.BLOCK, False)
 
 
-def test_without_right_it_is_a_block_here_and_says_so(world):
+def test_a_removal_without_the_right_only_blocks_the_member_on_this_node(world):
     records = world.loaded("b").roster.raws
     found = removed(world, "b", "c")
     assert (found.means, found.counts, found.told) == (Means.BLOCK, False, ())
@@ -182,7 +182,7 @@ def test_without_right_it_is_a_block_here_and_says_so(world):
     assert [live(world, name) for name in "abcd"] == ["abcd"] * 4
 
 
-def test_a_block_twice_changes_nothing(world):
+def test_a_second_block_changes_nothing(world):
     removed(world, "b", "c")
     assert not world.plan("b", remove.remove, "c", Mode.PLAIN)
     again = world.remove("b", "c")
@@ -204,7 +204,7 @@ def test_trust_lifts_a_block_and_trust_list_shows_both(world):
     assert "member-blocked" not in codes(world, "b")
 
 
-def test_who_was_blocked_here_and_then_removed_for_all_is_no_warning_any_more(world):
+def test_the_warning_about_a_block_disappears_when_the_member_is_removed(world):
     removed(world, "b", "c")
     assert "member-blocked" in codes(world, "b")
     removed(world, "a", "c")
@@ -212,17 +212,17 @@ def test_who_was_blocked_here_and_then_removed_for_all_is_no_warning_any_more(wo
     assert "member-blocked" not in codes(world, "b")
 
 
-def test_votes_block_here_at_once_and_count_with_more_than_half(world):
-    """Three of four: each vote blocks where it was cast, the third takes it from all."""
+def test_each_vote_blocks_the_member_and_a_majority_removes_it(world):
+    """Each vote blocks d on the voter. The third of four possible votes removes d."""
     first = removed(world, "b", "d", Mode.VOTE)
     assert (first.means, first.counts) == (Means.VOTE, False)
-    assert first.votes == "1 of 4 voted, 3 are needed"
+    assert first.votes == "1 of 4 votes counted so far, 3 are needed"
     assert [lets_in(world, name, "d") for name in "abc"] == [True, False, True]
     assert live(world, "a") == "abcd"
     second = removed(world, "c", "d", Mode.VOTE)
-    assert second.votes == "2 of 4 voted, 3 are needed"
+    assert second.votes == "2 of 4 votes counted so far, 3 are needed"
     assert not second.counts
-    # a admitted it: it would need no votes, so the third voter is d's own view of b, which fails
+    # a admitted d, so its command would sign a removal. The test signs a's vote directly.
     signs(world, "a", record_builder.new_vote, "d")
     world.timers()
     assert [live(world, name) for name in "abc"] == ["abc"] * 3
@@ -234,18 +234,18 @@ def test_a_vote_is_cast_once(world):
     raws = world.loaded("b").roster.raws
     again = world.remove("b", "d", Mode.VOTE)
     assert isinstance(again, Done)
-    assert (again.changed, again.value.votes) == ((), "1 of 4 voted, 3 are needed")
+    assert (again.changed, again.value.votes) == ((), "1 of 4 votes counted so far, 3 are needed")
     assert world.loaded("b").roster.raws == raws
 
 
-def test_a_block_may_be_followed_by_a_vote_without_a_window(world):
+def test_a_vote_after_a_block_needs_no_confirmation(world):
     removed(world, "b", "d")
     found = removed(world, "b", "d", Mode.VOTE)
-    assert found.votes == "1 of 4 voted, 3 are needed"
+    assert found.votes == "1 of 4 votes counted so far, 3 are needed"
     assert not store.change_is_pending(world.host("b"))
 
 
-def test_who_was_removed_already_is_named_so(world):
+def test_removing_a_removed_member_changes_nothing(world):
     address = world.loaded("b").address
     removed(world, "a", "b")
     for text in ("b", address.compressed):
@@ -256,8 +256,8 @@ def test_who_was_removed_already_is_named_so(world):
 
 
 @pytest.mark.parametrize("mode", [Mode.PLAIN, Mode.VOTE])
-def test_who_is_removed_by_another_just_before_the_window_is_named_so(world, mode):
-    """Two operators at once: the other's removal came while the members were asked."""
+def test_a_concurrent_removal_by_another_member_is_reported_as_done(world, mode):
+    """a removes d while b's command is still checking the connections to the members."""
     node = world.net.nodes["b"]
     begun: list[str] = []
 
@@ -277,7 +277,7 @@ def test_who_is_removed_by_another_just_before_the_window_is_named_so(world, mod
     assert (kinds.count("removal"), kinds.count("vote")) == (1, 0)
 
 
-def test_a_right_that_the_other_took_back_while_the_window_is_open_leaves_a_block(world):
+def test_a_right_that_is_withdrawn_before_the_confirmation_leaves_only_a_block(world):
     world.trust("b", "c")
     world.trust("c", "b")
     world.timers()
@@ -291,7 +291,7 @@ def test_a_right_that_the_other_took_back_while_the_window_is_open_leaves_a_bloc
     assert live(world, "b") == "abcd"
 
 
-def test_who_went_while_the_window_was_open_is_not_removed_twice(world):
+def test_a_member_that_leaves_before_the_confirmation_is_not_removed_twice(world):
     node = world.net.nodes["a"]
     node.machine.sessions = (world.loaded("b").address,)
     world.remove("a", "b")
@@ -346,7 +346,7 @@ def test_each_refusal_has_its_reason_and_changes_nothing(world, rule):
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_the_signer_stays_while_it_lives(tmp_path, mode):
+def test_a_signer_that_responds_cannot_be_removed(tmp_path, mode):
     world = three_in_a_cluster(tmp_path)
     with pytest.raises(Refused) as refused:
         world.remove("b", "a", mode, typed="a")
@@ -354,14 +354,14 @@ def test_the_signer_stays_while_it_lives(tmp_path, mode):
     assert live(world, "b") == "abc"
 
 
-def test_a_lost_signer_goes_by_votes_and_nobody_holds_the_root_then(tmp_path):
+def test_a_lost_signer_is_removed_by_votes(tmp_path):
     world = three_in_a_cluster(tmp_path)
     world.net.nodes["a"].power_off()
     first = removed(world, "b", "a", Mode.LOST)
-    assert (first.means, first.votes) == (Means.VOTE, "1 of 3 voted, 2 are needed")
-    assert "stays a member of etcd" in first.etcd
+    assert (first.means, first.votes) == (Means.VOTE, "1 of 3 votes counted so far, 2 are needed")
+    assert first.etcd == "a stays in etcd until it is removed from the mesh"
     second = removed(world, "c", "a", Mode.LOST)
-    assert (second.counts, second.votes) == (True, "2 of 3 voted, 2 are needed: removed for all")
+    assert (second.counts, second.votes) == (True, "2 of 3 votes counted, which is a majority")
     world.settle()
     world.sync("b")
     assert [live(world, name) for name in "bc"] == ["bc"] * 2

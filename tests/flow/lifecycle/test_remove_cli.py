@@ -1,28 +1,32 @@
-"""`keel mesh remove`, `keel network` and `keel spec apply` as typed: text, status, JSON."""
+"""The text, exit status and JSON of `keel mesh remove`, `keel network` and `keel spec apply`."""
+
+import pytest
 
 from tests.cases import cases
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.network.pending_change_kit import edit, over_ssh, three_members
+from tests.flow.network.pending_change_kit import edit, open_removal, over_ssh, three_members
 
 world = given(three_members)
 
 
-def test_a_removal_says_what_it_did_and_who_knows(world):
+def test_a_removal_reports_its_result_and_the_unreachable_members(world):
     world.net.nodes["c"].power_off()
-    # nobody but b answered, so only the operator confirms it
+    # Only b responds, so the operator must confirm the removal.
     status, out, err = typed(world, "a", "mesh remove b")
     assert (status, out) == (4, "")
     assert err[0] == (
-        "keel: the removal of b waits for your confirmation: no member answered just before"
+        "keel: the removal of b is waiting for your confirmation: no other member was reachable"
+        " to test the change"
     )
-    assert err[1].startswith("keel: hint: `keel network confirm` within 120 s")
+    assert err[1].startswith("keel: hint: ")
+    assert "`keel network confirm` within 120 seconds" in err[1]
     status, out, err = typed(world, "a", "network confirm")
-    assert (status, out) == (0, "member/b removed")
-    assert err == ["keel: not reached, learn it before they listen to it: c"]
+    assert (status, out) == (0, "Removed b from the mesh.")
+    assert err == ["keel: could not reach c. keel keeps trying to send the removal"]
 
 
-def test_a_removal_in_json(world):
+def test_a_removal_is_reported_in_json(world):
     address = world.loaded("b").address.compressed
     assert document(world, "a", "mesh remove b") == (
         0,
@@ -41,87 +45,106 @@ def test_a_removal_in_json(world):
             "not_yet": [],
         },
     )
-    assert typed(world, "a", "mesh remove b")[:2] == (0, "already so")
+    again = typed(world, "a", "mesh remove b")
+    assert again[:2] == (0, "Nothing to do: b is already removed from the mesh.")
 
 
-def test_a_block_says_that_it_is_one_and_what_removes_for_all(world):
+def test_a_block_is_reported_with_the_ways_to_remove_the_member(world):
     status, out, err = typed(world, "b", "mesh remove c")
-    assert (status, out) == (6, "member/c blocked here")
-    assert err[0] == "keel: c is blocked on this node alone and stays a member"
-    assert err[1].startswith(
-        "keel: hint: for all: `keel mesh remove c` on a, which admitted it, or"
-    )
+    assert (status, out) == (6, "Blocked c on this node only.")
+    assert err[0] == "keel: c is still a member, because this node has no right to remove it"
+    assert err[1].startswith("keel: hint: run `keel mesh remove c` on a, which invited c, or")
     assert "`keel mesh remove --vote c`" in err[1]
-    assert typed(world, "b", "mesh remove c")[:2] == (6, "already so")
+    again = typed(world, "b", "mesh remove c")
+    assert again[:2] == (6, "Nothing to do: c is already blocked on this node.")
     blocked = document(world, "b", "mesh status")[1]["warnings"][0]
-    assert blocked["remedy"].startswith("`keel mesh remove c` on a, which admitted it, or")
+    assert "run `keel mesh remove c` on a, which admitted it, or" in blocked["remedy"]
 
 
-def test_the_dry_run_of_a_block_says_who_may_do_more(world):
+def test_the_dry_run_of_a_block_names_the_member_with_the_right_to_remove(world):
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
-    assert "this node may not remove it for all; a may" in out
+    assert "this node has no right to remove c (a has)" in out
 
 
 @cases(
     "off, expected",
     {
-        "all heard it": ((), ()),
-        "one heard it": (("c",), ("keel: not reached, learn it from the others: c",)),
-        "nobody heard it": (
+        "all reached": ((), ()),
+        "one reached": (
+            ("c",),
+            ("keel: could not reach c. The other members will pass the removal on",),
+        ),
+        "none reached": (
             ("c", "a"),
             (
-                "keel: nobody was reached of a, c: whichever of them still lists this node takes it"
-                " out with `keel mesh remove b`",
+                "keel: could not reach a and c, so the mesh may still list b",
+                "keel: hint: if `keel mesh status` on a member still lists b,"
+                " run `keel mesh remove b` on that member",
             ),
         ),
     },
 )
-def test_who_leaves_is_told_from_whom_the_others_hear_it(world, off, expected):
+def test_a_leave_names_the_members_that_it_could_not_reach(world, off, expected):
     for name in off:
         world.net.nodes[name].power_off()
-    address = world.loaded("b").address
     status, out, err = typed(world, "b", "mesh leave --yes")
-    assert (status, out) == (0, f"member/{address} left")
-    assert err[0].startswith("keel: its keys and state are kept below")
+    assert (status, out) == (0, "Removed b (this node) from the mesh.")
+    assert err[0] == f"keel: this node's keys and state were moved to {world.host('b').paths.left}"
     assert tuple(err[1:]) == expected
 
 
-def test_a_block_that_the_operator_confirms_is_one_as_well(world):
+def test_a_block_that_the_operator_confirms_also_exits_with_status_6(world):
     for name in "ac":
         world.net.nodes[name].power_off()
     assert typed(world, "b", "mesh remove c")[0] == 4
-    assert typed(world, "b", "network confirm")[:2] == (6, "member/c blocked here")
+    assert typed(world, "b", "network confirm")[:2] == (6, "Blocked c on this node only.")
 
 
-def test_with_the_admitter_gone_votes_alone_remove_for_all(world):
+def remedy_for_block(world, name):
+    warnings = document(world, name, "mesh status")[1]["warnings"]
+    (remedy,) = (one["remedy"] for one in warnings if one["code"] == "member-blocked")
+    return remedy
+
+
+@pytest.mark.lives
+def test_a_block_advises_votes_if_the_inviter_has_left(world):
+    for name in "de":
+        world.admit(name, mode="cloud")
+    typed(world, "a", "mesh leave --yes")
+    world.settle()
+    _, out, _ = typed(world, "b", "mesh remove c --dry-run")
+    assert out.endswith("this node has no right to remove c")
+    advice = "run `keel mesh remove --vote c` on more than half of the members"
+    assert typed(world, "b", "mesh remove c")[2][-1] == f"keel: hint: {advice}"
+    assert remedy_for_block(world, "b").startswith(f"to remove c from the mesh, {advice}.")
+
+
+def test_a_block_advises_more_members_if_no_majority_is_possible(world):
+    """The founder counts as a voter after it has left, so b has only one of three votes."""
     typed(world, "a", "mesh leave --yes")
     world.timers()
-    _, out, _ = typed(world, "b", "mesh remove c --dry-run")
-    assert out.endswith("this node may not remove it for all")
     typed(world, "b", "mesh remove c")
-    err = typed(world, "b", "network confirm")[2]
-    assert err[-1].startswith("keel: hint: for all: `keel mesh remove --vote c` on more than half")
-    warned = document(world, "b", "mesh status")[1]["warnings"]
-    remedies = [one["remedy"] for one in warned if one["code"] == "member-blocked"]
-    assert remedies[0].startswith("`keel mesh remove --vote c` on more than half")
+    advice = "invite more members, and then vote. Too few members are left for a majority"
+    assert typed(world, "b", "network confirm")[2][-1] == f"keel: hint: {advice}"
+    assert remedy_for_block(world, "b").startswith(f"to remove c from the mesh, {advice}.")
 
 
-def test_a_vote_prints_how_many_of_how_many(world):
+def test_a_vote_prints_the_count_of_votes(world):
     status, out, err = typed(world, "b", "mesh remove --vote c")
-    assert (status, out) == (0, "member/c blocked here, and voted on")
-    assert err[0] == "keel: 1 of 3 voted, 2 are needed"
-    assert err[1] == "keel: told a"
+    assert (status, out) == (0, "Voted to remove c, and blocked c on this node.")
+    assert err[0] == "keel: 1 of 3 votes counted so far, 2 are needed"
+    assert err[1] == "keel: sent the vote to a"
 
 
-def test_a_lost_member_has_to_be_typed_twice(world):
+def test_removing_a_lost_member_needs_its_name_as_confirmation(world):
     world.net.nodes["c"].power_off()
     status, found = document(world, "b", "mesh remove --lost c")
     assert (status, found["rule"]) == (3, "name-not-typed")
     status, out, _ = typed(world, "b", "mesh remove --lost c --confirm c")
-    assert (status, out) == (0, "member/c blocked here, and voted on")
+    assert (status, out) == (0, "Voted to remove c, and blocked c on this node.")
 
 
-def test_apply_that_waits_for_the_operator_says_so_and_goes_on_after(world):
+def test_apply_exits_with_status_4_until_the_operator_confirms(world):
     over_ssh(world, "a", world.loaded("b").address)
     edit(world, "a", "port: 51820", "port: 51999")
     status, found = document(world, "a", "spec apply")
@@ -133,14 +156,38 @@ def test_apply_that_waits_for_the_operator_says_so_and_goes_on_after(world):
         "armed",
     )
     assert document(world, "a", "network confirm")[1]["changed"] == ["network/port changed"]
-    assert typed(world, "a", "spec apply")[:2] == (0, "already so")
+    assert typed(world, "a", "spec apply")[:2] == (0, "Nothing to do.")
     assert document(world, "a", "mesh status")[1]["window"] is None
+
+
+def test_apply_names_the_action_and_the_subject_of_each_change_in_json(world):
+    edit(world, "a", "port: 51820", "port: 51999")
+    (entry,) = document(world, "a", "spec apply")[1]["changed"]
+    assert entry.startswith("change-network wireguard.port: ")
+
+
+def test_apply_lists_its_changes_in_words(world):
+    edit(world, "a", "port: 51820", "port: 51999")
+    assert typed(world, "a", "spec apply")[1].splitlines() == [
+        "Applied the spec. Completed steps:",
+        "  - change the WireGuard port from 51820 to 51999",
+    ]
+
+
+@cases(
+    "command, changed",
+    {"confirm": ("confirm", "member/b removed"), "undo": ("undo", "the removal of b undone")},
+)
+def test_confirm_and_undo_report_their_change_in_json(world, command, changed):
+    open_removal(world)
+    assert document(world, "a", f"network {command}")[1]["changed"] == [changed]
 
 
 def test_undo_says_what_it_undid(world):
     over_ssh(world, "a", world.loaded("b").address)
     typed(world, "a", "mesh remove b")
-    assert typed(world, "a", "network undo")[:2] == (0, "the removal of b undone")
-    assert typed(world, "a", "network undo")[:2] == (0, "no change to the network waits")
+    assert typed(world, "a", "network undo")[:2] == (0, "Undid the removal of b.")
+    again = typed(world, "a", "network undo")
+    assert again[:2] == (0, "Nothing to do: no network change is pending.")
     status, found = document(world, "a", "network confirm")
     assert (status, found["rule"]) == (3, "window-none")

@@ -1,4 +1,4 @@
-"""The inviter's disk is put back to a time at which an invite was open that was used since."""
+"""The inviter's disk is restored from a backup in which a used invite is still open."""
 
 import shutil
 
@@ -14,7 +14,7 @@ from tests.flow.world import World
 @given
 @arranged
 def world(scratch):
-    """a invited c, and its disk was copied; then c joined."""
+    """a's disk was copied after a had invited c, and before c joined."""
     world = World(scratch)
     world.mesh("ab", spare="cd", mode="cloud")
     world.tokens["c"] = world.invite("a")
@@ -26,7 +26,7 @@ def world(scratch):
     return world
 
 
-def put_back(world):
+def restore_inviter(world):
     node = world.net.nodes["a"]
     node.power_off()
     state = node.root / "var/lib/keel"
@@ -42,17 +42,17 @@ def refused(world, name):
 
 
 def test_it_lets_nobody_else_in(world):
-    put_back(world)
+    restore_inviter(world)
     assert InvitePhase.UNUSED in {one.phase for one in load_invites(world.host("a"))}
     world.settle()
     refusal = refused(world, "d")
     assert refusal.rule == "join-spent"
-    assert "c" in refusal.summary()
+    assert refusal.summary().endswith("already used by node c")
 
 
-def test_before_the_others_were_asked_none_of_before_the_boot_is_good(world):
+def test_a_restored_inviter_refuses_older_invites_until_it_has_caught_up(world):
     world.net.partition("a", "bc")
-    put_back(world)
+    restore_inviter(world)
     world.settle()
     assert refused(world, "d").rule == "join-behind"
     world.join("d", world.invite("a"))
@@ -61,8 +61,8 @@ def test_before_the_others_were_asked_none_of_before_the_boot_is_good(world):
     assert {one.name for one in world.loaded("a").view.members} == {*"abcd"}
 
 
-def test_who_used_it_is_a_member_as_before(world):
-    put_back(world)
+def test_the_node_that_used_the_invite_stays_a_member(world):
+    restore_inviter(world)
     world.settle()
     world.join("c", world.tokens["c"])
     world.timers()

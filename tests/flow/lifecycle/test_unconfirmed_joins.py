@@ -20,7 +20,7 @@ HALF_AN_HOUR = timedelta(minutes=30)
 @given
 @arranged
 def world(scratch):
-    """a holds the root, b joined; c was granted and promised a bootstrap; it never confirmed."""
+    """a is the signer and b is a member. c has a grant and a reservation, but has not confirmed."""
     made = World(scratch)
     made.mesh("ab", spare="cd")
     made.timers("a", "b")
@@ -44,14 +44,14 @@ def cancel(world):
 
 
 def grants(world, name):
-    """How many the node was given, and whether the newest holds."""
+    """Return the number of the node's grants, and whether the newest one is valid."""
     node, ledger = world.loaded(name), files.load_ledger(world.host("a"))
     given = granted_to(ledger, node.key)
     return len(given), live_grant(ledger, node.key) is not None
 
 
 @pytest.mark.parametrize("end", [expire, cancel])
-def test_what_an_unconfirmed_join_was_given_ends_with_its_claim(world, end):
+def test_the_grant_and_the_reservation_of_an_unconfirmed_join_end_with_its_claim(world, end):
     assert world.tend_step("a", "claims").result is Result.NOTHING
     assert (grants(world, "c"), crl(world).number) == ((1, True), 1)
     end(world)  # type: ignore[operator]
@@ -63,7 +63,7 @@ def test_what_an_unconfirmed_join_was_given_ends_with_its_claim(world, end):
 
 
 @pytest.mark.parametrize("end", [expire, cancel])
-def test_the_next_one_forms_at_once_and_not_when_the_reservation_ends(world, end):
+def test_the_next_joiner_starts_the_cluster_before_the_old_reservation_expires(world, end):
     end(world)  # type: ignore[operator]
     world.timers("a")
     world.admit("d")
@@ -85,7 +85,7 @@ def test_the_same_node_comes_back_and_gets_another_certificate(world):
     assert len(world.etcd.births()) == 1
 
 
-def test_a_confirmed_join_keeps_what_it_was_given(world):
+def test_a_confirmed_join_keeps_its_grant(world):
     world.net.losses.clear()
     world.join("c", world.tokens["c"])
     world.settle()
@@ -94,9 +94,9 @@ def test_a_confirmed_join_keeps_what_it_was_given(world):
     assert (grants(world, "c"), crl(world).number) == ((1, True), 1)
 
 
-def test_a_signer_of_a_wrong_clock_ends_no_claim(world):
+def test_a_signer_with_a_wrong_clock_closes_no_claim(world):
     world.net.nodes["a"].clock.wrong_by = timedelta(hours=2)
     world.sync("a")
     waits = world.tend_step("a", "claims")
-    assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
+    assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "a correct clock")
     assert grants(world, "c") == (1, True)

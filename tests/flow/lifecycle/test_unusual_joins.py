@@ -1,4 +1,4 @@
-"""Unusual joins: begun twice, answered wrongly, without a way back."""
+"""Joins that are interrupted, repeated, discarded or answered wrongly."""
 
 from datetime import timedelta
 
@@ -29,7 +29,7 @@ world = given(three_members_and_one_outside)
 
 
 def unconfirmed(world, token):
-    """d has its answer, and its hello does not arrive."""
+    """Let d receive the inviter's answer, and lose d's confirmation."""
     world.net.lose("request", source="d", path="/v1/hello", count=9999)
     with pytest.raises(PeerError):
         world.join("d", token)
@@ -39,7 +39,7 @@ def asked(world, path, source):
     return sum((one.path, one.source) == (path, source) for one in world.net.exchanges)
 
 
-def test_a_join_that_died_with_its_answer_in_hand_does_not_ask_again(world):
+def test_a_join_that_crashed_after_the_answer_does_not_repeat_its_request(world):
     token = world.invite("a")
     victim = world.net.nodes["d"]
     victim.effects.crash_on = lambda text: "mesh/.genesis" in text
@@ -53,7 +53,7 @@ def test_a_join_that_died_with_its_answer_in_hand_does_not_ask_again(world):
     assert world.agree("abcd")
 
 
-def test_a_join_that_was_begun_is_given_up_by_hand(world):
+def test_an_unfinished_join_can_be_discarded(world):
     world.net.cut("a", "d")
     with pytest.raises(PeerError):
         world.join("d", world.invite("a"))
@@ -64,7 +64,7 @@ def test_a_join_that_was_begun_is_given_up_by_hand(world):
     assert joiner.discard_pending(host, spec).changed == ()
 
 
-def test_a_join_that_was_cut_off_leaves_no_interface_when_it_is_given_up(world):
+def test_discarding_an_interrupted_join_removes_its_interface(world):
     victim = world.net.nodes["d"]
     victim.effects.crash_on = lambda text: text.startswith("post ") and text.endswith("/v1/join")
     assert victim.dies(lambda: world.join("d", world.invite("a")))
@@ -75,8 +75,8 @@ def test_a_join_that_was_cut_off_leaves_no_interface_when_it_is_given_up(world):
     assert host.wireguard.show("keel0") is None
 
 
-def test_a_handshake_of_a_join_that_was_cut_off_says_nothing_of_the_next(world):
-    """The interface of a join that was killed stays, and with it what WireGuard counted."""
+def test_the_handshake_of_an_interrupted_join_does_not_change_the_next_hint(world):
+    """A killed join leaves its interface behind, with the time of the last handshake."""
     token, victim = world.invite("a"), world.net.nodes["d"]
     world.net.lose("reply", path="/v1/join", count=99)
     posts = iter(range(9))
@@ -88,7 +88,7 @@ def test_a_handshake_of_a_join_that_was_cut_off_says_nothing_of_the_next(world):
     world.net.cut("a", "d")
     with pytest.raises(PeerError) as caught:
         world.join("d", token)
-    assert caught.value.remedy().startswith("one of three: ")
+    assert caught.value.remedy().startswith("check that this node can reach the inviter's UDP")
 
 
 def a_cut(world):
@@ -99,19 +99,17 @@ def a_lost_confirmation(world):
     world.net.lose("request", source="d", path="/v1/hello", count=9999)
 
 
-def mend(world):
+def repair_network(world):
     world.net.heal()
     world.net.losses.clear()
 
 
 @pytest.mark.parametrize("fault", [a_cut, a_lost_confirmation])
 @pytest.mark.parametrize(("seconds", "joins"), [(40.0, True), (75.0, False)])
-def test_a_join_is_patient_for_a_minute_with_its_inviter_and_ends_then(
-    world, fault, seconds, joins
-):
+def test_a_join_waits_one_minute_for_its_inviter(world, fault, seconds, joins):
     token = world.invite("a")
     fault(world)
-    world.net.clock.after(seconds, lambda: mend(world))
+    world.net.clock.after(seconds, lambda: repair_network(world))
     refused = tolerate(lambda: world.join("d", token))
     assert (refused is None) is joins
     world.net.clock.sleep(30.0)
@@ -119,14 +117,14 @@ def test_a_join_is_patient_for_a_minute_with_its_inviter_and_ends_then(
     assert world.agree("ad")
 
 
-def test_a_member_gives_nothing_up_and_keeps_its_interface(world):
+def test_discarding_a_join_on_a_member_keeps_the_interface(world):
     unconfirmed(world, world.invite("a"))
     host = world.host("d")
     joiner.discard_pending(host, world.spec("d"))
     assert host.wireguard.show("keel0") is not None
 
 
-def test_an_interface_that_is_not_wireguards_does_not_keep_a_join_from_being_given_up(world):
+def test_a_join_can_be_discarded_while_a_foreign_interface_has_the_name(world):
     host, spec = world.host("d"), world.spec("d")
     world.net.nodes["d"].wireguard.taken.add("keel0")
     with raises(Refused, "interface-taken"):
@@ -152,8 +150,8 @@ def test_a_join_that_is_finished_by_a_second_command_says_that_it_joined(world):
 
 
 @pytest.mark.parametrize("command", ["create", "join"])
-def test_a_fresh_member_of_a_machine_that_is_up_for_long_was_not_untended(world, command):
-    """Cut off before its timers were started, that is."""
+def test_a_new_member_with_a_long_uptime_does_not_report_a_missed_tend(world, command):
+    """The machine has a long uptime, and the command is killed before it starts the timers."""
     world.node("e")
     world.net.clock.sleep(86400.0)
     victim = world.net.nodes["e"]
@@ -165,8 +163,8 @@ def test_a_fresh_member_of_a_machine_that_is_up_for_long_was_not_untended(world,
     assert last_pass.silent_seconds(world.host("e")) is None
 
 
-def test_a_join_that_its_node_s_own_sync_confirms_first_is_a_join(world):
-    """The timer runs as soon as this node is a member, while the command still prepares."""
+def test_a_join_that_the_sync_confirms_first_is_still_reported_as_a_join(world):
+    """The sync timer can run as soon as the node is a member, before the command has finished."""
     token = world.invite("a")
     victim, synced = world.net.nodes["d"], list[str]()
 
@@ -184,15 +182,15 @@ def test_a_join_that_its_node_s_own_sync_confirms_first_is_a_join(world):
     assert world.agree("ad")
 
 
-def test_an_unconfirmed_member_is_told_by_its_timer_and_refused_by_the_others(world):
+def test_an_unconfirmed_join_is_reported_by_the_sync_and_unknown_to_other_members(world):
     unconfirmed(world, world.invite("a"))
     world.sync("d")
-    assert "the join is not confirmed yet" in "\n".join(world.net.nodes["d"].console.said)
+    assert "This node's join is not confirmed yet" in "\n".join(world.net.nodes["d"].console.said)
     assert {one.name for one in world.loaded("b").view.members} == {"a", "b", "c"}
     assert not world.agree("ad")
 
 
-def test_an_unconfirmed_member_whose_inviter_left_is_told_to_begin_again(world):
+def test_an_unconfirmed_join_is_refused_after_its_inviter_has_left(world):
     unconfirmed(world, world.invite("b"))
     world.leave("b")
     host, node = world.host("d"), world.loaded("d")
@@ -202,7 +200,7 @@ def test_an_unconfirmed_member_whose_inviter_left_is_told_to_begin_again(world):
         world.sync("d")
 
 
-def test_a_token_of_one_that_left_meets_silence(world):
+def test_a_token_of_a_member_that_left_gets_no_response(world):
     token = world.invite("b")
     world.leave("b")
     world.timers("a", "c")
@@ -214,7 +212,7 @@ def test_a_token_of_one_that_left_meets_silence(world):
     assert load_pending_join(world.host("c"), token.mesh) is None
 
 
-def test_a_member_that_is_refused_by_another_inviter_keeps_its_open_confirmation(world):
+def test_a_refusal_by_another_inviter_keeps_the_pending_confirmation(world):
     first = world.invite("a")
     unconfirmed(world, first)
     other = world.make_invite("b")
@@ -228,7 +226,7 @@ def test_a_member_that_is_refused_by_another_inviter_keeps_its_open_confirmation
 
 
 def answering(world, token, change):
-    """From now on a signs another answer than it should."""
+    """Make a apply `change` to its answers to joins before it signs them."""
     node = world.net.nodes["a"]
     honest = node.handler
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix_of(token.mesh))
@@ -247,9 +245,7 @@ def answering(world, token, change):
 
 
 @pytest.mark.parametrize("reason", ["wrong-genesis", "not-admitted"])
-def test_an_inviter_that_answers_with_another_mesh_or_for_another_key_is_not_followed(
-    world, tmp_path, reason
-):
+def test_an_answer_for_another_mesh_or_another_key_is_rejected(world, tmp_path, reason):
     token = world.invite("a")
     other = World(tmp_path / "other")
     other.node("x", mode="cloud")
@@ -275,20 +271,20 @@ def waits(world, token, *, seconds):
     return inviter.wait_until_spent(host, token.invite, Deadline.after(host.clock, seconds))
 
 
-def test_who_waits_for_an_invite_sees_it_spent(world):
+def test_waiting_for_an_invite_returns_when_the_invite_is_used(world):
     token = world.invite("a")
     world.net.clock.after(MINUTE, lambda: world.join("d", token))
     state = waits(world, token, seconds=10 * MINUTE)
     assert state.phase is InvitePhase.SPENT  # type: ignore[attr-defined]
 
 
-def test_who_waits_for_an_invite_is_told_that_nobody_came_yet(world):
+def test_waiting_for_an_invite_times_out_if_no_node_joins(world):
     token = world.invite("a")
     with raises(PeerError, "not-joined-yet"):
         waits(world, token, seconds=MINUTE)
 
 
-def test_who_waits_for_an_invite_is_told_when_it_lapses(world):
+def test_waiting_for_an_invite_fails_when_the_invite_expires(world):
     token = world.invite("a", life=timedelta(minutes=10))
     with raises(PeerError, "invite-lapsed"):
         waits(world, token, seconds=60 * MINUTE)
@@ -302,7 +298,7 @@ def test_a_path_that_the_channel_does_not_have_is_not_found(world):
     assert status == 404
 
 
-def test_peers_of_an_interface_that_is_gone_are_left_for_when_it_is_back(world):
+def test_the_peers_of_a_missing_interface_are_set_when_it_is_brought_up(world):
     world.net.nodes["a"].wireguard.devices.clear()
     tunnel.update_peers(world.host("a"), world.spec("a"), world.loaded("a"))
     world.up("a")
@@ -312,13 +308,13 @@ def test_peers_of_an_interface_that_is_gone_are_left_for_when_it_is_back(world):
 DURING = {
     "the same join": lambda world, token: world.join("d", token),
     "a leave": lambda world, _: world.leave("d"),
-    "giving it up": lambda world, _: joiner.discard_pending(world.host("d"), world.spec("d")),
+    "a discard": lambda world, _: joiner.discard_pending(world.host("d"), world.spec("d")),
 }
 
 
 @pytest.mark.parametrize("name", DURING)
-def test_what_would_pull_the_ground_from_under_a_join_is_told_that_one_runs(world, name):
-    """In another terminal on d, while a answers."""
+def test_a_command_that_would_disturb_a_running_join_is_refused(world, name):
+    """The second command runs on d while a is answering the join."""
     token = world.invite("a")
     honest = world.net.nodes["a"].handler
     told: list[KeelError | None] = []

@@ -6,7 +6,7 @@ from tests.flow.world import World
 
 @arranged
 def three_members_and_one_outside(scratch):
-    """a, b and c are one mesh; d is to join it."""
+    """a, b and c are in one mesh. d has not joined yet."""
     made = World(scratch)
     made.mesh("abc", spare="d", mode="cloud")
     made.timers()

@@ -27,7 +27,7 @@ def edit(world, name, old, new):
 
 
 def seen(world, name):
-    """Port, MTU and peers of the interface."""
+    """Return the port, the MTU and the peers of the node's interface."""
     (device,) = world.net.nodes[name].wireguard.devices.values()
     return device.port, device.mtu, world.peers(name)
 
@@ -37,7 +37,7 @@ def over_ssh(world, name, *far_ends):
 
 
 def open_removal(world):
-    """a removes b over an SSH session from b: only the operator may confirm."""
+    """Remove b on a, in an SSH session from b, so that only the operator can confirm."""
     over_ssh(world, "a", world.loaded("b").address)
     assert isinstance(world.remove("a", "b"), Incomplete)
 
@@ -49,7 +49,7 @@ def open_reset(world):
 
 
 def settled_and_dead(world):
-    """The confirmation died when all but the window's end was on disk."""
+    """Kill a confirmation just before its last step, which deletes window.json."""
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda text: text.endswith("unlink var/lib/keel/mesh/window.json")
     assert node.dies(lambda: world.confirm("a"))

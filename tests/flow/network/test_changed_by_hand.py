@@ -1,5 +1,6 @@
-"""What somebody does to the interface, its peers and the channel's port by hand: the next pass puts
-it right, and status says what is wrong until then.
+"""Manual changes to the interface, its peers, the channel's port and keel's units.
+
+The status reports each change until the next sync or `keel spec apply` repairs it.
 """
 
 import pytest
@@ -42,12 +43,12 @@ def test_a_channel_whose_socket_failed_listens_again_after_the_next_pass(world):
 @cases(
     "happen, expected",
     {
-        "disabled": (lambda units: units.disable(SYNC_TIMER), "no boot starts it"),
-        "stopped": (lambda units: units.stop(TEND_TIMER), "does not run"),
+        "disabled": (lambda units: units.disable(SYNC_TIMER), "will not start at boot"),
+        "stopped": (lambda units: units.stop(TEND_TIMER), "is not running"),
     },
 )
-def test_a_unit_that_does_not_do_its_work_is_named_and_apply_mends_it(happen, expected, world):
-    """As after a purge and a new installation, when all else looks well."""
+def test_an_inactive_unit_is_reported_until_apply_repairs_it(happen, expected, world):
+    """This happens after a purge and a new installation, and has no other symptom."""
     happen(world.net.nodes["a"].units)
     (told,) = warnings(world, "a")
     assert (told.code, expected in told.text) == ("unit-idle", True)
@@ -55,35 +56,38 @@ def test_a_unit_that_does_not_do_its_work_is_named_and_apply_mends_it(happen, ex
     assert codes(world, "a") == []
 
 
-def test_a_pass_that_fails_is_named_until_the_next_goes_through(world):
-    """A bug, or a disk where nothing can be written: the timer goes on, and nobody would know."""
+def test_a_failed_sync_is_reported_until_the_next_sync_succeeds(world):
+    """After a bug or on a read-only disk, the timer keeps running and hides the failure."""
     units = world.net.nodes["a"].units
     passes = units.on_start[SYNC_UNIT]
     units.on_start[SYNC_UNIT] = lambda: False
     units.start(SYNC_UNIT)
-    assert [one.text for one in warnings(world, "a")] == [f"{SYNC_UNIT}, which keel needs, failed"]
+    assert [one.text for one in warnings(world, "a")] == [f"the unit {SYNC_UNIT} has failed"]
     units.on_start[SYNC_UNIT] = passes
     units.start(SYNC_UNIT)
     assert codes(world, "a") == []
 
 
-def test_a_member_whose_firewall_drops_what_comes_in_is_named_with_the_cure(world):
+def test_a_firewall_on_a_member_is_named_with_the_command_that_opens_it(world):
     world.net.shut.add("b")
     (told,) = warnings(world, "a")
-    assert (told.code, "on b drops" in told.remedy) == ("member-suspect", True)
+    assert told.code == "member-suspect"
+    assert told.remedy.startswith("a firewall on b probably drops")
+    assert "`ufw allow in on keel0` on b" in told.remedy
 
 
 def test_no_firewall_is_blamed_on_a_member_that_was_just_switched_off(world):
-    """Something came from it after the last look, and nothing while it was asked."""
+    """A packet from b arrived after the last check, but none arrived during the ping."""
     world.net.clock.sleep(20)
     world.net.cut("a", "b")
     (told,) = warnings(world, "a")
-    assert (told.code, "though something was received" in told.text) == ("member-suspect", True)
-    assert told.remedy == "look again in half a minute: `keel mesh status`"
+    assert told.code == "member-suspect"
+    assert "the time of its last packet is unknown" in told.text
+    assert told.remedy == "run `keel mesh status` again in 30 seconds"
 
 
 def take_port(node):
-    """Another program has the channel's."""
+    """Let another program use the channel's TCP port."""
 
     def taken():
         node.units.unit(CHANNEL_SOCKET).active = False
@@ -92,7 +96,7 @@ def take_port(node):
     node.units.on_start[CHANNEL_SOCKET] = taken
 
 
-def test_a_channel_whose_port_is_taken_keeps_nobody_from_joining(world):
+def test_a_node_can_join_while_the_channels_port_is_in_use(world):
     c = world.node("c", mode="cloud")
     take_port(c)
     world.admit("c")
@@ -102,13 +106,13 @@ def test_a_channel_whose_port_is_taken_keeps_nobody_from_joining(world):
     assert codes(world, "c") == []
 
 
-def test_a_channel_whose_port_is_taken_keeps_the_pass_from_nothing_else(world):
+def test_a_sync_does_its_other_work_while_the_channels_port_is_in_use(world):
     node = world.net.nodes["a"]
     node.units.stop(CHANNEL_SOCKET)
     take_port(node)
     del device(world, "a").peers[device(world, "b").key]
     assert hears(world, "a")
-    assert any(text.startswith("the channel does not listen: ") for text in node.console.said)
+    assert any(text.startswith(f"Failed to start {CHANNEL_SOCKET}: ") for text in node.console.said)
     assert codes(world, "a") == ["channel-down"]
 
 
@@ -117,7 +121,7 @@ def test_a_channel_whose_port_is_taken_keeps_the_pass_from_nothing_else(world):
     [{"address": None}, {"port": 4444}, {"private": Secret(b"x" * 32)}],
     ids=["no address", "another port", "another key"],
 )
-def test_an_interface_that_was_changed_is_named_and_put_right(world, changed):
+def test_a_changed_interface_is_reported_and_repaired(world, changed):
     vars(device(world, "a")).update(changed)
     assert codes(world, "a")[0] == "interface-changed"
     assert hears(world, "a")

@@ -18,19 +18,19 @@ def world(tmp_path):
     return world
 
 
-def test_two_that_have_each_other_at_a_wrong_place_find_each_other_again(world):
-    """Neither hears the other, so neither's WireGuard learns where the other is."""
+def test_two_members_with_wrong_endpoints_for_each_other_reconnect(world):
+    """No packet arrives on either side, so WireGuard cannot learn the correct endpoint."""
     peer(world, "a", "b").endpoint = peer(world, "b", "a").endpoint = NOWHERE
     assert not hears(world, "a")
     world.timers(seconds=60)
-    assert peer(world, "a", "b").endpoint == NOWHERE  # a moment's silence moves nothing
+    assert peer(world, "a", "b").endpoint == NOWHERE  # a short outage changes nothing
     world.timers(seconds=60, rounds=4)
     assert hears(world, "a")
     assert hears(world, "b")
 
 
-def test_where_a_silent_peer_was_heard_last_is_tried_again_by_turns(world):
-    """b roamed, and only there it can be found: its record names an endpoint that leads nowhere."""
+def test_the_published_and_the_last_seen_endpoint_are_tried_in_turn(world):
+    """b has moved to a new address, and the endpoint in its record is outdated."""
     own = peer(world, "a", "b").endpoint
     assert own is not None
     b = world.net.nodes["b"]

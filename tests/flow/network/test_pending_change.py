@@ -1,4 +1,4 @@
-"""The network window on whole nodes: armed, confirmed, undone, whatever dies in between."""
+"""A pending network change is either confirmed or undone, also after a crash or a reboot."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -36,7 +36,7 @@ world = given(three_members)
 
 
 def roster_members(world, name):
-    """The members by this node's roster, with their endpoints."""
+    """Return the members in this node's roster, with their endpoints."""
     return [(m.name, m.address, m.endpoints) for m in world.loaded(name).view.members]
 
 
@@ -54,7 +54,7 @@ def rebooted(world):
 
 
 def timer_lost(world):
-    """As when somebody stopped it by hand."""
+    """Stop the undo timer, as an operator might, and run a sync."""
     world.net.nodes["a"].units.timers.clear()
     world.sync("a")
 
@@ -83,9 +83,24 @@ UNDONE_BY = {
 }
 
 
+def reports_of_undoing(world):
+    """Return a's messages that name the removal or the new settings as undone."""
+    said = world.net.nodes["a"].console.said
+    undone = [text for text in said if "Undid" in text or "was undone" in text]
+    return [text for text in undone if "removal of b" in text or "WireGuard port" in text]
+
+
+@pytest.mark.parametrize("undo", [rebooted, timer_lost])
+@pytest.mark.parametrize("change", OPEN)
+def test_a_change_that_has_lost_its_timer_is_reported_as_undone(world, change, undo):
+    OPEN[change](world)
+    undo(world)
+    assert len(reports_of_undoing(world)) == 1
+
+
 @pytest.mark.parametrize("undo", UNDONE_BY)
 @pytest.mark.parametrize("change", OPEN)
-def test_unconfirmed_it_is_undone_alike(world, change, undo):
+def test_an_unconfirmed_change_is_undone_completely(world, change, undo):
     before, told = seen(world, "a"), roster_members(world, "a")
     OPEN[change](world)
     assert seen(world, "a") != before
@@ -100,7 +115,7 @@ def test_unconfirmed_it_is_undone_alike(world, change, undo):
 
 
 @pytest.mark.parametrize("change", OPEN)
-def test_it_lasts_while_its_timer_runs(world, change):
+def test_a_change_stays_in_effect_while_its_timer_runs(world, change):
     OPEN[change](world)
     armed = seen(world, "a")
     world.timers("a")
@@ -111,7 +126,7 @@ def test_it_lasts_while_its_timer_runs(world, change):
 
 
 @pytest.mark.parametrize("change", OPEN)
-def test_the_operators_word_confirms_and_the_timer_is_gone(world, change):
+def test_a_change_that_the_operator_confirms_is_permanent(world, change):
     OPEN[change](world)
     armed = seen(world, "a")
     assert world.confirm("a").changed
@@ -131,15 +146,15 @@ LEAPS = {
 
 
 def members_of(world, name):
-    """As `seen`, without what spent invites left."""
+    """Like `seen`, but without the temporary peers of used invites."""
     port, mtu, peers = seen(world, name)
     return port, mtu, peers & {world.loaded(each).address for each in "abc"}
 
 
 @pytest.mark.parametrize("by", LEAPS.values(), ids=LEAPS)
 @pytest.mark.parametrize("change", OPEN)
-def test_a_clock_that_leaps_hastens_no_undoing_and_loses_none(world, change, by):
-    """The timer is systemd's, which knows no date."""
+def test_a_clock_jump_neither_hastens_nor_prevents_the_undo(world, change, by):
+    """systemd's timer uses the monotonic clock."""
     clock, before, told = (
         world.net.nodes["a"].clock,
         members_of(world, "a"),
@@ -160,17 +175,17 @@ def test_a_clock_that_leaps_hastens_no_undoing_and_loses_none(world, change, by)
     assert world.agree("abc")
 
 
-def test_settings_that_most_members_can_judge_are_confirmed_by_them(world):
+def test_new_settings_are_confirmed_if_most_members_respond(world):
     over_ssh(world, "a", IPv4Address("198.51.100.7"))
     edit(world, "a", "port: 51820", "port: 51999")
     done = apply.apply(world.host("a"))
-    assert done.changed == ("change-network wireguard.port: 51820 -> 51999",)
+    assert done.changed == ("change the WireGuard port from 51820 to 51999",)
     assert not store.change_is_pending(world.host("a"))
     assert seen(world, "a")[0] == 51999
     assert apply.differences(world.host("a")) == ()
 
 
-def test_settings_that_silence_most_members_are_undone_and_refused(world):
+def test_new_settings_are_undone_unless_most_members_respond(world):
     before = seen(world, "a")
     edit(world, "a", "port: 51820", "port: 51999")
 
@@ -182,10 +197,12 @@ def test_settings_that_silence_most_members_are_undone_and_refused(world):
     world.net.nodes["a"].effects.crash_on = deaf
     with raises(Refused, "window-unconfirmed") as refused:
         apply.apply(world.host("a"))
-    assert "b did not answer" in refused.value.summary()
+    assert "b did not respond" in refused.value.summary()
     assert seen(world, "a") == before
     assert [one.name for one in apply.differences(world.host("a"))] == ["wireguard.port"]
-    assert any("1 of 2 did" in text for text in world.net.nodes["a"].console.waited)
+    assert any(
+        "1 of 2 responded, waiting for b" in text for text in world.net.nodes["a"].console.waited
+    )
 
 
 def test_an_edit_of_the_spec_takes_no_effect_before_it_is_applied(world):
@@ -199,7 +216,7 @@ def test_an_edit_of_the_spec_takes_no_effect_before_it_is_applied(world):
     assert [name for name in found if "unit" not in name] == ["wireguard.mtu", "wireguard.port"]
 
 
-def test_new_endpoints_are_told_under_the_window_and_taken_back_with_it(world):
+def test_new_endpoints_are_published_at_once_and_withdrawn_by_the_undo(world):
     over_ssh(world, "a", world.loaded("b").address)
     old = world.member("b", "a")
     edit(world, "a", "port: 51820", 'port: 51820, endpoints: ["203.0.113.77:51820"]')
@@ -215,7 +232,7 @@ def test_new_endpoints_are_told_under_the_window_and_taken_back_with_it(world):
 
 @pytest.mark.parametrize("ended", UNDONE_BY)
 @pytest.mark.parametrize("change", OPEN)
-def test_what_was_confirmed_stays_and_is_not_reported_to_be_undone(world, change, ended):
+def test_a_confirmed_change_stays_and_is_not_reported_as_undone(world, change, ended):
     OPEN[change](world)
     settled_and_dead(world)
     armed = seen(world, "a")
@@ -225,12 +242,12 @@ def test_what_was_confirmed_stays_and_is_not_reported_to_be_undone(world, change
         UNDONE_BY[ended](world)
     assert seen(world, "a") == armed
     assert not store.change_is_pending(world.host("a"))
-    assert not [text for text in world.net.nodes["a"].console.said if "removal of b was" in text]
+    assert not reports_of_undoing(world)
 
 
 @pytest.mark.parametrize(("stage", "rule"), [("confirmed", "confirmed"), ("undoing", "undone")])
 @pytest.mark.parametrize("change", OPEN)
-def test_what_the_last_release_had_decided_is_finished_so(world, change, stage, rule):
+def test_a_decision_that_release_0_1_recorded_is_carried_out(world, change, stage, rule):
     before, stays = seen(world, "a"), stage == "confirmed"
     OPEN[change](world)
     armed = seen(world, "a")
@@ -244,7 +261,7 @@ def test_what_the_last_release_had_decided_is_finished_so(world, change, stage, 
     assert not store.change_is_pending(world.host("a"))
 
 
-def test_a_confirmation_while_it_is_being_undone_is_refused_and_sync_ends_it(world):
+def test_a_confirmation_during_an_undo_is_refused_and_the_sync_finishes_the_undo(world):
     before = seen(world, "a")
     open_removal(world)
     node = world.net.nodes["a"]
@@ -258,8 +275,8 @@ def test_a_confirmation_while_it_is_being_undone_is_refused_and_sync_ends_it(wor
     assert not store.change_is_pending(node.host)
 
 
-def test_the_operator_may_confirm_what_the_members_are_waited_for(world):
-    """From another session, while the command still waits."""
+def test_the_operator_may_confirm_while_the_command_waits_for_the_members(world):
+    """The operator confirms in another session, while the command is still waiting."""
     node = world.net.nodes["a"]
 
     def silent(text):
@@ -291,7 +308,7 @@ REFUSED_MEANWHILE: dict[str, Callable[[World], object]] = {
 
 
 @pytest.mark.parametrize("change", REFUSED_MEANWHILE)
-def test_while_one_waits_other_changes_are_refused_and_change_nothing(world, change):
+def test_other_changes_are_refused_while_a_change_is_pending(world, change):
     world.tokens["a"] = world.invite("b")
     world.invite("a")
     open_removal(world)
@@ -306,7 +323,7 @@ def test_while_one_waits_other_changes_are_refused_and_change_nothing(world, cha
     assert seen(world, "a") == machine
 
 
-def test_nobody_is_asked_about_the_removal_of_the_only_other_member(fresh):
+def test_the_removal_of_the_only_other_member_sends_no_request(fresh):
     mesh_of(fresh, "ab")
     lines = fresh.net.nodes["a"].console.waited
     before, carried = len(lines), len(fresh.net.exchanges)
@@ -314,8 +331,8 @@ def test_nobody_is_asked_about_the_removal_of_the_only_other_member(fresh):
     assert (lines[before:], fresh.net.exchanges[carried:]) == ([], [])
 
 
-def test_of_two_changes_at_once_the_one_that_armed_first_stands(world):
-    """The other one has looked already, and asks the members just then."""
+def test_the_first_of_two_concurrent_changes_wins(world):
+    """The competing change starts while the removal of b is checking the connections."""
     world.net.delay("a", "c", 1.0)
     world.net.clock.after(1.0, lambda: world.open_window("a", "c"))
     machine = seen(world, "a")
@@ -344,7 +361,7 @@ MEANWHILE_ELSEWHERE: dict[str, Callable[[World], object]] = {
 
 @pytest.mark.parametrize("other", MEANWHILE_ELSEWHERE)
 @pytest.mark.parametrize("change", OPEN)
-def test_what_others_change_meanwhile_leaves_the_undoing_right(world, change, other):
+def test_changes_on_other_members_do_not_disturb_the_undo(world, change, other):
     before = seen(world, "a")
     OPEN[change](world)
     tolerate(lambda: MEANWHILE_ELSEWHERE[other](world))
@@ -356,7 +373,7 @@ def test_what_others_change_meanwhile_leaves_the_undoing_right(world, change, ot
     assert not store.change_is_pending(world.host("c"))
 
 
-def test_settings_that_cannot_be_read_are_those_of_the_spec(world):
+def test_damaged_settings_are_rebuilt_from_the_spec(world):
     node = world.net.nodes["a"]
     before = node.paths.settings.read_bytes()
     node.paths.settings.write_bytes(b"{")
@@ -364,7 +381,7 @@ def test_settings_that_cannot_be_read_are_those_of_the_spec(world):
     assert node.paths.settings.read_bytes() == before
 
 
-def test_while_one_waits_nobody_new_is_let_in_and_the_invite_stays_open(world):
+def test_a_pending_change_refuses_a_join_and_keeps_the_invite_open(world):
     world.node("d", mode="cloud")
     token = world.invite("a")
     open_removal(world)
@@ -378,7 +395,7 @@ def test_while_one_waits_nobody_new_is_let_in_and_the_invite_stays_open(world):
     assert len(world.loaded("a").view.members) == 4
 
 
-def test_who_claimed_before_the_change_goes_on_with_its_join(world):
+def test_a_join_that_claimed_its_invite_before_the_change_continues(world):
     world.node("d", mode="cloud")
     token = world.invite("a")
     world.net.lose("reply", source="d", path="/v1/join", count=9999)
@@ -391,7 +408,7 @@ def test_who_claimed_before_the_change_goes_on_with_its_join(world):
     assert len(world.loaded("a").view.members) == 4
 
 
-def test_what_the_machine_does_not_take_is_undone_at_once(world):
+def test_a_change_that_the_kernel_rejects_is_undone_at_once(world):
     before = seen(world, "a")
     node = world.net.nodes["a"]
     node.wireguard.ports_taken = {51999}

@@ -1,4 +1,7 @@
-"""The roster spreads, whoever is down, and nothing goes by absence; lost messages."""
+"""The roster reaches all members despite offline members and lost messages.
+
+A record is never deleted because another member lacks it.
+"""
 
 import hashlib
 
@@ -21,16 +24,16 @@ def names(world, name):
     return sorted(member.display for member in world.loaded(name).view.members)
 
 
-def test_a_record_that_came_before_its_kind_was_known_is_read_under_its_old_name(world):
-    """A kind that a release does not know is kept under the hash of all its bytes."""
+def test_a_record_that_was_stored_as_an_unknown_kind_is_still_read(world):
+    """A release stores a record of an unknown kind under the hash of all its bytes."""
     place, before = world.host("a").paths.roster, world.loaded("a")
     (name, raw), *_ = before.roster.raws.items()
     (place / name).rename(place / hashlib.sha256(raw).hexdigest())
     assert world.loaded("a").view == before.view
 
 
-def test_what_came_since_a_node_was_read_stays_when_something_else_is_merged(world):
-    """A message is answered with the node as it was before the lock was there."""
+def test_a_merge_keeps_records_that_arrived_after_the_node_was_loaded(world):
+    """A handler works with a node that was loaded before the handler took the lock."""
     host, stale = world.host("a"), world.loaded("a")
     with store.locked(host):
         for name in "bc":
@@ -38,8 +41,8 @@ def test_what_came_since_a_node_was_read_stays_when_something_else_is_merged(wor
     assert len(world.loaded("a").view.removed) == 2
 
 
-def test_what_is_signed_while_a_sync_runs_goes_with_it(world):
-    """systemd starts no second one beside it."""
+def test_a_record_that_is_signed_during_a_sync_is_sent_by_that_sync(world):
+    """systemd starts no second sync while one is running."""
     b = world.net.nodes["b"]
     answer = b.handler
 
@@ -55,12 +58,12 @@ def test_what_is_signed_while_a_sync_runs_goes_with_it(world):
     assert world.agree("abc")
 
 
-# --- messages that go missing, come twice, or come late
+# --- lost, repeated and late messages
 
 
 @pytest.mark.parametrize("path", ["/v1/join", "/v1/hello", "/v1/roster"])
 @pytest.mark.parametrize("what", ["request", "reply"])
-def test_a_lost_message_costs_a_try_and_no_more(world, what, path):
+def test_a_join_succeeds_despite_one_lost_message(world, what, path):
     token = world.invite("a")
     world.net.lose(what, path=path)  # type: ignore[arg-type]
     world.join("d", token)
@@ -81,7 +84,7 @@ def test_a_lost_message_costs_a_try_and_no_more(world, what, path):
         ("/v1/hello", "reply"),
     ],
 )
-def test_a_cut_that_outlasts_the_command_is_mended_by_the_same_command(world, path, what):
+def test_a_join_that_timed_out_succeeds_when_it_is_run_again(world, path, what):
     token = world.invite("a")
     world.net.lose(what, source="d", path=path, count=999)  # type: ignore[arg-type]
     with pytest.raises(PeerError) as caught:
@@ -103,7 +106,7 @@ def _seed(world, name, mesh):
 
 
 @pytest.mark.parametrize("inviter", ["a", "b"])
-def test_a_claim_that_lapsed_is_redeemed_again_with_the_same_key(world, inviter):
+def test_a_node_with_an_expired_claim_joins_again_with_the_same_key(world, inviter):
     token = world.invite("a")
     world.net.lose("request", source="d", path="/v1/hello", count=999)
     with pytest.raises(PeerError):
@@ -126,7 +129,7 @@ def test_a_claim_that_lapsed_is_redeemed_again_with_the_same_key(world, inviter)
 
 
 def test_a_member_whose_inviter_forgot_it_is_taken_back_with_the_same_address(world):
-    """a comes back from an old copy of its disk, which does not know b."""
+    """a is restored from an old backup that has no records of b."""
     address = world.loaded("b").address
     host = world.host("a")
     node = world.loaded("a")
@@ -145,7 +148,7 @@ def test_a_member_whose_inviter_forgot_it_is_taken_back_with_the_same_address(wo
     assert world.agree("abc")
 
 
-def test_a_token_of_its_own_mesh_costs_a_member_nothing(world):
+def test_a_token_of_its_own_mesh_changes_nothing_on_a_member(world):
     before = world.loaded("b").view
     token = world.invite("a")
     assert world.join("b", token).inviter.display == "a"
@@ -158,7 +161,7 @@ def test_a_token_of_its_own_mesh_costs_a_member_nothing(world):
 
 
 @pytest.mark.parametrize("down", ["a", "b", "c"])
-def test_news_spreads_whoever_is_down_and_reaches_the_one_later(world, down):
+def test_a_join_reaches_all_members_and_an_offline_member_later(world, down):
     inviter = "b" if down == "a" else "a"
     token = world.invite(inviter)
     world.net.nodes[down].power_off()
@@ -181,7 +184,7 @@ def test_news_spreads_whoever_is_down_and_reaches_the_one_later(world, down):
 
 
 @pytest.mark.parametrize("away", [None, "c"])
-def test_a_member_that_left_is_gone_from_every_other(world, away):
+def test_a_member_that_left_is_removed_on_all_other_members(world, away):
     address, mesh = world.loaded("b").address, world.loaded("b").mesh
     if away is not None:
         world.net.nodes[away].power_off()
@@ -202,7 +205,7 @@ def test_a_member_that_left_is_gone_from_every_other(world, away):
     assert world.loaded("b").address != address
 
 
-def test_the_founder_may_leave_and_the_mesh_goes_on(world):
+def test_the_mesh_continues_after_the_founder_leaves(world):
     world.leave("a")
     world.settle()
     world.timers("b", "c")
@@ -215,7 +218,7 @@ def test_the_founder_may_leave_and_the_mesh_goes_on(world):
 # --- trust
 
 
-def test_trust_is_told_to_all_and_dropped_again(world):
+def test_added_and_dropped_trust_roots_are_published(world):
     def origin():
         return {row["name"]: row["root"] for row in trust.listing(world.host("b"))}
 
@@ -238,6 +241,6 @@ def test_trust_is_told_to_all_and_dropped_again(world):
 
 
 @pytest.mark.parametrize(("whom", "rule"), [("b", "trust-self"), ("nobody", "member-unknown")])
-def test_trust_refuses_itself_and_strangers(world, whom, rule):
+def test_trust_refuses_this_node_and_unknown_names(world, whom, rule):
     with raises(Refused, rule):
         world.trust("b", whom)

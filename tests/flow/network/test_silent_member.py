@@ -1,5 +1,7 @@
-"""One member is silent: what a command waits for it, in seconds of the world's clock. Each silent
-question costs its whole timeout, so no command asks twice what it could know from the first."""
+"""How long each command waits for one member that does not respond, in simulated seconds.
+
+Each request to that member takes a whole timeout, so a command must not repeat a request.
+"""
 
 from ipaddress import IPv4Address
 
@@ -24,8 +26,7 @@ PROBE, PING, TELL = 8.0, 10.0, 10.0
 @given
 @arranged
 def world(scratch):
-    """a is the signer; b admitted nobody; nothing comes from d since a moment after the last look
-    at it."""
+    """a is the signer and has invited all members. d was cut off just after the last check."""
     made = World(scratch)
     made.cluster(NAMES)
     made.timers(seconds=20, rounds=2)
@@ -36,12 +37,12 @@ def world(scratch):
     return made
 
 
-def look(world):
+def collect_status(world):
     return status.collect_all(State(world.host("a"), spec=world.spec("a")))
 
 
 def sync_after_a_boot(world):
-    """At another place, of which the others are told."""
+    """b has a new address, which the sync sends to the other members."""
     catch_up.mark_behind(world.host("b"))
     world.net.nodes["b"].move(IPv4Address("198.51.100.7"))
     return world.sync("b")
@@ -57,7 +58,7 @@ def recover_without_data(world):
 @cases(
     "command, seconds",
     {
-        "status": (look, PING),
+        "status": (collect_status, PING),
         "sync": (lambda world: world.sync("a"), PING),
         "sync after a boot": (sync_after_a_boot, PING),
         "tend on the signer": (lambda world: world.tend("a"), PROBE),
@@ -74,13 +75,13 @@ def recover_without_data(world):
         "recover": (recover_without_data, 2 * PROBE),
     },
 )
-def test_a_silent_member_is_waited_for_so_often(world, command, seconds):
+def test_each_command_waits_a_fixed_time_for_a_silent_member(world, command, seconds):
     before = world.net.clock.monotonic()
     command(world)
     assert world.net.clock.monotonic() - before == pytest.approx(seconds, abs=0.9)
 
 
-def test_of_two_that_were_removed_each_goes_by_what_the_members_say_then(world):
+def test_two_removed_members_are_dropped_from_etcd_without_a_timeout(world):
     world.etcd.lead("a")
     for name in "cd":
         sign(world, "a", name)
@@ -88,14 +89,14 @@ def test_of_two_that_were_removed_each_goes_by_what_the_members_say_then(world):
     found = member_removal.drop_removed_members(State(world.host("a"), world.loaded("a")))
     (cluster,) = world.etcd.births()
     assert (found.result, len(cluster.members)) == (Result.DONE, 3)
-    assert world.net.clock.monotonic() == before  # nobody who is a member still is silent
+    assert world.net.clock.monotonic() == before  # all remaining members respond
 
 
-def test_a_removal_that_waits_beside_another_names_its_own_member(world):
-    """b's etcd keeps the quorum, but its keel cannot say so."""
+def test_each_of_two_waiting_removals_names_its_own_member(world):
+    """The quorum depends on b's etcd, but keel on b cannot report the state of etcd."""
     world.etcd.lead("a")
     world.host("b").paths.etcd_cluster.write_bytes(b"")
     for name in "cd":
         sign(world, "a", name)
     for name in "cd":
-        assert finish(world, "a", name).waiting[0].what == f"the end of {name}'s place in etcd"
+        assert finish(world, "a", name).waiting[0].what == f"the removal of {name} from etcd"

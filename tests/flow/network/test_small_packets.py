@@ -1,5 +1,9 @@
-"""A path that carries small packets only, and says nothing of the others: pings pass, and nothing
-that matters. Whoever stands before it is told that cause and no other."""
+"""A network path silently drops large packets, so pings work and larger requests fail.
+
+Each affected command must name that cause.
+"""
+
+import re
 
 import pytest
 
@@ -15,12 +19,11 @@ from keel.mesh.reconcile import apply
 from keel.spec.model import MAX_MTU
 from tests.flow.arranged import given
 from tests.flow.etcd.form.form_kit import without_root
-from tests.flow.held import status_json, warned
+from tests.flow.held import codes, status_json, warned
 from tests.flow.network.pending_change_kit import edit, three_members
 from tests.raises import raises
 
-FULL = "full packets"
-
+FULL = "packets of 1360 bytes"
 
 world = given(three_members)
 
@@ -31,7 +34,8 @@ def narrow(world, *pairs):
 
 
 def warned_about(world, name):
-    return [(one["code"], one["text"].partition(" ")[0]) for one in warned(world, name)]
+    """Return the code of each warning, with the members that its text names."""
+    return [(one["code"], *re.findall(r"\b[abc]\b", one["text"])) for one in warned(world, name)]
 
 
 def test_status_on_both_ends_names_the_path(world):
@@ -47,21 +51,21 @@ def test_status_on_both_ends_names_the_path(world):
     assert warned_about(world, "a") == []
 
 
-def test_what_is_asked_in_full_packets_takes_more_than_one(world):
-    """With a self record that says as little as one can."""
+def test_the_test_for_full_size_packets_is_larger_than_the_largest_mtu(world):
+    """This is true even with the smallest possible self record."""
     node = world.loaded("a")
     hello = Hello(digest="", record=self_record.newest(node))
     assert len(dsse.encode(dsse.seal("hello", hello, node.identity.signing))) > MAX_MTU
 
 
-def test_a_link_that_comes_back_while_it_is_looked_at_is_not_narrow(world):
+def test_a_link_that_recovers_during_the_check_is_not_reported_as_path_mtu(world):
     cli.collect_status(world.host("a"))
     world.net.lose("reply", source="a", target="c")
-    assert ("path-mtu", "c") not in warned_about(world, "a")
+    assert "path-mtu" not in codes(world, "a")
 
 
 def test_a_larger_mtu_that_the_paths_do_not_carry_is_undone(world):
-    """Small pings would pass all the same, and confirm what breaks the etcd cluster."""
+    """Small pings would still arrive, and would confirm a change that breaks etcd."""
     edit(world, "a", "port: 51820", "port: 51820, mtu: 1400")
 
     def too_large(text):
@@ -76,29 +80,29 @@ def test_a_larger_mtu_that_the_paths_do_not_carry_is_undone(world):
     assert not store.change_is_pending(world.host("a"))
 
 
-def test_a_larger_mtu_that_they_carry_is_confirmed(world):
+def test_a_larger_mtu_that_the_paths_carry_is_confirmed(world):
     edit(world, "a", "port: 51820", "port: 51820, mtu: 1400")
     assert apply.apply(world.host("a")).value.waiting is None
     assert settings_of(world.spec("a")).mtu == 1400
 
 
-def test_one_that_answers_small_messages_is_not_lost(world):
+def test_a_member_that_answers_small_messages_cannot_be_removed_as_lost(world):
     narrow(world, "ac")
     with raises(Refused, "lost-answers"):
         world.remove("a", "c", Mode.LOST, typed="c")
 
 
-def test_a_join_over_it_is_told(world):
+def test_a_failed_join_names_the_packet_size(world):
     world.node("d", mode="cloud_advanced")
     token = world.invite("a")
     narrow(world, "ad")
     with pytest.raises(PeerError) as silent:
         world.join("d", token)
-    assert silent.value.remedy().startswith("WireGuard there answered")
+    assert "WireGuard responded, so the port and the token are correct" in silent.value.remedy()
     assert FULL in silent.value.remedy()
 
 
-def test_form_names_it(tmp_path):
+def test_a_refused_form_names_the_packet_size(tmp_path):
     world = without_root(tmp_path)
     narrow(world, "ac")
     with raises(Refused, "form-silent") as refused:

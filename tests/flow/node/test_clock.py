@@ -1,4 +1,4 @@
-"""A node whose clock most members contradict signs and starts nothing until it is right."""
+"""A node signs and starts nothing while its clock differs from most members' clocks."""
 
 from datetime import timedelta
 
@@ -28,7 +28,7 @@ WRONG = timedelta(minutes=10)
 @given
 @arranged
 def world(scratch):
-    """Three members; nothing that was kicked by the third join has run yet."""
+    """Three members. The units that the third join started have not run yet."""
     world = World(scratch)
     world.mesh("ab", spare="c")
     world.join("c", world.invite("a"))
@@ -51,31 +51,31 @@ def until_bootstrapped(world):
 
 
 @pytest.mark.parametrize("wrong_by", [WRONG, -WRONG], ids=["ahead", "behind"])
-def test_a_signer_of_a_wrong_clock_gives_no_bootstrap_until_it_is_right(world, wrong_by):
+def test_a_signer_starts_no_bootstrap_until_its_clock_is_correct(world, wrong_by):
     set_clock(world, "a", wrong_by)
     waits = world.tend_step("a", "birth")
-    assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
+    assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "a correct clock")
     assert files.load_cluster(world.host("a")).formation is None
     world.net.nodes["a"].clock.wrong_by = timedelta()
     assert world.tend_step("a", "birth").result is Result.DONE
     assert until_bootstrapped(world) == 3
 
 
-def test_a_member_of_a_wrong_clock_starts_no_etcd_until_it_is_right(world):
+def test_a_member_starts_no_etcd_until_its_clock_is_correct(world):
     world.settle()
     started = set(world.etcd.processes)
     host = world.host("b")
     host.units.stop("etcd.service")
     set_clock(world, "b", WRONG)
     waits = world.tend_step("b", "etcd")
-    assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "the clock")
+    assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "a correct clock")
     assert "b" not in world.etcd.processes
     world.net.nodes["b"].clock.wrong_by = timedelta()
     assert until_bootstrapped(world) == 3
     assert started <= set(world.etcd.processes)
 
 
-def test_a_signer_of_a_wrong_clock_grants_nothing(world):
+def test_a_signer_with_a_wrong_clock_grants_nothing(world):
     set_clock(world, "a", WRONG)
     with raises(Refused, "clock-off"):
         enrol.grant_self(world.host("a"), world.loaded("a"))
@@ -83,13 +83,13 @@ def test_a_signer_of_a_wrong_clock_grants_nothing(world):
     enrol.grant_self(world.host("a"), world.loaded("a"))
 
 
-def test_the_inviter_that_confirmed_a_join_vouches_for_the_joiners_clock(world):
-    """Before its first sync: without NTP it would wait a minute for its first certificate."""
+def test_the_confirmation_of_a_join_confirms_the_joiners_clock(world):
+    """Otherwise a joiner without NTP would get its first certificate only after its first sync."""
     assert not clock_is_unconfirmed(world.host("c"), world.loaded("c"))
     assert clock_check.explain_clock(world.host("c"))[0] == ""
 
 
-def test_a_join_given_again_keeps_what_a_sync_heard_of_many(world):
+def test_a_repeated_join_keeps_the_clock_offsets_of_the_last_sync(world):
     token = world.invite("a")
     world.node("d")
     world.join("d", token)
@@ -100,7 +100,7 @@ def test_a_join_given_again_keeps_what_a_sync_heard_of_many(world):
     assert judge_clock(world.host("d")).heard == heard == 3
 
 
-# --- alone: what a node has seen
+# --- the only member of a mesh
 
 YEAR = timedelta(days=365)
 
@@ -108,7 +108,7 @@ YEAR = timedelta(days=365)
 @given
 @arranged
 def alone(scratch):
-    """A founder that nobody joined, kept by NTP, booted again."""
+    """The only member of a mesh. NTP has synchronized its clock."""
     world = World(scratch)
     node = world.node("a")
     node.machine.ntp = True
@@ -118,7 +118,7 @@ def alone(scratch):
 
 
 def highest(world, name):
-    """How long ago the time was kept, by a right clock."""
+    """Return the age of the latest confirmed time, measured by a correct clock."""
     found = load_highest_time(world.host(name))
     return None if found is None else world.net.clock.now() - found.time
 
@@ -133,7 +133,7 @@ def test_a_lone_node_signs_nothing_before_a_time_that_it_has_seen(alone):
     enrol.grant_self(alone.host("a"), alone.loaded("a"))
 
 
-def test_the_time_is_kept_now_and_then_and_never_lowered_by_itself(alone):
+def test_the_confirmed_time_is_saved_every_five_minutes_and_never_lowered(alone):
     assert highest(alone, "a") == timedelta()
     alone.net.clock.sleep(299)
     alone.sync("a")
@@ -151,7 +151,7 @@ def test_the_operator_may_accept_the_clock_of_a_lone_node(alone):
     node.machine.ntp = False
     node.clock.wrong_by = -YEAR
     why, remedy = clock_check.explain_clock(alone.host("a"))
-    assert "which it has seen" in why
+    assert "which was confirmed earlier" in why
     assert "--accept-clock" in remedy
     clock_check.accept_clock(alone.host("a"))
     assert clock_check.explain_clock(alone.host("a")) == ("", "")
@@ -159,7 +159,7 @@ def test_the_operator_may_accept_the_clock_of_a_lone_node(alone):
     assert not clock_is_off(alone.host("a"))
 
 
-def test_a_damaged_file_of_the_time_is_begun_again_once_somebody_vouches_for_it(alone):
+def test_a_damaged_time_file_is_rewritten_once_ntp_confirms_the_clock(alone):
     node = alone.net.nodes["a"]
     node.paths.clock.write_bytes(b"")
     node.machine.ntp = False
@@ -177,26 +177,26 @@ def test_a_damaged_file_of_the_time_is_begun_again_once_somebody_vouches_for_it(
 def test_a_clock_that_the_members_contradict_is_not_accepted(world):
     set_clock(world, "b", WRONG)
     before = load_highest_time(world.host("b"))
-    assert "1 of 1 members' clocks differ" in clock_check.explain_clock(world.host("b"))[0]
+    assert "differs from 1 of 1 members" in clock_check.explain_clock(world.host("b"))[0]
     with raises(Refused, "clock-contradicted"):
         clock_check.accept_clock(world.host("b"))
     assert load_highest_time(world.host("b")) == before
 
 
 @pytest.mark.parametrize("accept", [False, True])
-def test_the_command_says_what_it_found(alone, accept):
+def test_doctor_reports_a_wrong_clock_unless_it_is_accepted(alone, accept):
     node = alone.net.nodes["a"]
     node.machine.ntp = False
     node.clock.wrong_by = -YEAR
     report = mesh.doctor.run(alone.host("a"), accept_clock=accept)
     document: dict[str, dict[str, object]] = report.document  # type: ignore[assignment]
     assert document["clock"]["right"] is accept
-    assert ("nothing contradicts it" in report.text) is accept
-    assert ("accepted" in report.text) is accept
+    assert ("Clock: no problem found" in report.text) is accept
+    assert ("Accepted" in report.text) is accept
     assert bool(report.notes) is not accept
 
 
-# --- every flow that issues asks first
+# --- flows that check the clock before they issue a certificate
 
 
 def test_no_leaf_and_no_root_is_made_under_a_wrong_clock(world, tmp_path):
@@ -218,7 +218,7 @@ def test_a_signer_begins_no_bootstrap_while_its_network_changes(world):
     host = world.host("a")
     world.open_window("a", "b")
     waits = world.tend_step("a", "birth")
-    assert waits.waiting[0].waiting_for == "the change to the network"
+    assert waits.waiting[0].waiting_for == "a pending network change"
     assert files.load_cluster(host).formation is None
     host.files.remove(host.paths.pending_change)
     assert until_bootstrapped(world) == 3

@@ -1,5 +1,4 @@
-"""Whole nodes whose clocks leap to 1970 or ten years ahead, and back: nothing that was done or
-noted meanwhile holds anything up once they are right."""
+"""Clocks jump to 1970 or ten years ahead. Once they are corrected, the nodes work normally."""
 
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -69,7 +68,7 @@ def test_an_invite_outlives_a_leap_of_its_inviters_clock(pair, by, boots):
 
 @arranged
 def left_alone(scratch):
-    """b has used a's token and left again; another token of a's is open."""
+    """b has joined with an invite from a, and has left again. Another invite is still open."""
     world = World(scratch)
     for name in "abc":
         world.node(name, mode="cloud")
@@ -84,7 +83,7 @@ def left_alone(scratch):
 
 
 def boots_ahead(world, *, ntp=False, seconds=0.0):
-    """a, by two days; it has run for so long when its timers pass."""
+    """Boot a with its clock two days ahead, and run its timers after `seconds` of uptime."""
     a = world.net.nodes["a"]
     a.power_off()
     leap(world, timedelta(days=2), "a")
@@ -94,7 +93,7 @@ def boots_ahead(world, *, ntp=False, seconds=0.0):
     world.timers("a", rounds=2)
 
 
-def test_a_lone_inviter_that_boots_ahead_forgets_nothing_before_ntp_could_set_it_right(tmp_path):
+def test_a_lone_inviter_that_boots_with_a_fast_clock_keeps_its_invites_at_first(tmp_path):
     world = left_alone(tmp_path)
     boots_ahead(world)
     right(world)
@@ -108,14 +107,14 @@ def test_a_lone_inviter_that_boots_ahead_forgets_nothing_before_ntp_could_set_it
     ("ntp", "seconds"),
     [pytest.param(True, 0.0, id="NTP agrees"), pytest.param(False, 3600.0, id="NTP never comes")],
 )
-def test_a_lone_inviter_goes_by_its_clock_once_ntp_agrees_or_had_its_time(tmp_path, ntp, seconds):
+def test_a_lone_inviter_trusts_its_clock_once_ntp_agrees_or_after_an_hour(tmp_path, ntp, seconds):
     world = left_alone(tmp_path)
     boots_ahead(world, ntp=ntp, seconds=seconds)
     assert invites(world) == []
 
 
 @pytest.mark.parametrize("boots", [False, True], ids=["runs", "boots"])
-def test_what_a_claim_was_granted_outlives_a_leap_of_its_inviters_clock(pair, boots):
+def test_the_grant_of_a_claim_outlives_a_leap_of_the_inviters_clock(pair, boots):
     pair.net.lose("request", source="c", path="/v1/hello", count=999)
     with pytest.raises(KeelError):
         pair.join("c", pair.tokens["c"])
@@ -123,7 +122,7 @@ def test_what_a_claim_was_granted_outlives_a_leap_of_its_inviters_clock(pair, bo
         pair.net.nodes["a"].power_off()
     leap(pair, YEARS, "a")
     if boots:
-        pair.net.cut("a", "b")  # nobody tells it what time it is
+        pair.net.cut("a", "b")  # no member can tell a the correct time
         pair.boot("a")
         pair.settle()
     pair.tend("a")
@@ -139,9 +138,11 @@ def test_what_a_claim_was_granted_outlives_a_leap_of_its_inviters_clock(pair, bo
     assert Reason.CESSATION not in {one.reason for one in ledger.revoked.values()}
 
 
-def test_a_member_whose_clock_was_ahead_is_found_again_from_another_place(world):
-    """Behind NAT, so that only its own handshakes find the way; they are of an earlier time than
-    those that WireGuard remembers of it."""
+def test_a_member_whose_clock_was_ahead_reconnects_from_a_new_address(world):
+    """b is behind NAT, so only b can start a handshake.
+
+    Its new handshakes have older timestamps than the last one that WireGuard on a has seen.
+    """
     for name in "ab":
         world.node(name, mode="cloud", behind_nat=name == "b")
     world.create("a")
@@ -181,21 +182,21 @@ SHAKEN = WgPeerState(
         "never": (None, None, True),
     },
 )
-def test_a_peer_is_silent_when_neither_clock_has_a_word_of_it(shaken, heard, silent):
+def test_a_peer_is_silent_only_if_its_handshake_and_its_last_answer_are_old(shaken, heard, silent):
     state = replace(SHAKEN, latest_handshake=None if shaken is None else NOW - shaken)
     at = None if heard is None else 1000.0 - heard
     sample = PeerSample(received_bytes=1, sampled_at=990.0, heard_after=at, heard_before=at)
     assert sync.is_silent(state, sample, now=NOW, monotonic=1000.0) is silent
 
 
-def test_packets_without_an_answer_are_no_word_of_a_peer():
-    """They are its handshakes, on a link that carries nothing to it."""
+def test_a_peer_that_sends_packets_but_no_answer_is_silent():
+    """The packets are the peer's attempts at a handshake, on a link that works in one direction."""
     sample = PeerSample(received_bytes=1, sampled_at=990.0, heard_after=930.0, heard_before=990.0)
     state = replace(SHAKEN, latest_handshake=None)
     assert sync.is_silent(state, sample, now=NOW, monotonic=1000.0)
 
 
-def test_an_invite_that_expired_stays_so_when_all_clocks_go_back(pair):
+def test_an_expired_invite_stays_expired_when_all_clocks_go_back(pair):
     token = pair.invite("a", life=timedelta(minutes=10))
     pair.timers("a", "b", seconds=3600)
     pair.sync("a")

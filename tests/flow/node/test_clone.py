@@ -1,5 +1,7 @@
-"""A copy of a member's disk boots beside the original. WireGuard gives the tunnel to the machine
-that made the last handshake, so here the two take turns."""
+"""A copy of a member's disk boots while the original is running.
+
+WireGuard gives the tunnel to the machine that made the last handshake, so the two take turns.
+"""
 
 import shutil
 from ipaddress import IPv4Address
@@ -18,7 +20,7 @@ ELSEWHERE = IPv4Address("198.51.100.7")
 
 
 def copy_disk(world, name):
-    """The copy is called x, and is off."""
+    """Copy the node's disk to the machine x, which stays switched off."""
     original, copy = world.net.nodes[name], world.node("x")
     copy.power_off()
     ignored = shutil.ignore_patterns("run", "sys")
@@ -77,7 +79,7 @@ def test_every_member_warns_until_the_copy_is_shut_down(world, name):
     assert {code for one in FOUNDERS for code in codes(world, one)} <= {"signer-unexported"}
 
 
-def test_a_member_without_etcd_is_watched_too(fresh):
+def test_a_copy_of_a_member_without_etcd_is_detected_too(fresh):
     fresh.mesh(FOUNDERS, mode="cloud")
     boot_copy(fresh, "b")
     take_turns(fresh, "b", 1)
@@ -105,8 +107,8 @@ def test_a_copy_that_is_kept_instead_of_the_original_gets_new_data(world):
     assert world.formed("axc")
 
 
-def test_an_original_that_a_copy_s_etcd_has_overtaken_is_replaced(world):
-    """A copy with the same MAC address, on another network, is not held back."""
+def test_an_original_whose_etcd_is_behind_its_copy_is_replaced(world):
+    """A copy with the same MAC address, on another network, is allowed to start etcd."""
     for node in (world.net.nodes["b"], world.node("x")):
         plug_card(node, "52:54:00:00:00:01")
     world.timers(*FOUNDERS, seconds=3600.0, rounds=2)
@@ -146,7 +148,7 @@ def test_a_reboot_with_a_new_ip_address_is_no_clone_and_waits_for_nothing(world)
     assert not any("clone" in codes(world, one) for one in FOUNDERS)
 
 
-def test_a_moved_disk_that_reaches_no_member_starts_as_before(world):
+def test_a_moved_disk_that_reaches_no_member_starts_etcd_at_once(world):
     world.net.nodes["b"].move(ELSEWHERE)
     world.net.partition("b", "ac")
     reboot(world, "b")

@@ -1,5 +1,7 @@
-"""State that earlier releases wrote (tests/state): each mesh of three and its etcd cluster
-continue with it, and nothing is lost when it is written again."""
+"""State that earlier releases wrote (tests/state).
+
+Each mesh of three members continues with its etcd cluster, and rewriting a file loses nothing.
+"""
 
 import copy
 import json
@@ -36,26 +38,25 @@ SAVED = {
     "d75afd2": datetime(2026, 12, 24, 2, 21, tzinfo=UTC),
     "324e4f8": datetime(2026, 12, 26, 2, 0, tzinfo=UTC),
 }
-"""When each was kept: its open invites last a day from then, its leaves 30 days."""
+"""When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
     "d75afd2": r"/(pinned|nonces)$",
     "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
 }
-"""Files that a healthy node does not read: what served the first join, what a rotation replaced,
-and a spare copy."""
+"""Files that a healthy node does not read: those of the first join, of an old root, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody"}
 MEMBERS = "abc"
 SIGNER = "a"
 
 
 def warned(found):
-    """But for what the release before had no command for."""
+    """Return the warning codes, except signer-unexported: release 0.1 had no export command."""
     codes = [one["code"] for one in found["warnings"]]
     return [code for code in codes if code != "signer-unexported"]
 
 
 class WatchedFiles(DurableFiles):
-    """Remembers what was read."""
+    """Records the paths that were read."""
 
     def __init__(self, node):
         super().__init__(node.disk)
@@ -73,7 +74,7 @@ def release(request):
 
 @pytest.fixture
 def world(tmp_path, release):
-    """The three as their disks were, switched off."""
+    """The three members with their saved disks, before keel has run."""
     world = World(tmp_path)
     world.net.clock.leap((SAVED[release] - START).total_seconds())
     with tarfile.open(STATE / f"keel-{release}.tar.gz") as archive:
@@ -89,7 +90,7 @@ def world(tmp_path, release):
 
 
 def unpack(archive, below, node):
-    """All but etcd's own data, which is large and which the fake one could not read."""
+    """Unpack everything except etcd's data, which is large and which the fake etcd cannot read."""
     # The archive is the project's own. Debian 12's Python has no filters; later ones want one.
     archive.extraction_filter = lambda member, _: member
     for found in archive:
@@ -102,7 +103,7 @@ def unpack(archive, below, node):
 
 
 def give_data(world):
-    """The fake etcds have the cluster that is in the state."""
+    """Give the fake etcds the cluster that the saved state describes."""
     cluster_id = files.load_cluster(world.host("a")).cluster_id
     assert cluster_id is not None
     cluster = Cluster(cluster_id, 1, {}, formed=True, data={b"greeting": b"hello"})
@@ -123,8 +124,8 @@ def give_data(world):
         data.write_text(json.dumps({"serial": 1, "member": number, "had_leader": True}))
 
 
-def go_on(world):
-    """What puts a backup back (docs/install.md), and a pass of each timer."""
+def resume(world):
+    """Run the commands that follow a restore (docs/install.md), and then each timer once."""
     for name in MEMBERS:
         world.up(name)
         apply.apply(world.host(name))
@@ -132,15 +133,15 @@ def go_on(world):
 
 
 def state(node):
-    """What keel keeps of the mesh that the node is in."""
+    """Return the content of the node's state files and of its spec, by path."""
     kept = (node.paths.mesh, node.paths.etcd, node.paths.etcd_marker, node.paths.spec)
     found = [path for place in kept for path in (place, *place.rglob("*")) if path.is_file()]
     return {str(path.relative_to(node.root)): path.read_bytes() for path in found}
 
 
 @pytest.mark.lives
-def test_the_three_go_on_as_one_mesh_with_one_cluster_and_nothing_to_warn_of(world):
-    go_on(world)
+def test_the_saved_members_continue_as_one_cluster_without_warnings(world):
+    resume(world)
     assert not world.refused
     assert world.agree(MEMBERS)
     assert world.formed(MEMBERS)
@@ -153,7 +154,7 @@ def test_the_three_go_on_as_one_mesh_with_one_cluster_and_nothing_to_warn_of(wor
 
 @pytest.mark.parametrize("name", MEMBERS)
 def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, release, name):
-    """Not even a field that only another release knows."""
+    """A field that only another release knows must be kept, too."""
     node = world.net.nodes[name]
     for path in (*node.paths.mesh.rglob("*.json"), *node.paths.etcd.glob("*.json")):
         add_a_field(path)
@@ -179,7 +180,7 @@ def add_a_field(path):
 
 
 def write_again(host):
-    """Each file by what writes it, with what was read."""
+    """Load each file, and save it again with the function that normally writes it."""
     node = store.require(host)
     store.save_trust(host, node.trust)
     store.save_roster(host, node.roster)
@@ -206,7 +207,7 @@ def write_again(host):
 @pytest.mark.lives
 @pytest.mark.parametrize("release", ["d75afd2"])  # the other one has no open invite
 def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
-    go_on(world)
+    resume(world)
     inviter = world.loaded("a")
     invite = next(one for one in load_invites(world.host("a")) if one.phase is InvitePhase.UNUSED)
     words = etcd.words(world.host("a"), inviter)
@@ -228,8 +229,8 @@ def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
 
 
 @pytest.mark.lives
-def test_its_certificates_are_renewed_in_time(world):
-    go_on(world)
+def test_the_saved_certificates_are_renewed_in_time(world):
+    resume(world)
     for _ in range(3):
         world.net.clock.leap(timedelta(days=12).total_seconds())
         world.timers(rounds=2)
@@ -241,16 +242,16 @@ def test_its_certificates_are_renewed_in_time(world):
 
 
 @pytest.mark.lives
-def test_it_goes_on_after_months_in_which_its_leaves_ended(world):
+def test_the_saved_cluster_continues_after_its_certificates_have_expired(world):
     world.net.clock.leap(timedelta(days=300).total_seconds())
-    go_on(world)
+    resume(world)
     world.timers()
     for name in MEMBERS:
         found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
 
-def test_the_first_release_s_note_of_its_last_tend_counts(fresh):
+def test_the_time_of_the_last_tend_is_read_in_the_format_of_release_0_1(fresh):
     host = fresh.node("a").host
     host.clock.sleep(86400)
     host.files.make_dir(host.paths.run)

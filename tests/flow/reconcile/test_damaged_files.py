@@ -1,4 +1,4 @@
-"""A state file that is gone, foreign or damaged stops whoever reads it, with its path (S2, D1)."""
+"""Reading a missing, foreign or damaged state file raises an error with its path (S2, D1)."""
 
 from collections.abc import Callable
 from functools import partial
@@ -22,7 +22,7 @@ from tests.records import replace
 @given
 @arranged
 def world(scratch):
-    """a founded a mesh, holds its etcd root, and has an open invite."""
+    """a has created a mesh, is the signer, and has an open invite."""
     made = World(scratch)
     made.node("a")
     made.create("a")
@@ -40,7 +40,7 @@ def read_all(host):
 
 
 class Changing:
-    """Files that somebody else changes just after the first look at what is in `place`."""
+    """Files that another process changes just after `place` is listed for the first time."""
 
     def __init__(self, files, place, change):
         self._files = files
@@ -63,7 +63,7 @@ def seen_while(world, place, change):
 
 
 def test_a_record_that_is_replaced_while_it_is_read_is_no_damage(world):
-    """`keel mesh status` on a member in the moment in which a pass takes a newer record."""
+    """This happens if `keel mesh status` runs while a sync stores a newer record."""
     host = world.host("a")
 
     def says_more():
@@ -75,7 +75,7 @@ def test_a_record_that_is_replaced_while_it_is_read_is_no_damage(world):
     assert me.lived == 1
 
 
-def test_an_invite_that_ends_while_it_is_read_is_no_damage(world):
+def test_an_invite_that_is_deleted_while_it_is_read_is_no_damage(world):
     host = world.host("a")
     (invite,) = load_invites(host)
     ends = partial(host.files.remove, host.paths.invite(invite.invite))
@@ -83,7 +83,7 @@ def test_an_invite_that_ends_while_it_is_read_is_no_damage(world):
 
 
 class Haunted(Changing):
-    """Files of which one is always listed and never there."""
+    """Files whose listing of `place` always includes a file that does not exist."""
 
     def names(self, path):
         listed = super().names(path)
@@ -117,7 +117,7 @@ def misnamed(path):
 
 
 def forged(path):
-    """Signed by nobody: its name is still the hash of what is signed."""
+    """Damage the signature. The file's name is still the hash of the signed content."""
     raw = path.read_bytes()
     at = raw.index(b'"sig":"') + len(b'"sig":"')
     path.write_bytes(raw[:at] + (b"A" if raw[at : at + 1] != b"A" else b"B") + raw[at + 1 :])
@@ -151,8 +151,8 @@ DAMAGE: dict[str, tuple[Callable[[Host], Path], Callable[[Path], Path]]] = {
 
 
 @pytest.mark.parametrize("name", DAMAGE)
-def test_whoever_reads_it_stops_with_its_path_and_is_told_to_move_nothing(world, name):
-    """On the signer the only copy of the CA's key lies beside it."""
+def test_a_damaged_file_is_reported_with_its_path_and_the_hint_moves_nothing(world, name):
+    """The hint must not advise moving files, because they may include the only root key."""
     host = world.host("a")
     find, spoil = DAMAGE[name]
     path = find(host)
@@ -164,11 +164,11 @@ def test_whoever_reads_it_stops_with_its_path_and_is_told_to_move_nothing(world,
     if spoil is not forged:
         assert stopped_at == spoiled
     assert stopped_at.parent == spoiled.parent
-    assert f"put {stopped_at} back from a backup, that one file alone" in told
+    assert f"restore {stopped_at} from a backup, and no other file" in told
     assert "move" not in told
 
 
-def test_a_root_beside_anothers_key_is_not_used(world):
+def test_a_root_with_the_wrong_key_is_not_used(world):
     host = world.host("a")
     path = host.paths.generation(1) / "root.key"
     path.write_bytes((host.paths.intermediate(1) / "key.pem").read_bytes())
@@ -178,7 +178,7 @@ def test_a_root_beside_anothers_key_is_not_used(world):
     assert "key-match" in caught.value.problem
 
 
-def test_another_record_in_the_place_of_the_signers_statement_is_not_obeyed(world):
+def test_another_record_in_place_of_the_signers_statement_is_rejected(world):
     host = world.host("a")
     host.paths.signer_statement.write_bytes(host.paths.genesis.read_bytes())
     with pytest.raises(StateCorrupt) as caught:
@@ -187,14 +187,14 @@ def test_another_record_in_the_place_of_the_signers_statement_is_not_obeyed(worl
 
 
 def test_a_granted_intermediate_counts_until_the_next_one_is_granted(world):
-    """The directory of the next one has only its key while the request is on its way (D3)."""
+    """Until a request is granted, the new intermediate's directory has only a key (D3)."""
     host = world.host("a")
     files.make_key(host, host.paths.intermediate(2) / "key.pem")
     granted = files.load_intermediate(host)
     assert granted[0] == 1
 
 
-def test_samples_of_the_last_look_are_hints_and_stop_nothing(world):
+def test_a_damaged_liveness_file_does_not_stop_the_status(world):
     host = world.host("a")
     garbled(host.paths.liveness)
     assert status.collect(host, world.spec("a")).members == ()

@@ -1,4 +1,4 @@
-"""A member whose spec cannot be read stays a member: only the operator's own changes wait."""
+"""A member with an unreadable spec keeps working. Only commands that need the spec fail."""
 
 import os
 from collections.abc import Callable
@@ -22,7 +22,7 @@ from tests.flow.world import World
 
 @arranged
 def three_members(scratch):
-    """a and b are capable, c is not; a's settings are not the default ones."""
+    """a and b can run etcd, and c cannot. a has a port and an MTU that are not the defaults."""
     made = World(scratch)
     spec = made.node("a").paths.spec
     spec.write_text(spec.read_text().replace("51820", "51999, mtu: 1300"))
@@ -34,8 +34,8 @@ def three_members(scratch):
 world = given(three_members)
 
 
-def test_what_the_yaml_says_is_kept_until_it_changes(world):
-    """Beside it, where the channel's process cannot write."""
+def test_the_parsed_spec_is_cached_until_the_file_changes(world):
+    """The cache is next to the spec, where the channel's process cannot write."""
     spec, known = world.net.nodes["a"].paths.spec, world.net.nodes["a"].paths.spec_cache
     world.sync("a")
     first = known.read_bytes()
@@ -44,15 +44,15 @@ def test_what_the_yaml_says_is_kept_until_it_changes(world):
     assert spec_file.read_strict(world.host("a")).network.wireguard.port == 52000
     world.sync("a")
     assert known.read_bytes() != first
-    known.write_bytes(first.replace(b"51999", b"[]"))  # says what no spec can say
+    known.write_bytes(first.replace(b"51999", b"[]"))  # not a valid spec
     assert spec_file.read_strict(world.host("a")).network.wireguard.port == 52000
     spec.write_text(spec.read_text().replace("52000", "51999"))
     assert spec_file.read_strict(world.host("a")).network.wireguard.port == 51999
 
 
-def test_a_spec_of_comments_alone_is_kept_once_as_any_other(world):
+def test_a_spec_with_only_comments_is_cached_once(world):
     paths = world.net.nodes["c"].paths
-    paths.spec.write_text("# all as it is by itself\n")
+    paths.spec.write_text("# only defaults\n")
     world.sync("c")
     first = paths.spec_cache.stat()
     world.sync("c")
@@ -60,8 +60,8 @@ def test_a_spec_of_comments_alone_is_kept_once_as_any_other(world):
 
 
 @pytest.mark.parametrize("how", ["leaves", "deletes"])
-def test_what_is_kept_of_the_spec_goes_with_it(world, how):
-    """It may hold a webhook's secret, and no pass of a node without a mesh would renew it."""
+def test_the_cache_is_deleted_after_a_leave_and_with_the_spec(world, how):
+    """The cache may contain a webhook's secret, and a node without a mesh never updates it."""
     paths = world.net.nodes["c"].paths
     world.sync("c")
     assert paths.spec_cache.exists()
@@ -123,7 +123,7 @@ def gone(path):
 
 DAMAGES = (garbled, of_a_later_version, a_directory, a_link, a_pipe)
 LOSSES = (emptied, commented_out, cut_short, cut_out, without_a_value, gone)
-"""What is a good spec on a node that was never capable."""
+"""These leave a valid spec on a node that could never run etcd."""
 damages = pytest.mark.parametrize(
     "damage", [pytest.param(d, id=d.__name__) for d in (*DAMAGES, *LOSSES)]
 )
@@ -135,7 +135,7 @@ def spoil(world, damage):
 
 
 @damages
-def test_it_syncs_answers_and_boots_as_before(world, damage):
+def test_a_member_with_a_damaged_spec_syncs_responds_and_boots(world, damage):
     before = seen(world, "a")
     spoil(world, damage)
     world.timers()
@@ -152,7 +152,7 @@ def test_it_syncs_answers_and_boots_as_before(world, damage):
 
 @damages
 @pytest.mark.parametrize("by_hand", [False, True], ids=["by its timer", "by hand"])
-def test_an_open_window_is_undone(world, damage, by_hand):
+def test_a_pending_change_is_undone_despite_a_damaged_spec(world, damage, by_hand):
     before = seen(world, "a")
     world.net.nodes["a"].machine.sessions = (world.loaded("b").address,)
     assert isinstance(world.remove("a", "b"), Incomplete)
@@ -165,7 +165,7 @@ def test_an_open_window_is_undone(world, damage, by_hand):
     assert seen(world, "a") == before
 
 
-def test_an_open_window_is_confirmed(world):
+def test_a_pending_change_is_confirmed_despite_a_damaged_spec(world):
     world.net.nodes["a"].machine.sessions = (world.loaded("b").address,)
     assert isinstance(world.remove("a", "b"), Incomplete)
     spoil(world, garbled)
@@ -173,7 +173,7 @@ def test_an_open_window_is_confirmed(world):
 
 
 @damages
-def test_status_says_so(world, damage):
+def test_status_warns_of_a_damaged_spec(world, damage):
     spoil(world, damage)
     found = status_json(world.host("a"))
     (told,) = (one for one in found["warnings"] if one["code"] == "spec-invalid")
@@ -181,7 +181,7 @@ def test_status_says_so(world, damage):
 
 
 @damages
-def test_what_goes_by_the_spec_alone_waits_until_it_is_mended(world, damage):
+def test_apply_and_edits_of_the_spec_fail_while_the_spec_is_damaged(world, damage):
     spoil(world, damage)
     before = seen(world, "a")
     with pytest.raises(SpecError):
@@ -192,7 +192,7 @@ def test_what_goes_by_the_spec_alone_waits_until_it_is_mended(world, damage):
 
 
 @pytest.mark.parametrize("damage", [pytest.param(d, id=d.__name__) for d in DAMAGES])
-def test_nothing_begins_with_a_spec_that_cannot_be_read(world, damage):
+def test_no_mesh_is_created_with_an_unreadable_spec(world, damage):
     spoiled = world.node("d").paths.spec
     damage(spoiled)
     with pytest.raises(SpecError):
@@ -201,12 +201,12 @@ def test_nothing_begins_with_a_spec_that_cannot_be_read(world, damage):
 
 @pytest.mark.parametrize("loss", [pytest.param(d, id=d.__name__) for d in LOSSES])
 @pytest.mark.parametrize("name", ["c", "d"], ids=["a member that is not capable", "a new node"])
-def test_where_no_mode_was_ever_needed_its_absence_means_the_default(world, loss, name):
+def test_a_missing_mode_means_the_default_on_a_node_that_never_could_run_etcd(world, loss, name):
     loss(world.node(name, mode="cloud").paths.spec)
     assert spec_file.read_strict(world.host(name)).installation.mode is Mode.CLOUD
 
 
-def test_a_mode_that_is_set_at_last_is_the_operators_word(world):
+def test_an_explicit_mode_replaces_the_remembered_mode(world):
     spoil(world, emptied)
     world.net.nodes["a"].paths.spec.write_text('{"installation": {"mode": "cloud"}}\n')
     world.timers()
@@ -224,6 +224,6 @@ ESCAPED = 'installation: {"m\\u006fde": cloud_advanced}\n'
 
 
 @pytest.mark.parametrize("spelt", [ONE_LINE, ESCAPED], ids=["one line", "escaped"])
-def test_a_mode_that_is_spelt_in_an_unusual_way_is_there(world, spelt):
+def test_a_mode_in_unusual_yaml_syntax_is_recognized(world, spelt):
     world.net.nodes["a"].paths.spec.write_text(spelt)
     assert spec_file.read_strict(world.host("a")).installation.mode is Mode.CLOUD_ADVANCED

@@ -1,4 +1,4 @@
-"""A state file that was deleted is missed by what lies beside it, as one that is damaged."""
+"""If other files show that a state file was deleted, keel treats that file as damaged."""
 
 import shutil
 
@@ -16,13 +16,13 @@ from tests.flow.growing import three_voters
 world = given(three_voters)
 
 
-def test_a_signer_without_its_key_says_so_and_makes_no_other(world):
+def test_a_signer_without_its_root_key_fails_and_creates_no_new_root(world):
     node = world.net.nodes["a"]
     shutil.rmtree(node.paths.roots)
     world.tend("a")
     (failed,) = files.load_failures(node.host).entries
     assert failed.code == "signer-key-missing"
-    with pytest.raises(Refused, match="its key is not here"):
+    with pytest.raises(Refused, match="does not have the key of root g1"):
         etcd.after_create(node.host, world.spec("a"), world.loaded("a"))
     assert not node.paths.roots.exists()
 
@@ -31,7 +31,7 @@ def test_a_signer_without_its_key_says_so_and_makes_no_other(world):
     ("name", "file"),
     [("a", "roots/g1/root.pem"), ("a", "cluster.json"), ("c", "cluster.json"), ("c", "lived")],
 )
-def test_what_is_deleted_while_etcd_runs_is_had_again(world, name, file):
+def test_a_file_that_is_deleted_while_etcd_runs_is_restored(world, name, file):
     node = world.net.nodes[name]
     path = node.paths.etcd / file
     held = path.read_bytes()
@@ -43,8 +43,8 @@ def test_what_is_deleted_while_etcd_runs_is_had_again(world, name, file):
     assert files.load_queue(node.host).entries == ()
 
 
-def test_the_marker_of_data_that_is_served_is_written_again(world):
-    """keel's check let this etcd start over it."""
+def test_the_marker_of_a_running_etcd_is_written_again(world):
+    """The start guard has already accepted this data."""
     marker = world.net.nodes["c"].paths.etcd_marker
     held = marker.read_bytes()
     marker.unlink()
@@ -53,8 +53,8 @@ def test_the_marker_of_data_that_is_served_is_written_again(world):
 
 
 @pytest.mark.lives
-def test_data_without_a_marker_is_replaced_by_the_others(world):
-    """Nobody knows whose it is: the way on is a new place, which moves it aside."""
+def test_data_without_a_marker_is_replaced_by_recover(world):
+    """The origin of the data is unknown, so `recover --replace` must move the data aside."""
     node = world.net.nodes["c"]
     node.paths.etcd_marker.unlink()
     node.units.stop(UNIT)
@@ -66,14 +66,14 @@ def test_data_without_a_marker_is_replaced_by_the_others(world):
     assert world.formed("abc")
 
 
-def test_a_whole_state_directory_is_not_missed(world):
-    """Whoever has nothing of the etcd cluster is in none."""
+def test_a_missing_state_directory_is_no_damage(world):
+    """A node without any state for etcd is not in a cluster."""
     shutil.rmtree(world.host("c").paths.etcd)
     assert files.load_cluster(world.host("c")).stage is Stage.IDLE
-    assert files.load_disk_age(world.host("c")).counter == 0  # though its spare copy is there
+    assert files.load_disk_age(world.host("c")).counter == 0  # although the spare copy exists
 
 
-def test_a_count_that_is_deleted_while_the_machine_is_off_is_had_from_its_copy(world):
+def test_a_disk_age_that_is_deleted_while_the_machine_is_off_is_restored_from_its_copy(world):
     world.off("c")
     world.host("c").paths.disk_age.unlink()
     world.boot("c")
@@ -81,7 +81,7 @@ def test_a_count_that_is_deleted_while_the_machine_is_off_is_had_from_its_copy(w
 
 
 @pytest.mark.lives
-def test_a_new_place_on_a_disk_from_before_the_cluster_finds_no_damage(world):
+def test_recover_reports_no_damage_on_a_disk_from_before_the_cluster(world):
     world.off("c")
     host, paths = world.host("c"), world.host("c").paths
     for path in (paths.disk_age, paths.disk_age_copy, paths.etcd_cluster, paths.etcd_record):

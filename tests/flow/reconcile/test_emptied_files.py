@@ -1,5 +1,7 @@
-"""Every state file emptied in turn: all but keys are had again by the timers alone, and told; a
-node is never taken for a fresh one, and there is never a second cluster."""
+"""Each state file is emptied in turn. The timers repair and report every file except the keys.
+
+A damaged node is never treated as a new node, and no second cluster is ever created.
+"""
 
 import re
 import shutil
@@ -29,7 +31,7 @@ TOLD = {
     "var/lib/keel/etcd/trust.pem",
     "var/lib/keel-etcd/marker.json",
 }
-"""At the least; of others nothing needs them, or another copy counts at once."""
+"""These files must be reported as damaged. Other files are unused, or have a second copy."""
 
 
 @pytest.fixture(scope="module")
@@ -49,18 +51,18 @@ def state_files(world, name):
 
 
 def kind(root, path):
-    """A file's name without what differs from run to run."""
+    """Return the file's relative path, with each random ID replaced by `ID`."""
     return re.sub(r"[0-9a-f]{32,64}", "ID", str(path.relative_to(root)))
 
 
 @pytest.mark.parametrize("name", ["a", "c"])
-def test_an_emptied_file_is_had_again_and_never_makes_a_fresh_node(world, name):
+def test_an_emptied_file_is_repaired_and_never_makes_a_new_node(world, name):
     node, before = world.net.nodes[name], world.loaded(name)
     seen, told = set(), set()
-    for path in reversed(state_files(world, name)):  # leaves before what replaces them
+    for path in reversed(state_files(world, name)):  # leaves before their intermediate
         what = kind(node.root, path)
         if not path.exists() or path.suffix == ".key":
-            continue  # a mended one may have taken others along
+            continue  # an earlier repair may have deleted this file
         path.write_bytes(b"")
         node.units.stop(UNIT)
         node.units.start_without_effect(UNIT)
@@ -82,7 +84,7 @@ def test_an_emptied_file_is_had_again_and_never_makes_a_fresh_node(world, name):
 @pytest.mark.parametrize(
     "name", ["mesh/signing.key", "mesh/wireguard.key", "etcd/roots/g1/root.key"]
 )
-def test_a_key_cannot_be_had_again_and_stops_who_needs_it(world, name):
+def test_an_emptied_key_is_reported_and_never_replaced(world, name):
     path = world.net.nodes["a"].root / "var/lib/keel" / name
     held = path.read_bytes()
     path.write_bytes(b"")

@@ -1,5 +1,7 @@
-"""Single files of keel's state put back to an older moment, or gone, beside newer ones: the node
-goes on, or stops with the path and a cure; never a second cluster."""
+"""Single state files are deleted or replaced by older versions.
+
+The node continues, or stops with the path and a remedy. No second cluster is ever created.
+"""
 
 import pytest
 
@@ -25,7 +27,7 @@ world = given(three_voters)
 
 
 def stopped(world, name):
-    """Its etcd stands still, as after a start of the machine that its guard refused."""
+    """Stop the node's etcd, as if the start guard had refused it after a boot."""
     world.net.nodes[name].units.stop(UNIT)
     world.net.clock.sleep(20)
 
@@ -35,7 +37,7 @@ def codes(world, name):
 
 
 def reserved_only(log):
-    """The signer's log as it was between the third's admission and its confirmation."""
+    """Return the signer's log as it was before the third member confirmed its join."""
     (one,) = log.formations
     return BootstrapLog(epoch=1, formations=(replace(one, confirmed=False),))
 
@@ -48,7 +50,7 @@ OLDER_LOGS = {
 
 @pytest.mark.parametrize("when", OLDER_LOGS)
 @pytest.mark.parametrize("cluster_too", [False, True], ids=["the log", "log and cluster.json"])
-def test_an_older_log_of_the_signer_gives_no_second_bootstrap_while_the_cluster_is_away(
+def test_an_older_bootstrap_log_causes_no_second_bootstrap_while_the_cluster_is_offline(
     world, when, cluster_too
 ):
     for name in "bc":
@@ -72,7 +74,7 @@ def test_an_older_log_of_the_signer_gives_no_second_bootstrap_while_the_cluster_
     assert cluster_too or world.tend_step("a", "membership").result is not Result.FAILED
 
 
-def test_a_log_that_lost_its_cluster_while_nobody_answered_knows_it_again(world):
+def test_an_empty_bootstrap_log_is_rebuilt_when_the_members_respond_again(world):
     for name in "bc":
         off(world, name)
     host = world.host("a")
@@ -88,8 +90,8 @@ def test_a_log_that_lost_its_cluster_while_nobody_answered_knows_it_again(world)
 
 
 @pytest.mark.parametrize("name", ["a", "c"])
-def test_a_cluster_json_that_is_gone_is_had_again(world, name):
-    """By the cluster's record and the marker, as a damaged one; the data was never in doubt."""
+def test_a_deleted_cluster_json_is_rebuilt(world, name):
+    """Like a damaged file, it is rebuilt from the cluster record and the marker."""
     host = world.host(name)
     before = files.load_cluster(host)
     host.files.remove(host.paths.etcd_cluster)
@@ -101,7 +103,7 @@ def test_a_cluster_json_that_is_gone_is_had_again(world, name):
     assert "etcd-state-older" not in codes(world, name)
 
 
-def test_a_cluster_json_of_the_place_before_is_named_and_a_new_place_is_the_cure(world):
+def test_a_cluster_json_from_before_a_replacement_is_reported_and_fixed_by_recover(world):
     host = world.host("c")
     before = files.load_cluster(host)
     world.net.nodes["c"].units.stop(UNIT)
@@ -133,8 +135,8 @@ def _replaced(world, name):
     ("name", "how", "later"),
     [("c", "gone", 0), ("c", "of the bootstrap", 0), ("c", "gone", 7200), ("d", "gone", 0)],
 )
-def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, name, how, later):
-    """Also once it has expired, and to d, whose own as a learner was newer than the others'."""
+def test_a_missing_or_outdated_cluster_record_is_sent_again(world, name, how, later):
+    """This includes an expired record, and d, whose record as a learner was the newest one."""
     first = files.load_record(world.host("c"))
     assert first is not None
     world.admit("d")
@@ -150,8 +152,8 @@ def test_a_record_that_is_not_the_newest_taken_is_sent_again(world, name, how, l
     assert files.load_record(host) == files.load_record(world.host("a"))
 
 
-def test_a_formation_that_was_confirmed_while_the_signer_was_off_is_the_one_that_goes_on(fresh):
-    """The signer died before it noted the confirmation, and somebody else comes first."""
+def test_a_bootstrap_whose_confirmation_the_signer_lost_is_continued(fresh):
+    """The signer crashed before it recorded the confirmation, and then another node joins."""
     fresh.mesh("ab", spare="cd")
     token, other = fresh.invite("a"), fresh.invite("a")
     fresh.join("c", token)
@@ -169,7 +171,7 @@ def test_a_formation_that_was_confirmed_while_the_signer_was_off_is_the_one_that
 
 
 def renewed(world, name):
-    """It has the next intermediate, and a signer of the last release revoked the one before."""
+    """Renew the node's intermediate and revoke the previous one, as an older signer did."""
     host, node, signer = world.host(name), world.loaded(name), world.host("a")
     before = _own_intermediate(world, name)
     files.next_key(host, "intermediate", Algorithm.P256)
@@ -190,7 +192,7 @@ def _own_intermediate(world, name):
 
 @pytest.mark.parametrize("leaves_too", [False, True], ids=["intermediate", "and its leaves"])
 @pytest.mark.parametrize("name", ["a", "c"])
-def test_an_intermediate_that_was_renewed_since_is_renewed_again(world, name, leaves_too):
+def test_a_restored_intermediate_that_was_superseded_is_renewed_again(world, name, leaves_too):
     renewed(world, name)
     host = world.host(name)
     host.files.remove(host.paths.intermediate(2))

@@ -1,5 +1,7 @@
-"""What becomes of a damaged file that others rely on: who was shut out stays so, and what was
-signed is not signed again (keel.mesh.reconcile.repair.replacements)."""
+"""The repair of a damaged file is safe (keel.mesh.reconcile.repair.replacements).
+
+Blocked and removed members stay out, and the signer signs nothing twice.
+"""
 
 from dataclasses import replace
 
@@ -23,7 +25,7 @@ from tests.raises import raises
 @given
 @arranged
 def world(scratch):
-    """a (the signer) and b, c are members; d was removed."""
+    """a, b and c are members, and a is the signer. d was removed."""
     world = World(scratch)
     world.mesh("abcd")
     sign(world, "a", "d")
@@ -32,7 +34,7 @@ def world(scratch):
 
 
 @pytest.mark.parametrize("torn", [b'{"roots":[', None], ids=["torn", "gone"])
-def test_who_was_blocked_here_stays_so(world, torn):
+def test_a_block_survives_damage_to_the_trust_store(world, torn):
     host, key = world.host("b"), world.loaded("c").key
     trust = trust_store.with_block(world.loaded("b").trust, key, why="x", now=host.clock.now())
     store.save_trust(host, trust)
@@ -45,11 +47,11 @@ def test_who_was_blocked_here_stays_so(world, torn):
     assert world.loaded("b").trust == trust
     assert world.loaded("c").address not in world.peers("b")
     (text,) = (w["text"] for w in warned(world, "b") if w["code"] == "state-damaged")
-    assert text.startswith(f"{host.paths.trust} could not be read and was set aside")
+    assert text.startswith(f"the state file {host.paths.trust} was damaged")
     assert host.files.read(host.paths.damaged / "keel_mesh_trust.json") == torn
 
 
-def test_status_names_a_damaged_file_before_a_pass_has_met_it(world):
+def test_status_names_a_damaged_file_before_a_pass_has_read_it(world):
     host = world.host("b")
     host.paths.etcd_record.write_bytes(b"{")
     found = status_json(host)["warnings"]
@@ -58,7 +60,7 @@ def test_status_names_a_damaged_file_before_a_pass_has_met_it(world):
     assert "state-corrupt" not in str(status_json(host))
 
 
-def test_without_a_copy_it_stops_and_is_left_as_it_is(world):
+def test_a_damaged_file_without_a_good_copy_stops_the_sync_and_is_kept(world):
     host = world.host("b")
     for path in (host.paths.copies / "trust.json", host.paths.trust):
         path.write_bytes(b"{")
@@ -68,7 +70,7 @@ def test_without_a_copy_it_stops_and_is_left_as_it_is(world):
     assert not host.files.exists(host.paths.damaged)
 
 
-def test_a_damaged_note_of_a_reset_that_is_over_is_set_aside(world):
+def test_a_damaged_file_of_a_finished_reset_is_moved_aside(world):
     host = world.host("b")
     host.paths.etcd_reset.write_bytes(b"{")
     world.tend("b")
@@ -76,7 +78,7 @@ def test_a_damaged_note_of_a_reset_that_is_over_is_set_aside(world):
     assert (host.paths.damaged / "keel_etcd_reset.json").read_bytes() == b"{"
 
 
-def test_who_lost_a_removal_obeys_nobody_until_it_was_sent_again(world):
+def test_a_node_that_lost_a_removal_is_behind_until_it_receives_the_record_again(world):
     host, gone = world.host("b"), world.loaded("d").key
     entries = world.loaded("b").roster.entries
     (removal,) = (one.record for one in entries.values() if isinstance(one.body, Removal))
@@ -91,7 +93,7 @@ def test_who_lost_a_removal_obeys_nobody_until_it_was_sent_again(world):
     assert not host.files.exists(host.paths.catching_up)
 
 
-def test_a_signer_signs_nothing_before_it_knows_again_what_it_signed(world):
+def test_a_signer_with_a_damaged_ledger_signs_nothing_until_it_has_caught_up(world):
     host = world.host("a")
     before = files.load_ledger(host)
     lines = host.paths.ledger.read_bytes().splitlines(keepends=True)
@@ -109,10 +111,10 @@ def test_a_signer_signs_nothing_before_it_knows_again_what_it_signed(world):
     assert {one.serial for one in before.lines if one.address in live} <= held
 
 
-# --- what is left when several files were lost at once
+# --- several files are lost at once
 
 
-def test_etcd_begins_nothing_where_neither_record_nor_marker_tells_of_it(world):
+def test_a_damaged_cluster_json_without_a_matching_marker_becomes_idle(world):
     host = world.host("c")
     marker = host.paths.etcd_marker.read_bytes()
     other = marker.replace(files.load_cluster(host).formation.encode(), b"f" * 16)  # type: ignore[union-attr]
@@ -126,7 +128,7 @@ def test_etcd_begins_nothing_where_neither_record_nor_marker_tells_of_it(world):
         assert found.stage is Stage.IDLE
 
 
-def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(world):
+def test_a_damaged_marker_is_not_rebuilt_during_a_bootstrap(world):
     host = world.host("c")
     cluster = files.load_cluster(host)
     host.save(host.paths.etcd_cluster, replace(cluster, stage=Stage.STARTING))
@@ -134,7 +136,7 @@ def test_the_data_of_a_bootstrap_that_is_under_way_is_not_taken_for_its_own(worl
     assert retry.run_with_repair(host, lambda: files.load_marker(host)) is None
 
 
-def test_a_member_that_lost_root_and_statement_is_granted_again(world):
+def test_a_member_that_lost_its_roots_and_the_signers_statement_gets_them_again(world):
     host = world.host("c")
     held = files.load_roots(host)
     for lost in ((host.paths.etcd_trust, host.paths.signer_statement), (host.paths.etcd_trust,)):
@@ -148,7 +150,7 @@ def test_a_member_that_lost_root_and_statement_is_granted_again(world):
     assert files.load_roots(host) == held
 
 
-def test_a_join_that_was_begun_goes_on_without_its_notes(world):
+def test_an_unfinished_join_continues_after_its_file_is_damaged(world):
     world.node("e")
     token = world.invite("a")
     world.net.cut("a", "e")
@@ -161,7 +163,7 @@ def test_a_join_that_was_begun_goes_on_without_its_notes(world):
     assert world.loaded("e").mesh == token.mesh
 
 
-def test_a_root_of_which_no_copy_is_left_stops_the_signer(world):
+def test_a_damaged_root_without_any_copy_stops_the_signer(world):
     host = world.host("a")
     root = host.paths.generation(1) / "root.pem"
     for path in (host.paths.etcd_trust, host.paths.signer_statement, root):
@@ -171,7 +173,7 @@ def test_a_root_of_which_no_copy_is_left_stops_the_signer(world):
     assert not root.read_bytes()
 
 
-def test_what_is_no_file_any_more_is_set_aside_as_it_is(world):
+def test_a_directory_in_place_of_a_state_file_is_moved_aside(world):
     host = world.host("b")
     host.paths.settings.unlink()
     host.paths.settings.mkdir()
@@ -180,7 +182,7 @@ def test_what_is_no_file_any_more_is_set_aside_as_it_is(world):
     assert (host.paths.damaged / "keel_mesh_network.json").is_dir()
 
 
-def test_an_empty_ledger_is_none_that_granted_nothing(world):
+def test_an_emptied_ledger_stops_the_signer_until_it_has_caught_up(world):
     host = world.host("a")
     host.paths.ledger.write_bytes(b"")
     world.net.partition("a", "bc")

@@ -1,4 +1,4 @@
-"""A pass reads each file once, and what arrives after that does no harm and is not lost."""
+"""A pass reads each file once. A message that arrives later does no harm and is not lost."""
 
 import shutil
 from collections import Counter
@@ -36,12 +36,12 @@ def make_idle(world: World, names: str) -> None:
 
 
 def tend_without_status(world):
-    assert world.tend_step("a", "alerts").text == "looked a moment ago"
+    assert world.tend_step("a", "alerts").text == "skipped, because the last check was recent"
 
 
 def tend_with_status(world):
     world.host("a").paths.alerts_checked.unlink()
-    assert world.tend_step("a", "alerts").text == "0 open, nothing new to tell"
+    assert world.tend_step("a", "alerts").text == "no new alerts, 0 open"
 
 
 def full_status(world):
@@ -53,8 +53,8 @@ def sync(world):
 
 
 TEND = {
-    "the node and the spec are both made of it": "window.json",
-    "the clock is judged by it, and so is what the CRL may drop": "clock.json",
+    "both the node and the spec depend on it": "window.json",
+    "both the clock check and the pruning of the CRL use it": "clock.json",
     "etcd may have started between two steps": "etcd-loaded.json",
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
 }
@@ -72,7 +72,7 @@ SYNC = {
 READ_AGAIN = {
     tend_without_status: TEND,
     tend_with_status: TEND | STATUS | LOCAL_ETCD,
-    full_status: STATUS | {"the node and the spec are both made of it": "window.json"},
+    full_status: STATUS | {"both the node and the spec depend on it": "window.json"},
     sync: SYNC,
 }
 """For each kind of pass: a reason, and the files that are read once more for it."""
@@ -92,8 +92,11 @@ def test_an_idle_signer_reads_each_file_once(world, run):
 
 
 def tend_interrupted(world, at_read: int, event: Callable[[], object]) -> bool:
-    """Run a pass on the signer, with `event` before its n-th read outside the lock; False if it has
-    fewer. The event writes through other Files, as the channel does, so the pass cannot tell."""
+    """Run a tend on the signer, and call `event` before its n-th read outside the lock.
+
+    Return False if the tend has fewer reads. Like the channel, the event writes through its own
+    Files, so the tend does not notice the writes.
+    """
     node, numbers = world.net.nodes["a"], count()
     channel_files = node.files
 
@@ -106,7 +109,9 @@ def tend_interrupted(world, at_read: int, event: Callable[[], object]) -> bool:
     node.files = WatchedFiles(node.disk, before_read)
     results = world.tend("a")
     assert [step for step in results if step.result is Result.FAILED] == [], at_read
-    assert not [step for step in results if "put back" in step.text], at_read
+    (catch_up,) = (step for step in results if step.name == "memory")
+    assert catch_up.result is Result.NOTHING, at_read
+    assert not [step for step in results if "was restored" in step.text], at_read
     assert not node.paths.signer_restored.exists(), at_read
     assert not [line for line in node.console.said if line.startswith("alert:")], at_read
     return node.files is channel_files
@@ -161,14 +166,14 @@ def leave(world, at_read):
 
 
 @pytest.mark.parametrize("story", [join, grant, leave])
-def test_a_message_in_mid_pass_neither_stops_the_signer_nor_is_lost(tmp_path, story):
+def test_a_message_during_a_tend_neither_stops_the_signer_nor_is_lost(tmp_path, story):
     at_read = stride = 15  # 1 tries every read, and takes minutes
     while story(World(tmp_path / str(at_read)), at_read):
         at_read += stride
     assert at_read > 3 * stride
 
 
-def test_after_a_long_wait_the_status_knows_who_joined_meanwhile(world):
+def test_the_status_after_a_long_wait_includes_a_member_that_joined_during_the_wait(world):
     make_idle(world, "abc")
     token = world.invite("a")
     textfile = world.host("a").paths.textfile

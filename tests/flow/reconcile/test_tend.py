@@ -1,4 +1,4 @@
-"""A pass of the tend: a list of steps behind boundaries of their own."""
+"""A tend runs a list of steps. A step that fails does not stop the other steps."""
 
 import re
 from functools import partial
@@ -32,10 +32,10 @@ def results(world):
     return {one.name: one.result for one in world.tend("a")}
 
 
-def test_every_step_says_one_sentence_in_the_order_of_the_list(world):
+def test_every_step_reports_one_line_in_the_listed_order(world):
     steps = world.tend("a")
     assert [one.name for one in steps] == list(tend.STEPS)
-    assert set(tend.STEPS) >= {  # programs know these from the JSON of the last release
+    assert set(tend.STEPS) >= {  # programs know these from the JSON of earlier releases
         *("memory", "credentials", "claims", "renewal", "revocation", "crl", "birth", "etcd"),
         *("served", "superseded", "relay", "expulsion", "membership", "replacement", "place"),
         *("lived", "alerts"),
@@ -43,19 +43,21 @@ def test_every_step_says_one_sentence_in_the_order_of_the_list(world):
     assert all(one.text and "\n" not in one.text for one in steps)
 
 
-def test_a_pass_says_in_words_how_far_this_nodes_etcd_is(world):
+def test_the_etcd_step_describes_the_state_of_the_local_etcd(world):
     def step_text():
         return {one.name: one.text for one in world.tend("a")}["etcd"]
 
-    assert step_text() == "no etcd runs here yet"
+    assert step_text() == "brought etcd's files and unit up to date"
+    assert step_text() == "this node is not in an etcd cluster yet"
     for name in "bc":
         world.node(name)
         world.join(name, world.invite("a"))
     world.settle()
-    assert step_text() == "etcd runs here as a member of the cluster"
+    world.tend("a")  # installs the certificate for the client port
+    assert step_text() == "etcd is running as a member of the cluster"
 
 
-def test_a_step_that_fails_is_kept_until_it_works_and_stops_no_other(world):
+def test_a_failed_step_is_recorded_until_it_works_and_stops_no_other_step(world):
     place = break_start(world)
     found = results(world)
     assert found["etcd"] is Result.FAILED
@@ -63,18 +65,18 @@ def test_a_step_that_fails_is_kept_until_it_works_and_stops_no_other(world):
     (kept,) = [f for f in files.load_failures(world.host("a")).entries if f.subject == "etcd"]
     assert kept.code == "etcd-state-older"
     place.unlink()
-    assert results(world)["etcd"] is Result.NOTHING
+    assert results(world)["etcd"] is Result.DONE
     assert not files.load_failures(world.host("a")).entries
 
 
 class OddUnits(FakeUnits):
-    """systemd as nobody thought of it."""
+    """A systemd adapter that raises an unexpected exception."""
 
     def state(self, unit):
         raise ValueError("with a secret in it")
 
 
-def test_a_bug_in_a_step_is_kept_by_its_place_and_stops_no_other(world):
+def test_a_bug_in_a_step_is_recorded_with_its_location_and_stops_no_other_step(world):
     host = replace(world.host("a"), units=OddUnits(world.net.nodes["a"].effects))
     steps = tend.tend(host)
     found = {one.name: one for one in steps}
@@ -85,7 +87,7 @@ def test_a_bug_in_a_step_is_kept_by_its_place_and_stops_no_other(world):
     assert re.fullmatch(r"a bug in keel: ValueError at .*test_tend\.py:\d+", kept.text)
 
 
-def test_a_step_that_fails_differently_is_kept_once(world):
+def test_only_the_latest_failure_of_a_step_is_recorded(world):
     place = break_start(world)
     world.tend("a")
     place.unlink()
@@ -96,7 +98,7 @@ def test_a_step_that_fails_differently_is_kept_once(world):
 
 
 class ShowsOnceMore(dict[str, bytes]):
-    """What etcd still shows at one more handshake, which takes so long."""
+    """The certificates that etcd presents in one more handshake, which first calls `wait`."""
 
     def __init__(self, shown, wait):
         super().__init__(shown)
@@ -109,28 +111,30 @@ class ShowsOnceMore(dict[str, bytes]):
 
 
 @pytest.mark.parametrize(("seconds", "came_to"), [(0, Result.NOTHING), (60, Result.FAILED)])
-def test_a_pass_that_did_something_goes_round_again_if_there_is_time(tmp_path, seconds, came_to):
-    """What failed the first time is told no more once it works, and what was done still is."""
+def test_a_pass_that_changed_something_runs_another_round_if_there_is_time(
+    tmp_path, seconds, came_to
+):
+    """The result omits a failure that the second round fixed, and keeps the first round's work."""
     world = three_voters(tmp_path)
     world.join("d", world.invite("a"))
     wait = partial(world.net.clock.sleep, seconds)
     world.etcd.stuck = ShowsOnceMore({"a": b"another certificate"}, wait)
     found = {one.name: one for one in world.tend("a")}
-    assert found["membership"].text.startswith("d is a learner now")
+    assert found["membership"].text.startswith("added d as a learner")
     assert found["served"].result is came_to
 
 
-def test_two_passes_are_never_at_work_at_once(world):
+def test_two_passes_never_run_at_once(world):
     host = world.host("a")
     with (
-        host.locks.hold(host.paths.tend_lock, what="the tend"),
+        host.locks.hold(host.paths.tend_lock, what="the etcd state"),
         pytest.raises(LockHeld),
     ):
         world.tend("a")
 
 
-def test_what_comes_while_a_pass_ends_is_not_left_to_the_slow_timer(world):
-    """Its kick met a running unit: the fast timer that was just stopped starts again."""
+def test_work_that_arrives_at_the_end_of_a_pass_restarts_the_fast_timer(world):
+    """systemd ignores the start of a running unit, so the tend must restart the fast timer."""
     host = world.host("a")
 
     def comes():
@@ -145,7 +149,7 @@ def test_what_comes_while_a_pass_ends_is_not_left_to_the_slow_timer(world):
     assert world.net.nodes["a"].units.unit(FAST_TIMER).active
 
 
-def test_a_damaged_list_of_failures_stops_no_step_and_is_begun_again(world):
+def test_a_damaged_list_of_failures_stops_no_step_and_is_rewritten(world):
     host = world.host("a")
     break_start(world)
     host.paths.etcd_failures.write_bytes(GARBAGE)
