@@ -237,6 +237,7 @@ def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
     expired, old = due_to_end(host, node, invites)
     for state in expired:
         files.save_invite(host, replace(state, phase=InvitePhase.EXPIRED, closed=state.expires))
+        host.console.say(f"Closed the expired invite {state.invite}.")
     for state in old:
         host.files.remove(host.paths.invite(state.invite))
     return tuple(state for state in invites if state not in old)

@@ -174,10 +174,7 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
     with store.locked_node(host) as node:
         store.keep_copies(host)
         spec_file.update_cache(host)
-        expired, _ = inviter.due_to_end(host, node, load_invites(host))
         invites = inviter.forget_ended(host, node)
-        for invite in expired:
-            host.console.say(f"Closed the expired invite {invite.invite}.")
         node = self_record.refresh(host, spec, node)
         device = tunnel.bring_up(host, spec, node, invites)
         wanted = tunnel.wanted_peers(spec, node, invites, host.clock.now())
