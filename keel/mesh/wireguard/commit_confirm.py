@@ -182,7 +182,7 @@ def undo(host: Host, spec: Spec) -> Done[None]:
             )
         host.begin(_plan_undo(host))
         what = _undo(host, spec)
-    return Done(value=None, changed=() if what is None else (f"Undid {what}.",))
+    return Done(value=None, changed=() if what is None else (f"{what} undone",))
 
 
 def _plan_undo(host: Host) -> Plan:
