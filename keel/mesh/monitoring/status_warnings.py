@@ -5,6 +5,8 @@ from datetime import datetime, timedelta
 
 from keel import codec
 from keel.mesh.lifecycle import removal_policy
+from keel.mesh.membership import record_builder
+from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import etcd_warnings
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
@@ -24,11 +26,6 @@ ALL_SILENT_SECONDS = 600.0
 HANDSHAKE_LIFE = timedelta(seconds=180)
 """WireGuard repeats its handshake every two minutes, and discards a session after three."""
 
-_UNBLOCK = (
-    "to remove {name} from the mesh, run `keel mesh remove {name}` on {by}, which admitted it, or"
-    " `keel mesh remove --vote {name}` on more than half of the members. To unblock {name} and make"
-    " it a trust root, run `keel mesh trust add --root {name}`"
-)
 COPIED_KEY = (
     "restore this node's own /var/lib/keel/mesh/wireguard.key, then run `keel mesh up`. If that key"
     " is lost, run `keel mesh remove {name}` on another member and `keel mesh leave` on this node."
@@ -181,7 +178,26 @@ def _blocks(mesh: MeshReport) -> Iterator[StatusWarning]:
     view = mesh.node.view
     for block in mesh.node.trust.blocks:
         if blocked := view.by_key(block.key):
-            remover = view.by_key(blocked.remover) if blocked.remover else None
-            remedy = _UNBLOCK.format(name=blocked.display, by=remover.display) if remover else ""
+            remedy = _remedy_for_block(mesh, blocked)
             votes = removal_policy.count_text(view.tallies.get(block.key))
             yield warn("member-blocked", subject=blocked.display, detail=votes, remedy=remedy)
+
+
+def _remedy_for_block(mesh: MeshReport, blocked: Member) -> str:
+    """Return the ways to remove a blocked member that can work, and the way to unblock it."""
+    name = blocked.display
+    remover = mesh.node.view.by_key(blocked.remover) if blocked.remover else None
+    majority_is_possible = record_builder.majority_is_possible(mesh.node.roster, blocked.key)
+    by_votes = f"`keel mesh remove --vote {name}` on more than half of the members"
+    if remover is not None:
+        removal = f"run `keel mesh remove {name}` on {remover.display}, which admitted it"
+        if majority_is_possible:
+            removal += f", or {by_votes}"
+    elif majority_is_possible:
+        removal = f"run {by_votes}"
+    else:
+        removal = "invite more members, and then vote. Too few members are left for a majority"
+    return (
+        f"to remove {name} from the mesh, {removal}. To unblock {name} and make it a trust root,"
+        f" run `keel mesh trust add --root {name}`"
+    )
