@@ -33,7 +33,7 @@ ETCD_NOW: Mapping[str, str] = {
     local_plan.Action.WRITE_DROP_IN: "drop-in missing or outdated",
     local_plan.Action.INSTALL_FILES: "missing or outdated",
     local_plan.Action.START_ETCD: "not started or not enabled by keel",
-    local_plan.Action.MARK_FORMED: "not noted as formed",
+    local_plan.Action.MARK_FORMED: "not recorded as formed",
 }
 """For each step of etcd's plan, the state that makes the step necessary."""
 
