@@ -18,7 +18,7 @@ PLAYED_OUT_SECONDS = 900.0
 
 
 class VirtualClock:
-    """True time. Passing time runs the events that fall due, in order, each at its own moment."""
+    """The true time. Sleeping runs the events that become due, each at its own time."""
 
     def __init__(self, start: datetime = START) -> None:
         self._start = start
@@ -65,13 +65,13 @@ class VirtualClock:
 
 
 class NodeClock:
-    """SystemClock of one node: true time plus what its wall clock is wrong by."""
+    """The Clock of one node: the true time plus the error of its wall clock."""
 
     def __init__(self, world: VirtualClock) -> None:
         self.world = world
         self.wrong_by = timedelta()
         self.booted = 0.0
-        """When it was last switched on, by the world's monotonic clock."""
+        """When the node last booted, by the world's monotonic clock."""
 
     def now(self) -> datetime:
         return self.world.now() + self.wrong_by

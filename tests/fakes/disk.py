@@ -1,8 +1,8 @@
-"""A real directory whose every primitive is counted and recorded, and can be replayed as a disk.
+"""A real directory that records every disk operation, and a model that replays the record.
 
-`DiskModel` replays a recorded trace as POSIX allows a disk to look after a power cut: bytes are
-there once their file was synced, names once their directory was. What was not synced may be there
-or not; the two ends of that range are images to test against (`Unsynced`).
+`DiskModel` shows what POSIX allows a disk to contain after a power cut. Content is durable once its
+file was synced, and a name once its directory was synced. Anything else may or may not survive;
+`Unsynced` has the cases that the tests use.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from tests.fakes.effects import Effects
 
 @dataclass(frozen=True, kw_only=True)  # no slots: copies of worlds hold hundreds, see arranged
 class Primitive:
-    """One call of keel.system.disk, with paths below the node's root. As text it is the same in
-    every run: without the pid and the number in temporary names."""
+    """One call of keel.system.disk, with paths relative to the node's root. Its text is the same in
+    every run, because the PID and the counter are removed from temporary names."""
 
     name: str
     path: str
@@ -35,10 +35,10 @@ class Primitive:
 
 
 class RecordingDisk(Disk):
-    """A disk below `root`; owners are noted and not applied.
+    """A disk below `root`. Owners are recorded, but not applied.
 
-    `fail` maps a primitive's name to an OSError number that its next call gives instead;
-    `refuse` gives one for each primitive that it does not let happen.
+    `fail` maps the name of an operation to the error number of its next call. `refuse` is called
+    for every operation, and returns an error number to make it fail.
     """
 
     def __init__(self, root: Path, effects: Effects) -> None:
@@ -129,7 +129,7 @@ class RecordingDisk(Disk):
 
 
 class Unsynced(Enum):
-    """What became of the things that were not synced when the power went."""
+    """What survives a power cut of the names and content that were not synced."""
 
     DROPPED = "no name and no byte that was not synced"
     NAMES_KEPT = "every name, but no byte that was not synced"
@@ -157,7 +157,7 @@ class _Directory:
 
 
 class DiskModel:
-    """A disk that remembers what was made durable. Starts as `root` is now, all of it durable."""
+    """A disk that tracks what is durable. It starts with the content of `root`, all durable."""
 
     def __init__(self, root: Path | None = None) -> None:
         self._root = _Directory(0o755)
@@ -177,7 +177,7 @@ class DiskModel:
                 target.entries[target_name] = parent.entries[name]
             case "rename":
                 target, target_name = self._place(step.target)
-                written_elsewhere = _File(b"", step.mode)  # by another program, as a snapshot is
+                written_elsewhere = _File(b"", step.mode)  # by another program, such as etcdctl
                 target.entries[target_name] = parent.entries.pop(name, written_elsewhere)
             case "unlink" | "rmdir":
                 parent.entries.pop(name, None)
@@ -192,12 +192,12 @@ class DiskModel:
                 raise AssertionError(step.name)
 
     def write_image(self, target: Path, unsynced: Unsynced) -> Path:
-        """Make the disk as it may look after a power cut now, as a fresh directory."""
+        """Write the disk to a new directory, as it may be after a power cut at this point."""
         _save(self._root, target, unsynced)
         return target
 
     def image(self, unsynced: Unsynced) -> dict[str, bytes | None]:
-        """The same as a value: each path with its bytes, or None for a directory."""
+        """Return the same image as a mapping from path to content, with None for a directory."""
         return dict(_flat(self._root, "", unsynced))
 
     def _place(self, path: str) -> tuple[_Directory, str]:
@@ -208,7 +208,7 @@ class DiskModel:
         found: _File | _Directory = self._root
         for part in Path(path).parts:
             assert isinstance(found, _Directory)
-            # what is not there was made by another program, as a copy is
+            # A missing directory was created by another program, such as cp.
             found = found.entries.setdefault(part, _Directory(0o700))
         assert isinstance(found, _Directory)
         return found
@@ -221,7 +221,7 @@ class DiskModel:
 
 
 def power_cuts(before: DiskModel, trace: list[Primitive]) -> Iterator[tuple[int, DiskModel]]:
-    """Every prefix of a trace: how many primitives were done, and the disk then (one object)."""
+    """Yield the length of each prefix of the trace, and the disk after it. `before` is modified."""
     yield 0, before
     for number, step in enumerate(trace, start=1):
         before.apply(step)

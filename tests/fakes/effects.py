@@ -1,9 +1,9 @@
-"""Counting effects, and dying between two of them.
+"""Counts the effects of a fake node, and crashes the node between two of them.
 
-Every effect of a fake node, down to the primitives of its disk, first calls `Effects.happen`. A
-clean run counts them; a kill test runs the same again once for every number and dies just before
-that effect. `Crash` is a BaseException, as a power cut asks no handler; while it travels, no clean
-up has an effect any more.
+Every effect, including each disk operation, first calls `Effects.happen`. A kill test counts the
+effects of a run without a crash, and then repeats the run with a crash before each of them. `Crash`
+is a BaseException, because no handler runs in a real crash. After it is raised, cleanup code has no
+effect either.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,7 +16,7 @@ class Crash(BaseException):
 
 @dataclass
 class Effects:
-    """What one life of one node did, in order."""
+    """The effects of a node since its last start, in order."""
 
     crash_at: int | None = None
     """Die just before the effect with this number, counted from 0."""
@@ -30,7 +30,7 @@ class Effects:
         return self.crashed_before is not None
 
     def happen(self, text: str) -> None:
-        """Note an effect, or die instead of it."""
+        """Record an effect, or crash instead of it."""
         if self.crashed_before is not None:
             raise Crash(f"already dead, before {self.crashed_before}")
         if self.crash_at == len(self.done) or (self.crash_on is not None and self.crash_on(text)):
@@ -41,17 +41,18 @@ class Effects:
 
 @dataclass(frozen=True, slots=True)
 class CrashPoint:
-    """Just before effect `number`, which is `text` in a clean run."""
+    """The point before the effect `number`. `text` describes that effect in a run without a
+    crash."""
 
     number: int
     text: str
 
 
 def crash_points(clean: Effects, *, start: int = 0) -> Iterator[CrashPoint]:
-    """Every point of a clean run from its effect `start` on (effects of the arrangement left out).
+    """Yield the crash points of a run, from the effect `start` on.
 
-    A test sets `crash_at` of the next run's Effects to the number, runs, and demands that
-    `crashed_before` is the text: a point that was not hit is a failure.
+    A test sets `crash_at` to the point's number, and must then assert that `crashed_before` is the
+    point's text.
     """
     for number, text in enumerate(clean.done):
         if number >= start:

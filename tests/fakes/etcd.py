@@ -1,12 +1,14 @@
-"""etcd 3.5.16 as far as keel can see it: bootstraps, learners, quorum, and what it does wrong.
+"""A fake of etcd 3.5.16, as far as keel can observe it: bootstrap, learners, quorum and hazards.
 
-A `FakeEtcd` is one world: the etcd of every node that was installed in it, joined by the FakeNet's
-overlay. A node's etcd is its unit: started with its installed files (member.pem, etcd.env), with
-its data in a real file below the node's root, so that moving, wiping and restoring that directory
-mean what they mean. As the real one does: IDs from token and URLs; the state flag is ignored
-over old data; wiped members that start `new` bootstrap a second, empty cluster with the same
-ID; one learner at a time; no add while a voter is unconnected; a dead learner that had caught up
-is promoted all the same; a removed member ends with status 0; a change whose answer is lost.
+A `FakeEtcd` has the etcd of every node of one FakeNet. Each etcd starts from the node's installed
+files (member.pem, etcd.env). Its data is a real file below the node's root, so tests can move, wipe
+and restore the data directory.
+
+The fake shares these traits with the real etcd. IDs follow from the token and the URLs. The initial
+cluster state is ignored if there is data. Wiped members that start as `new` bootstrap a second,
+empty cluster with the same ID. There is at most one learner, and none is added while a voter is
+disconnected. A dead learner that had caught up can be promoted. A removed member exits with status
+0. A change can take effect although its response is lost.
 """
 
 from __future__ import annotations
@@ -96,16 +98,16 @@ class Cluster:
     leased: dict[bytes, int] = field(default_factory=dict)
     """The lease of each key that has one."""
     leases: dict[int, int] = field(default_factory=dict)
-    """How long each was granted for."""
+    """The TTL of each lease."""
     index: int = 4
     alarms: set[int] = field(default_factory=set)
-    """The IDs whose data was found corrupt; while there is one nobody writes."""
+    """The IDs of members with a corruption alarm. Writes fail while there is an alarm."""
     compacted: int = 0
-    """Nobody can read what was there before this revision."""
+    """Revisions before this one cannot be read."""
 
     @property
     def revision(self) -> int:
-        """Every change counts as one here, a member's too."""
+        """Unlike in etcd, a change of the member list also counts as a revision."""
         return self.index
 
     def voters(self) -> list[Member]:
@@ -132,7 +134,7 @@ class Process:
     started_at: float
     published: bool = False
     had_leader: bool = False
-    """Kept in its data: the first leader writes the cluster's version into the log."""
+    """Stored in the data, because the first leader writes the cluster's version into the log."""
     accepts: frozenset[bytes] | None = None
     """The names of the roots loaded at its start; None if none were installed."""
     version: str = ""
@@ -169,7 +171,7 @@ class Process:
 
 
 def _is_settled(process: Process, member: Member) -> bool:
-    """Whether hearing the leader would change nothing any more."""
+    """Whether contact with the leader would change nothing."""
     listed = member.name == process.name and bool(member.client_urls)
     return listed and process.published and process.had_leader and member.caught_up
 
@@ -187,19 +189,19 @@ class FakeEtcd:
         """How many of the next changes of a kind (`add_learner`, `promote`, `remove`, `put`) commit
         without their answer arriving."""
         self.lost_requests: dict[str, int] = {}
-        """How many of the next changes of a kind never reach etcd; the caller hears the same."""
+        """How many of the next changes of a kind never reach etcd. The caller sees a timeout."""
         self.catch_up_seconds = CATCH_UP_SECONDS
         """How long a new member takes until it has the data."""
         self.refusals: dict[str, int] = {}
         """How many of the next changes of a kind are refused as if a voter was not connected."""
         self.corrupt: set[str] = set()
-        """Nodes whose etcd found its data corrupt; the status of each etcd says so."""
+        """Nodes whose etcd found its data corrupt. Every member reports the alarm."""
         self.wrong: dict[str, dict[bytes, bytes]] = {}
         """The data that a corrupt node has instead of its cluster's."""
         self.nameless = False
-        """The alarm names nobody, as with 3.5."""
+        """The corruption alarm has no member ID, as in etcd 3.5."""
         self.full: set[str] = set()
-        """Nodes whose etcd reached its quota; the status of each etcd says so."""
+        """Nodes whose etcd reached its quota. Every member reports the alarm."""
         self.full_once = 0
         """The former member ID in a quota alarm that came with restored data."""
         self.free: dict[str, int] = {}
@@ -210,17 +212,17 @@ class FakeEtcd:
         self.used = 20480
         """How many bytes of each database are in use."""
         self.shut: set[str] = set()
-        """Nodes on which a firewall shuts 2380: raft gets neither in nor out."""
+        """Nodes whose firewall blocks the peer port in both directions."""
         self.undecided: set[str] = set()
         """Nodes whose etcd has not yet received the cluster version from the first leader."""
         self.election_seconds = 0.0
-        """How long nobody leads after a leader went."""
+        """How long an election takes after the leader is lost."""
         self.stubborn = False
-        """The leader says that it hands over, and does not."""
+        """The leader accepts a transfer of the leadership, but does not perform it."""
         self.users = False
-        """Somebody enabled etcd's users."""
+        """User authentication is enabled in etcd."""
         self.spoil_snapshot: Callable[[bytes], bytes] = _unspoiled
-        """What becomes of a snapshot's bytes on their way to the disk."""
+        """Changes a snapshot's bytes before they are written to the disk."""
         self.log: list[str] = []
         self.stuck: dict[str, bytes] = {}
         """The certificate (DER) that a node's etcd presents, whatever is installed."""
@@ -291,7 +293,7 @@ class FakeEtcd:
 
     @contextmanager
     def _open_alone(self, node: FakeNode, data: Path) -> Iterator[FakeKeys]:
-        """`--force-new-cluster`: it applies what its log calls committed, and nothing else."""
+        """Simulate `--force-new-cluster`, which applies only the committed entries of the log."""
         node.effects.happen(f"open {data.name}")
         with (data / "member/wal/1.wal").open("rb") as file:
             log = read((), file)
@@ -303,7 +305,7 @@ class FakeEtcd:
         (data / "member/snap/db").write_bytes(_database(cluster))
 
     def _restore(self, call: Call) -> Completed:
-        """`etcdutl snapshot restore FILE`: a cluster of one, which no token but this ever named."""
+        """`etcdutl snapshot restore FILE`: creates a new cluster with one member."""
         options = dict(one.removeprefix("--").split("=", 1) for one in call.argv if "=" in one)
         data, url = Path(options["data-dir"]), options["initial-advertise-peer-urls"]
         if data.exists():
@@ -435,7 +437,7 @@ class FakeEtcd:
             process.accepts = frozenset(root.subject.public_bytes() for root in roots)
         return process
 
-    # who sees whom
+    # connectivity
 
     def reaches(self, one: Process, other: Process) -> bool:
         """Whether raft gets from one to the other."""
@@ -452,7 +454,7 @@ class FakeEtcd:
         )
 
     def settle(self) -> None:
-        """Elect, publish, catch up and drop out, as far as the present connections go."""
+        """Elect leaders, update members and stop removed members, as far as the links allow."""
         for cluster in self.clusters:
             running = [each for each in self.processes.values() if each.cluster is cluster]
             self._elect(cluster, running)
@@ -511,15 +513,14 @@ class FakeEtcd:
         self.log.append(f"{process.node.name}: removed from the cluster, ends with status 0")
 
     def check(self) -> None:
-        """etcd's own corruption check: whose data is found to be corrupt has an alarm, which every
-        member tells and which stays until it is taken back."""
+        """Run etcd's corruption check. Its alarms stay until they are disarmed."""
         for name in self.corrupt:
             process = self.processes.get(name)
             if process is not None:
                 process.cluster.alarms.add(0 if self.nameless else process.member)
 
     def healthy(self, seen_by: Process, member: Member) -> bool:
-        """Connected to `seen_by` for five seconds."""
+        """Whether the member has been connected to `seen_by` for five seconds."""
         for process in self.processes.values():
             if process.cluster is seen_by.cluster and process.member == member.id:
                 since = max(process.started_at, self.net.healed_at)
@@ -574,7 +575,7 @@ class FakeGateway:
                 raise EtcdError(GrpcCode.UNAVAILABLE, "tlsv1 alert unknown ca")
         cluster = process.cluster
         led = self._world.led(process)
-        # one that was taken out and has not heard of it goes on as what it was
+        # A removed member that does not know of its removal continues as before.
         member = cluster.members.get(process.member) or Member(process.member, "", caught_up=True)
         return EtcdStatus(
             member_id=process.member,
@@ -619,7 +620,7 @@ class FakeGateway:
     def listed(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
         process = self._serving(timeout_seconds)
         known = dict(process.cluster.members)
-        # one that was taken out and has not heard of it still has itself in its list
+        # A removed member that does not know of its removal still lists itself.
         url = f"https://[{process.address.compressed}]:2380"
         own = known.setdefault(process.member, Member(process.member, url, name=process.name))
         if own.learner:
@@ -773,7 +774,7 @@ class FakeGateway:
 
     @contextmanager
     def _change(self, kind: str, what: str, timeout_seconds: float = 20.0) -> Iterator[Process]:
-        """Two effects, as with the channel: asked, and answered."""
+        """Make a change. The request and the response are separate effects, as on the channel."""
         self._caller.effects.happen(f"etcd {kind} {what}")
         process = self._led(timeout_seconds)
         self._lose(self._world.lost_requests, kind, timeout_seconds)
@@ -810,7 +811,7 @@ class FakeGateway:
         raise AssertionError
 
     def _serving(self, timeout_seconds: float = 20.0) -> Process:
-        """Until its first leader nothing listens at the client port: refused at once."""
+        """The client port refuses connections until etcd has had its first leader."""
         process = self._reached(timeout_seconds)
         if not process.published:
             self._fail(GrpcCode.UNAVAILABLE, f"no etcd answers at {self._address}", 0)
@@ -855,7 +856,7 @@ def _held(file: Path) -> dict[str, Any]:
 
 
 def _restored(snapshot: Path, cluster: Cluster) -> Cluster:
-    """The cluster with what the snapshot has."""
+    """Fill the cluster with the snapshot's content."""
     held = _held(snapshot)
     cluster.index, cluster.leases = held["revision"], dict(held["leases"])
     cluster.data = {bytes.fromhex(k): bytes.fromhex(v) for k, v in held["data"].items()}

@@ -1,4 +1,4 @@
-"""One whole fake node: a keel.ports.Host on a scratch directory, with a life that can end."""
+"""A fake node: a keel.ports.Host in a scratch directory, which can crash and reboot."""
 
 import shutil
 from collections.abc import Callable
@@ -61,7 +61,7 @@ class FakeNode:
         self.root = root
         self.paths = Paths(root)
         self.outside = outside
-        """The address others see; its own (inside) one differs behind NAT."""
+        """The address that other nodes see. Behind a NAT it differs from `inside`."""
         self.inside = inside
         self.alive = True
         self.handler: Handler = _deaf
@@ -120,16 +120,17 @@ class FakeNode:
         self._channel = channel
 
     def serve(self, path: str, source: IPv6Address, body: bytes) -> bytes:
-        """The body that the channel's server sends: the handler's, or an error in plain."""
+        """Return the body that the channel's server would send: a response, or an unsigned
+        error."""
         try:
             return self.handler(path, source, body)[1]
         except KeelError as error:
             return plain(error.code, error.summary())
 
-    # its place on the underlay
+    # the underlay network
 
     def endpoint(self, port: int) -> Endpoint:
-        """Where others see its packets come from."""
+        """Return the source of this node's packets, as other nodes see it."""
         nat = self.inside != self.outside
         return Endpoint(host=self.outside, port=NAT_PORT if nat else port)
 
@@ -138,23 +139,23 @@ class FakeNode:
         return endpoint == self.endpoint(port)
 
     def move(self, outside: IPv4Address) -> None:
-        """Its underlay address changes."""
+        """Change the node's underlay address."""
         nat = self.inside != self.outside
         self.outside = outside
         self.inside = self.inside if nat else outside
         self.machine.hosts = (Endpoint(host=self.inside, port=1),)
 
-    # its lives
+    # crashes and boots
 
     def power_off(self) -> None:
-        """It is gone: interfaces, firewall, units and /run with it; the disk stays as it is."""
+        """Stop all units, and drop the interfaces and /run. The disk does not change."""
         self.alive = False
         self.units.power_off()
         self.wireguard.devices.clear()
         shutil.rmtree(self.root / VOLATILE, ignore_errors=True)
 
     def power_on(self) -> None:
-        """A new life of the same disk: effects are counted from 0 and no crash is planned."""
+        """Boot from the same disk. Effects are counted from 0, and no crash is planned."""
         if self.alive:
             self.power_off()
         self.alive = True
@@ -168,8 +169,10 @@ class FakeNode:
         self.effects.crash_at = self.effects.crash_on = self.effects.crashed_before = None
 
     def dies(self, run: Callable[[], object]) -> bool:
-        """Run until the planned crash; whether it came. The process is dead then, not the machine:
-        follow with `new_life`, or with `power_off` and `power_on`."""
+        """Call `run`, and return whether the planned crash happened.
+
+        Only the process is dead after a crash. Continue with `new_life`, or with `power_on`.
+        """
         try:
             run()
         except Crash:

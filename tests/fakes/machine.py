@@ -1,4 +1,4 @@
-"""Recording stand-ins for the machine: programs, units, firewall, facts, the terminal."""
+"""Fakes that record keel's use of the machine: programs, units, locks, alerts and the terminal."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,8 +24,8 @@ class Call:
 
 
 class FakeProc:
-    """Programs. `answers` maps the longest matching start of an argv to what it gives:
-    output, a Completed, or a function of the Call that returns either. No answer: empty success."""
+    """Runs no program. `answers` maps a prefix of the arguments to the result: output, a Completed,
+    or a function that returns either. The longest prefix wins; the default is an empty success."""
 
     def __init__(self, effects: Effects | None = None) -> None:
         self.effects = effects if effects is not None else Effects()
@@ -77,7 +77,7 @@ class FakeUnit:
     starting: bool = False
     """ExecStartPre is running."""
     comes_up: bool = False
-    """Its program runs and has not said that it is ready."""
+    """The program is running, but has not reported that it is ready."""
     runs: UnitRuns = field(default_factory=UnitRuns)
 
 
@@ -86,9 +86,12 @@ def _mask(unit: FakeUnit) -> str:
 
 
 class FakeUnits:
-    """Systemd. `on_start` and `on_stop` say what a unit does; a start hook that returns
-    False fails it, one that returns None leaves it inactive (a condition that does not hold, or a
-    program that ended well). A start that is not blocking runs its hook at once all the same."""
+    """A fake systemd. The hooks in `on_start` and `on_stop` stand for a unit's program.
+
+    A start hook returns False to fail the unit, or None to leave it inactive (a condition is not
+    met, or the program has exited with status 0). The hook runs immediately, even for a
+    non-blocking start.
+    """
 
     def __init__(self, effects: Effects) -> None:
         self.effects = effects
@@ -152,7 +155,7 @@ class FakeUnits:
             found.shown_disabled |= found.active and not found.enabled
             found.enabled = True
         for each in self.units.values():
-            each.stale = True  # so systemd says of all, loaded or not, until it is reloaded
+            each.stale = True  # systemd reports this for every unit until it is reloaded
 
     def disable(self, unit: str) -> None:
         self.effects.happen(f"disable {unit}")
@@ -165,11 +168,11 @@ class FakeUnits:
             unit.stale = unit.shown_disabled = False
 
     def mask(self, call: Call) -> bytes:
-        """What `systemctl mask` and `unmask` do, as an answer of FakeProc."""
+        """Implement `systemctl mask` and `unmask` for FakeProc."""
         unit, runtime = self.unit(call.argv[-1]), "--runtime" in call.argv
         if call.argv[1] == "mask":
             unit.masked, unit.until_boot = True, runtime
-        elif runtime == unit.until_boot:  # each removes its own kind of mask alone
+        elif runtime == unit.until_boot:  # unmask removes only the matching kind of mask
             unit.masked = unit.until_boot = False
         return b""
 
@@ -202,7 +205,7 @@ class FakeUnits:
             unit.failed = unit.shown_disabled = False
 
     def start_without_effect(self, unit: str) -> None:
-        """A start by systemd itself: a boot, Restart=, another unit's wish."""
+        """Start a unit as systemd does at boot, for Restart=, or as a dependency."""
         if not self.unit(unit).active:
             self._start(unit)
 
@@ -230,8 +233,8 @@ class FakeUnits:
 
 @dataclass
 class FakeMachine:
-    """LinuxMachine with facts that a test may change; measuring is no effect. `links`: what
-    each connection to an address took; whoever is not in it answers at once."""
+    """A fake LinuxMachine, with facts that a test may change. `links` has the connection times to
+    each address; any other address responds immediately."""
 
     effects: Effects
     name: str = "node"
@@ -245,7 +248,7 @@ class FakeMachine:
     free: int = 10 << 30
     etcd: str | None = "3.5.16"
     revision: str = "4"
-    """Debian's, of the installed etcd-server."""
+    """The Debian revision of the installed etcd-server."""
     candidate: str = ""
     """The version of etcd-server in apt's indexes."""
     apt_fails: bool = False
@@ -338,7 +341,7 @@ class RecordingConsole:
 
 
 class CountedLocks:
-    """Flocks: real flocks whose taking is counted."""
+    """Real file locks. Taking a lock counts as an effect."""
 
     def __init__(self, effects: Effects, clock: Clock, console: Console) -> None:
         self.effects = effects
@@ -392,7 +395,8 @@ class FakeAlerts:
 
 
 class FakeInstallation:
-    """LocalInstallation; `laid` is None, or whether etcd's part is there as well."""
+    """A fake LocalInstallation. `laid` is None if the units are not installed, and otherwise says
+    whether they include etcd's."""
 
     def __init__(self, effects: Effects) -> None:
         self.effects = effects

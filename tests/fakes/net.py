@@ -1,10 +1,9 @@
-"""N nodes in one process, joined as WireGuard would join them.
+"""A network of fake nodes that follows WireGuard's rules.
 
-A request reaches the node that owns the address only if cryptokey routing lets it: the sender's
-device has a peer whose allowed address it is, the receiver's device has the sender's key with the
-sender's source address allowed, preshared keys agree, one of the two knows where the other is, and
-no cut lies between. Temporary peers of invites need no special case. The handler is given the
-source address that WireGuard proved.
+A request reaches the node that has the address only if cryptokey routing allows it. Each side must
+have the other's key as a peer, with the other's address allowed. The preshared keys must be equal,
+one side must know the other's endpoint, and the link must not be cut. The temporary peers of
+invites follow the same rules. The handler gets the source address that WireGuard has verified.
 """
 
 from collections import Counter
@@ -35,8 +34,8 @@ CARRIED: Counter[str] = Counter()
 
 @dataclass
 class Loss:
-    """Requests (or answers) that match go missing, `count` times after the first `skip`; None
-    matches everything."""
+    """Drops `count` matching requests or responses, after the first `skip`. None matches
+    everything."""
 
     what: Literal["request", "reply"]
     source: str | None = None
@@ -62,7 +61,7 @@ class Loss:
 
 @dataclass(frozen=True, kw_only=True)  # no slots: copies of worlds hold many, see arranged
 class Exchange:
-    """What became of one request: `answered`, or why not."""
+    """The outcome of one request: `answered`, or the reason for the failure."""
 
     source: str
     target: str
@@ -83,7 +82,7 @@ class _Session:
 
 
 class FakeNet:
-    """Makes the nodes and carries what they send."""
+    """Creates the nodes and carries their requests."""
 
     def __init__(self, scratch: Path) -> None:
         self.scratch = scratch
@@ -95,7 +94,7 @@ class FakeNet:
         self.one_way_seconds: dict[tuple[str, str], float] = {}
         self.default_one_way_seconds = 0.0
         self.shut: set[str] = set()
-        """Nodes whose own firewall drops what comes in through WireGuard."""
+        """Nodes whose firewall drops the traffic that arrives through WireGuard."""
         self.exchanges: list[Exchange] = []
         self.healed_at = 0.0
         self._cuts: set[frozenset[str]] = set()
@@ -104,7 +103,8 @@ class FakeNet:
         self.clock.every(KEEPALIVE_SECONDS, self._keepalives)
 
     def node(self, name: str, *, behind_nat: bool = False) -> FakeNode:
-        """A new node on the underlay; behind NAT it can be reached only where it called first."""
+        """Add a node to the underlay. A node behind a NAT is reachable only after it has sent
+        first."""
         number = len(self.nodes) + 1
         outside = IPv4Address(f"203.0.113.{number}")
         node = FakeNode(
@@ -119,15 +119,15 @@ class FakeNet:
         self.nodes[name] = node
         return node
 
-    # what happens to the network
+    # network faults
 
     def cut(self, one: str, other: str) -> None:
-        """No packet between two nodes until healed."""
+        """Drop all packets between two nodes until `heal`."""
         self._cuts.add(frozenset((one, other)))
 
     def one_way(self, source: str, target: str) -> None:
-        """Until healed, packets pass from the one to the other and not back: handshakes arrive, and
-        none is ever answered."""
+        """Pass packets only from `source` to `target` until `heal`, so that no handshake
+        completes."""
         self.cut(source, target)
         self._one_ways.add((source, target))
 
@@ -167,10 +167,10 @@ class FakeNet:
     def is_cut(self, one: str, other: str) -> bool:
         return frozenset((one, other)) in self._cuts
 
-    # how packets go
+    # delivery
 
     def owner_of(self, address: IPv6Address) -> FakeNode | None:
-        """The living node that has an overlay address."""
+        """Return the running node that has this overlay address."""
         for node in self.nodes.values():
             if node.alive and any(
                 each.address == address for each in node.wireguard.devices.values()
@@ -187,7 +187,7 @@ class FakeNet:
     def send(
         self, source: FakeNode, address: IPv6Address, path: str, body: bytes
     ) -> tuple[bytes | PeerError, float]:
-        """One exchange; what it gave and the seconds it took, not yet passed on the clock."""
+        """Send one request. Return the result and its duration, without advancing the clock."""
         own = [each for each in source.wireguard.devices.values() if each.address == address]
         if own:
             return source.serve(path, address, body), 0.0
@@ -267,14 +267,14 @@ class FakeNet:
         return None
 
     def _learn(self, session: _Session) -> None:
-        """A packet went both ways: endpoints are learned, counters move, the handshake is now."""
+        """Update endpoints, counters and handshake times after packets went both ways."""
         session.near_peer.endpoint = session.far.endpoint(session.far_device.port)
         session.far_peer.endpoint = session.near.endpoint(session.near_device.port)
         ends = (
             (session.near, session.near_peer, session.far),
             (session.far, session.far_peer, session.near),
         )
-        for node, peer, other in ends:  # each end writes down what its own clock says
+        for node, peer, other in ends:  # each side records the time by its own clock
             said = other.clock.now()
             peer.latest_time = max(peer.latest_time or said, said)
             peer.latest_handshake = node.clock.now()
@@ -303,8 +303,8 @@ class FakeNet:
 
 
 class FakeChannel:
-    """HttpChannel of one node. Both the sending and the return of the answer are effects:
-    a crash before the second is a node that died after the other side had acted."""
+    """The Channel of one node. Sending a request and receiving its response are separate effects,
+    so a node can crash after the receiver has acted."""
 
     def __init__(self, net: FakeNet, node: FakeNode) -> None:
         self._net = net
@@ -356,8 +356,8 @@ def _failed(address: IPv6Address, reason: str, text: str, *, shut: bool = False)
 
 
 def _agrees(session: _Session) -> bool:
-    """Cryptokey routing both ways, equal preshared keys, and one end that can find the other, whose
-    clock is not behind what it said before."""
+    """Whether the allowed addresses and preshared keys match, and one side can start a
+    handshake."""
     near, far = session.near_device, session.far_device
     if near.address is None or session.far_peer.wanted.allowed != near.address:
         return False
@@ -371,8 +371,7 @@ def _agrees(session: _Session) -> bool:
 
 
 def _begins(node: FakeNode, peer: Peer, other: FakeNode, device: Device, mine: Peer) -> bool:
-    """Whether a handshake that the node begins with the other is answered there; `mine` is what the
-    other one knows of the node."""
+    """Whether `other` accepts a handshake from `node`. `mine` is the peer for `node` on `other`."""
     forward = mine.latest_time is None or node.clock.now() >= mine.latest_time
     return forward and _finds(peer.endpoint, other, device)
 

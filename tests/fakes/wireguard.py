@@ -36,7 +36,7 @@ class Peer:
     latest_handshake: datetime | None = None
     received: int = 0
     latest_time: datetime | None = None
-    """What the peer's clock said in the last handshake that it began: an earlier one is ignored."""
+    """The peer's time in its last handshake. A handshake with an earlier time is ignored."""
 
 
 @dataclass
@@ -67,16 +67,16 @@ class Device:
 
 
 class FakeWireGuard:
-    """WireGuardTools."""
+    """A fake of WireGuardTools."""
 
     def __init__(self, effects: Effects) -> None:
         self.effects = effects
         self.devices: dict[str, Device] = {}
         self.backend = WgBackend.KERNEL
         self.refuses: set[WgKey] = set()
-        """Keys that `wg set` ends with a failure for."""
+        """Keys for which `wg set` fails."""
         self.taken: set[str] = set()
-        """Names of interfaces that are there and are not WireGuard's."""
+        """Names of existing interfaces that are not WireGuard interfaces."""
         self.ports_taken: set[int] = set()
 
     def show(self, interface: str) -> WgDevice | None:

@@ -45,7 +45,7 @@ def arranged(arrange: Callable[Concatenate[Path, P], T]) -> Callable[Concatenate
 
 
 def given(arrange: Callable[[Path], T]) -> Callable[[Path], T]:
-    """The fixture of tests that begin alike: `world = given(three_voters)`."""
+    """Return a fixture that gives each test its own copy: `world = given(three_voters)`."""
 
     @pytest.fixture
     def arrangement(tmp_path):
@@ -55,7 +55,7 @@ def given(arrange: Callable[[Path], T]) -> Callable[[Path], T]:
 
 
 class Beginning(Protocol):
-    """What `begun` needs to know of a world."""
+    """The interface that `begun` needs from a world."""
 
     def scratch(self) -> Path:
         """The directory that holds all the world's disks."""
@@ -138,7 +138,7 @@ def _keep(arrange: Callable[[Path], T], held: tuple[object, ...] = ()) -> _Kept[
         home = Path(disks)
         _Moving(objects, home, held).dump(arrange(home))
         entries = tuple(_entry(home, path) for path in sorted(home.rglob("*"), key=str))
-    CARRIED.clear()  # whoever happens to ask first does not pay for it
+    CARRIED.clear()  # the setup's requests do not count against the first test that uses it
     CARRIED.update(carried)
     return _Kept(entries, objects.getvalue())
 

@@ -1,4 +1,4 @@
-"""Types a command on a simulated node."""
+"""Runs a keel command line on a simulated node."""
 
 import io
 import json

@@ -12,7 +12,7 @@ from tests.flow.arranged import given
 from tests.flow.world import World
 
 world = fresh = given(World)
-"""An empty world. Modules that start further on define their own `world`."""
+"""An empty world. Modules that need a prepared world define their own `world`."""
 
 MOST = 70
 """About half a second's worth of requests."""
@@ -23,7 +23,9 @@ def fault(sent: int, markers: Iterable[str]) -> str:
     """The complaint about an expensive test without a marker; empty if there is none."""
     if sent <= MOST or MARKED.intersection(markers):
         return ""
-    return f"its nodes sent {sent} requests, {MOST} are fast: mark it `lives`"
+    return (
+        f"the test sent {sent} requests, and the limit for a fast test is {MOST}. Mark it `lives`"
+    )
 
 
 @pytest.fixture(autouse=True)

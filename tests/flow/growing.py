@@ -1,4 +1,4 @@
-"""Clusters that grow, by whole nodes: an arrangement of three voters, and what is asked of it."""
+"""Prepared clusters of three to five voters, and helpers that grow and inspect them."""
 
 from pathlib import Path
 
@@ -22,7 +22,7 @@ def three_in_a_cluster(scratch: Path) -> World:
 
 @arranged
 def three_voters(scratch: Path) -> World:
-    """Of five nodes; the first holds the root."""
+    """A cluster of a, b and c with a as the signer. The nodes d and e have not joined."""
     world = World(scratch)
     world.cluster("abc", spare="de")
     world.timers(*FOUNDERS, seconds=7.0)
@@ -36,7 +36,7 @@ def the_cluster(world: World) -> Cluster:
 
 
 def voters(world: World) -> str:
-    """The names of the voters by etcd's own list."""
+    """Return the names of the voters in etcd's member list."""
     names = {f"keel-{world.loaded(n).address.packed.hex()}": n for n in joined(world)}
     return "".join(sorted(names.get(one.name, "?") for one in the_cluster(world).voters()))
 
@@ -46,7 +46,7 @@ def joined(world: World) -> list[str]:
 
 
 def grow(world: World, *names: str, rounds: int = 20) -> None:
-    """Timers on these until all of them are voters."""
+    """Run the timers on these nodes until all of them are voters."""
     wanted = "".join(sorted(names))
     for _ in range(rounds):
         if voters(world) == wanted:
@@ -83,7 +83,7 @@ def waits_for_nothing(world: World, *names: str) -> bool:
 
 
 def days(world: World, count: float) -> None:
-    """Time passes, and nobody does anything."""
+    """Advance the clock without running any timer."""
     world.net.clock.leap(count * 86400)
     world.net.clock.sleep(30)
 

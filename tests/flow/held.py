@@ -1,4 +1,4 @@
-"""What a node holds of the etcd cluster, as its disk has it, and what its status warns of."""
+"""Helpers that read a node's stored etcd state, and the warnings in its status."""
 
 from typing import Any
 
@@ -14,18 +14,18 @@ from tests.records import replace
 
 
 def crl(world: World, name: str = "a") -> Crl:
-    """The newest that it took; the signer's when nobody is named."""
+    """Return the CRL that the node has stored. The default node is the signer."""
     host = world.host(name)
     return crls.read_crl(files.load_crl(host) or b"", files.load_roots(host))
 
 
 def failed(world: World, name: str) -> list[str]:
-    """The codes of what went wrong and is told until it works."""
+    """Return the codes of the node's recorded failures."""
     return [one.code for one in files.load_failures(world.host(name)).entries]
 
 
 def status_json(host: Host) -> Any:
-    """What `keel mesh status --json` prints on this host."""
+    """Return the document that `keel mesh status --json` prints on this host."""
     return to_json(status.collect_status(host))
 
 
@@ -39,7 +39,7 @@ def codes(world: World, name: str = "a") -> list[str]:
 
 
 def says(world: World, name: str, **fields: object) -> bytes:
-    """The next self record of this member, with these fields."""
+    """Sign and return the member's next self record, with these fields changed."""
     node = world.loaded(name)
     me = node.view.by_key(node.key)
     assert me is not None

@@ -1,4 +1,4 @@
-"""What the tests of removals share: the record alone, and the etcd cluster's part after it."""
+"""The separate steps of a member's removal, for tests that need only some of them."""
 
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcd.cluster.member_removal import Enforced
@@ -20,7 +20,7 @@ def before(world: World, by: str, name: str, consent: Override | None = None) ->
 
 
 def sign(world: World, by: str, name: str) -> None:
-    """The record, and this node's own peer; the window is not these tests' matter."""
+    """Sign the removal and update this node's peers, without a pending network change."""
     host, node, subject = world.host(by), world.loaded(by), world.loaded(name)
     with store.locked(host):
         after, _ = store.sign(host, node, record_builder.new_removal, subject.key)
@@ -28,7 +28,7 @@ def sign(world: World, by: str, name: str) -> None:
 
 
 def remove(world: World, by: str, name: str) -> Enforced:
-    """As `keel mesh remove` once its window is confirmed: signed, told, then etcd."""
+    """Sign the removal, send it and apply it to etcd, as a confirmed `keel mesh remove` does."""
     sign(world, by, name)
     world.sync(by)
     world.settle()
@@ -38,6 +38,6 @@ def remove(world: World, by: str, name: str) -> Enforced:
 
 
 def finish(world: World, by: str, name: str) -> Enforced:
-    """The cluster's part alone."""
+    """Apply the removal to etcd."""
     key = world.loaded(name).key
     return member_removal.finish_removal(world.host(by), world.loaded(by), key, name)

@@ -1,6 +1,9 @@
-"""What status says of a real state, compared with golden files: of a healthy member (`up`) the
-whole document and its text, of each other state the lines of the text that it adds. Every document
-has the fields that `fields.txt` lists. `KEEL_GOLDEN=write` writes them again, `up` first.
+"""Compares the output of `keel mesh status` with golden files.
+
+up.txt has the whole JSON document and the text of a healthy member. Every other file has only the
+lines of text that are not in up.txt. fields.txt lists the fields of the document.
+
+`KEEL_GOLDEN=write` rewrites the files. Rewrite up.txt first, because the other files depend on it.
 """
 
 import json
@@ -21,8 +24,8 @@ _SECONDS = re.compile(r"(\dT\d\d:\d\d):\d\dZ")
 
 
 def steady(found: Status) -> Status:
-    """The same status: digest, formation, IDs and serials by their place alone, so that a golden
-    file changes only with what a person would see."""
+    """Replace the digest, formation, IDs and serials with fixed values, so that a golden file
+    changes only if the meaning of the output changes."""
     etcd = found.etcd
     if etcd.formation is not None:
         etcd = replace(etcd, formation="f" * 16, cluster_id="c" * 16)
@@ -44,12 +47,12 @@ def steady(found: Status) -> Status:
 
 
 def steady_text(text: str) -> str:
-    """Times to the minute: how long the world's flows take is not what is looked at."""
+    """Round times down to the minute, so that the duration of the setup does not matter."""
     return _SECONDS.sub(r"\1:00Z", text)
 
 
 def expect(state: str, found: Status, *more: str) -> None:
-    """This document, its text and what else is reported are those of the golden files."""
+    """Assert that the status, followed by the lines in `more`, matches the state's golden file."""
     found = steady(found)
     document = to_json(found)
     text = steady_text("\n".join((status.status_text(found), *more, "")))
@@ -66,7 +69,7 @@ def expect(state: str, found: Status, *more: str) -> None:
 
 
 def _fields(value: Any, path: str) -> Iterator[tuple[str, str]]:
-    """Which fields each object of a document has, by the way to it."""
+    """Yield the path and the field names of every object in a document."""
     if isinstance(value, dict):
         yield path, " ".join(sorted(value))
         for name, item in value.items():

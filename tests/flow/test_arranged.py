@@ -1,4 +1,4 @@
-"""A world that was arranged earlier is as good as one that was just arranged."""
+"""A copy of a cached setup behaves like a setup that was just run."""
 
 from tests.cases import cases
 from tests.fakes.net import CARRIED
@@ -36,7 +36,7 @@ def test_copies_are_equal_and_share_nothing(tmp_path):
     assert below(tmp_path / "other") == below(pair(tmp_path / "third").net.scratch)
 
 
-def test_a_copy_lives_on_its_own_disks_and_hears_its_own_timers(tmp_path):
+def test_a_copy_has_its_own_disks_and_timers(tmp_path):
     pair(tmp_path / "one")
     world = pair(tmp_path / "other")
     node = world.net.nodes["b"]
@@ -48,7 +48,7 @@ def test_a_copy_lives_on_its_own_disks_and_hears_its_own_timers(tmp_path):
     assert not (tmp_path / "one/c").exists()
 
 
-def test_what_is_arranged_is_not_on_the_bill_of_who_asks_first(tmp_path):
+def test_the_requests_of_a_cached_setup_do_not_count_against_a_test(tmp_path):
     before = CARRIED.copy()
     world = pair(tmp_path / "first", "abcd")
     assert before == CARRIED
@@ -66,7 +66,7 @@ def test_what_is_arranged_is_not_on_the_bill_of_who_asks_first(tmp_path):
         "slow anyway": (MOST + 1, ("slow",), True),
     },
 )
-def test_a_test_whose_nodes_send_much_is_no_fast_one(sent, markers, fine):
+def test_a_test_with_many_requests_needs_a_marker(sent, markers, fine):
     assert (fault(sent, markers) == "") == fine
 
 
@@ -74,7 +74,7 @@ def state(world):
     return below(world.net.scratch), world.net.exchanges, world.loaded("b"), world.etcd.log
 
 
-def test_a_world_begins_as_one_did_that_began_alike(tmp_path):
+def test_worlds_with_the_same_start_share_a_cached_setup(tmp_path):
     one, other = World(tmp_path / "one"), World(tmp_path / "other")
     net, clock = other.net, other.net.clock
     one.mesh("ab")
@@ -89,12 +89,12 @@ def test_a_world_begins_as_one_did_that_began_alike(tmp_path):
     assert clock.monotonic() - one.net.clock.monotonic() == 60
 
 
-def test_a_world_of_another_net_begins_by_itself(tmp_path):
+def test_a_world_with_a_different_network_runs_its_own_setup(tmp_path):
     one, other, third = (World(tmp_path / name) for name in ("one", "other", "third"))
     one.mesh("ab")
     other.net.default_one_way_seconds = 1.0
     other.mesh("ab")
     assert other.net.clock.monotonic() > one.net.clock.monotonic()
-    third.net.clock.after(0.5, lambda: None)  # nothing can copy this
+    third.net.clock.after(0.5, lambda: None)  # a lambda cannot be pickled
     third.mesh("ab")
     assert third.loaded("b").address in third.peers("a")

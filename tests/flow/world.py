@@ -1,4 +1,4 @@
-"""Whole nodes in one process: the flows of keel on fake machines, joined by a fake net."""
+"""Simulated nodes in one process: keel's real flows on fake machines and a fake network."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -73,7 +73,7 @@ overlays: {{etcd: disabled}}
 
 @dataclass(frozen=True)
 class Asks:
-    """keel.mesh.etcd.local.start_guard.PeerChecks on the fake overlay."""
+    """Implements keel.mesh.etcd.local.start_guard.PeerChecks on the fake network."""
 
     host: Host
 
@@ -91,7 +91,7 @@ class Asks:
 
 
 class World:
-    """A net, its etcds, and the operator's commands on each node by the node's name."""
+    """A network with its nodes and their etcd. Most methods run a command on the named node."""
 
     def __init__(self, scratch: Path) -> None:
         self.net = FakeNet(scratch)
@@ -153,7 +153,7 @@ class World:
         return done
 
     def admit(self, name: str, by: str = "a", *, mode: str = "cloud_advanced") -> None:
-        """Join a node, made if need be, by an invite of `by`, and let the mesh settle."""
+        """Create the node if needed, join it with an invite from `by`, and let the mesh settle."""
         self.node(name, mode=mode)
         self.join(name, self.invite(by))
         self.settle()
@@ -187,7 +187,7 @@ class World:
         return run_with_repair(host, lambda: sync.sync(host, self.held(name)))
 
     def plan(self, name: str, flow: Callable[..., object], *args: object, **more: object) -> Plan:
-        """What a dry run of this flow shows on the node."""
+        """Return the plan that a dry run of this flow shows on the node."""
         spec = self.spec(name)
         return plan_command(self.host(name), lambda dry: flow(dry, spec, *args, **more))
 
@@ -211,7 +211,7 @@ class World:
         )
 
     def open_window(self, name: str, whom: str) -> None:
-        """Leave the removal of `whom` on the node as a change to be confirmed."""
+        """Store the removal of `whom` on the node as a pending network change."""
         host, subject = self.host(name), self.loaded(whom)
         armed = pending_change.begin(
             PeerRemoval(
@@ -253,7 +253,7 @@ class World:
         return found
 
     def make_capable(self, name: str) -> None:
-        """The operator installs keel-overlay-etcd and sets the mode."""
+        """Install keel-overlay-etcd and set the mode, as an operator would."""
         node = self.net.nodes[name]
         node.paths.spec.write_text(SPEC.format(mode="cloud_advanced", name=name))
         self.etcd.install(node)
@@ -269,15 +269,15 @@ class World:
         return () if self.net.nodes else (self, self.net, self.net.clock, self.etcd)
 
     def off(self, name: str, *, seconds: float = 60.0) -> None:
-        """The machine is switched off, and the others notice."""
+        """Switch the machine off, and wait long enough for the other members to notice."""
         self.net.nodes[name].power_off()
         self.net.clock.sleep(seconds)
 
     def boot(self, name: str) -> None:
-        """The machine starts again: what is enabled runs, and the timers' first pass is due."""
+        """Boot the machine: start its enabled units, and queue the first run of each timer."""
         node = self.net.nodes[name]
         node.power_on()
-        self._doors.pop(name, None)  # what the channel's process of the last boot remembered
+        self._doors.pop(name, None)  # the channel's in-memory state is lost
         enabled = node.units.enabled()
         if MESH_UNIT in enabled:
             try:
@@ -307,7 +307,7 @@ class World:
             self.net.clock.sleep(seconds)
 
     def rest(self, *names: str, rounds: int = 10) -> None:
-        """Timers run until these capable nodes serve one cluster and hold one roster."""
+        """Run the timers until these nodes serve one cluster and have the same roster."""
         self.settle()
         for _ in range(rounds):
             if self.formed(names) and self.agree(names):
@@ -336,7 +336,7 @@ class World:
         }
 
     def settle(self) -> None:
-        """Let every kicked sync and tend run, and what they kick in turn."""
+        """Run all queued units, including the units that they start."""
         for _ in range(50):
             kicks, self.kicks = self.kicks, []
             if not kicks:
@@ -358,7 +358,8 @@ class World:
         return store.require(self.host(name))
 
     def member(self, at: str, name: str) -> Member | None:
-        """A live member as that node sees it."""
+        """Return the member `name` from the roster of the node `at`, or None if it is not a
+        member."""
         return self.loaded(at).view.by_key(self.loaded(name).key)
 
     def _receive(
@@ -377,12 +378,12 @@ class World:
         start(node, self._quiet_sync)
 
     def _kick(self, node: FakeNode, run: Callable[[FakeNode], object]) -> None:
-        """systemd has one job for a unit, however often it is asked for."""
+        """Queue a unit. Like systemd, keep only one job for each unit."""
         if not any(waiting.args == (node, run) for waiting in self.kicks):
             self.kicks.append(partial(self._run, node, run))
 
     def _run(self, node: FakeNode, run: Callable[[FakeNode], object]) -> None:
-        """A unit's process; it may die where a test wants it."""
+        """Run a unit's process, which a test may crash."""
         if not node.alive or node.effects.dead:
             return
         try:
@@ -429,7 +430,8 @@ class World:
         node.units.unit(BACKUP_UNIT).active = False
 
     def _guard(self, node: FakeNode) -> bool:
-        """ExecStartPre. systemd may run it while keel's own process is dead; it dies with it."""
+        """Run etcd's ExecStartPre. The start fails if the node has crashed, or crashes during
+        it."""
         if node.effects.dead:
             return False
         try:

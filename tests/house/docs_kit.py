@@ -7,7 +7,7 @@ import keel
 REPOSITORY = Path(keel.__file__).parent.parent
 DOCS = REPOSITORY / "docs"
 
-# Where a reason stands in a call of that name: its position among the arguments.
+# For each of these calls, the position of the argument that is the rule or reason.
 REASONS = {
     "Refused": 0,
     "PeerError": 1,

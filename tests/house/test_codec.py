@@ -1,4 +1,4 @@
-"""The codec's rules C1 to C4."""
+"""The invariants C1 to C4 of keel.codec."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -52,7 +52,7 @@ SAMPLE = Sample(
 )
 
 
-def test_what_is_written_reads_back_equal_and_the_bytes_are_stable():
+def test_a_record_survives_a_round_trip_with_the_same_bytes():
     raw = codec.dumps(SAMPLE)
     assert codec.loads(Sample, raw, max_bytes=1000) == SAMPLE
     assert codec.dumps(codec.loads(Sample, raw, max_bytes=1000)) == raw
@@ -103,12 +103,12 @@ def test_unknown_fields_of_a_state_file_survive_a_rewrite():
     assert codec.dumps(state) == raw
 
 
-def test_a_message_may_not_carry_extra_by_name():
+def test_a_message_cannot_have_a_field_named_extra():
     with pytest.raises(BadValue):
         codec.loads(StateFile, b'{"number":7,"extra":{}}', max_bytes=100)
 
 
-def test_the_path_of_a_strangers_key_holds_nothing_that_steers_a_terminal():
+def test_the_path_of_an_unknown_key_has_no_control_characters():
     with pytest.raises(BadValue) as caught:
         codec.loads(Inner, b'{"\\u001b[2J": 1}', max_bytes=100)
     assert caught.value.path.isprintable()

@@ -1,4 +1,4 @@
-"""The pages below docs/ against the code, and their links against each other."""
+"""The manual agrees with the code, and its links work."""
 
 import ast
 import functools
@@ -26,7 +26,7 @@ def error_classes(root):
 
 
 def reasons_in(source):
-    """Every literal reason that this module can give."""
+    """Return every rule or reason that is a literal in this source."""
     found = set()
     for node in ast.walk(ast.parse(source)):
         if not isinstance(node, ast.Call):
@@ -52,13 +52,13 @@ def in_code():
 
 
 def chapters():
-    """Of the page on trouble: each one's name, and what it says."""
+    """Return the heading and the text of each chapter of trouble.md."""
     found = re.split(r"^### (.+)$", TROUBLE.read_text(), flags=re.MULTILINE)[1:]
     return list(zip(found[::2], found[1::2], strict=True))
 
 
 def test_every_warning_has_a_chapter_and_no_chapter_is_stale():
-    """A refusal has one only where its hint is not enough."""
+    """A refusal has a chapter only if its hint is not enough."""
     names = [name for name, _ in chapters()]
     assert sorted(set(names)) == sorted(names)
     missing = sorted(set(KINDS) - set(names))
@@ -68,7 +68,7 @@ def test_every_warning_has_a_chapter_and_no_chapter_is_stale():
     assert not [name for name, text in chapters() if len(text.strip()) < 20]
 
 
-def test_reasons_have_one_form():
+def test_reasons_are_lower_case_words_with_hyphens():
     classes = {error.code for error in error_classes(errors.KeelError)}
     odd = {code for code in in_code() - classes if not REASON.fullmatch(code) and "-" in code}
     assert not odd
@@ -106,7 +106,7 @@ def test_the_reference_has_every_setting_with_its_default():
     assert told == dict(settings(as_document(Spec())))
 
 
-def test_the_manual_names_what_is_alerted_at_once_and_nothing_else():
+def test_the_manual_lists_exactly_the_alerts_that_are_raised_immediately():
     told = re.search(r"told at once: (.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
     assert told
     assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == alert_state.AT_ONCE
@@ -123,7 +123,7 @@ def test_the_manual_names_every_gauge_and_no_other():
 
 
 def anchors(page):
-    """Of every heading, as forges make them."""
+    """Return the anchors of the page's headings, as GitHub creates them."""
     text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     headings = re.findall(r"^#+ (.+)$", text, flags=re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in headings}
@@ -140,8 +140,8 @@ def test_every_link_leads_to_a_page_and_its_heading(page):
         assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
 
 
-def test_nobody_is_sent_to_etcds_command_where_keel_has_one():
-    """`defrag` and `leader`: with etcd's own an alarm comes back, or a member is missed."""
+def test_no_text_advises_etcdctl_where_keel_has_a_command():
+    """Unlike `defrag` and `leader`, etcdctl's commands can let an alarm return or miss a member."""
     told = [REPOSITORY / "README.md", *DOCS.glob("*.md"), *(REPOSITORY / "debian").rglob("*.yml")]
     told += (REPOSITORY / "keel").rglob("*.py")
     own = re.compile(r"etcdctl (?:compact|defrag|alarm|move-leader)")

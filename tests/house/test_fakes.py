@@ -1,4 +1,4 @@
-"""What has to go wrong on the fakes by itself, or the tests that keel prevents it are void."""
+"""The fake etcd has the real one's hazards. Otherwise the tests of keel's guards prove nothing."""
 
 import hashlib
 from ipaddress import IPv6Address, IPv6Network
@@ -73,7 +73,7 @@ def start(world, name, state, members):
     node.host.overlay.start()
 
 
-def test_a_dead_learner_that_had_caught_up_is_promoted_all_the_same(tmp_path):
+def test_etcd_promotes_a_dead_learner_that_had_caught_up(tmp_path):
     world = born(tmp_path)
     a = world.net.nodes["a"].host.etcd_at(LOCALHOST)
     added = a.add_learner(URLS["d"])
@@ -84,7 +84,7 @@ def test_a_dead_learner_that_had_caught_up_is_promoted_all_the_same(tmp_path):
     a.promote(added.id)
 
 
-def test_two_wiped_members_that_start_again_are_a_second_bootstrap(tmp_path):
+def test_two_wiped_members_bootstrap_a_second_cluster(tmp_path):
     world = born(tmp_path)
     nodes = world.net.nodes
     nodes["a"].host.etcd_at(LOCALHOST).put(b"k", b"v")

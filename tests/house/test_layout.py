@@ -1,4 +1,4 @@
-"""The house's own rules: the contracts see every module, and each of them can turn red."""
+"""The project's rules for its source. The tests also check that each linter rule can fail."""
 
 import ast
 import re
@@ -19,7 +19,7 @@ PYPROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
 MODULES = sorted((REPOSITORY / "keel").rglob("*.py"))
 
 MAX_LINES = 450
-"""Below the docstring."""
+"""The limit for one module."""
 GROUND = {
     "keel",
     "keel.__main__",
@@ -29,7 +29,8 @@ GROUND = {
     "keel.cli",
     "keel.system",
 }
-"""Packages and the way in; packages below a layer's package belong to that layer."""
+"""The entry point and the packages that are in no layer. Subpackages are in their parent's
+layer."""
 
 
 def name_of(path):
@@ -49,8 +50,8 @@ def test_every_module_is_in_one_layer():
     assert not outside, f"add to the layers in pyproject.toml: {', '.join(outside)}"
 
 
-def test_the_package_depends_on_what_it_imports_and_on_nothing_else():
-    """Debian's package takes its own dependencies from here."""
+def test_the_declared_dependencies_are_the_imported_packages():
+    """The Debian package takes its dependencies from pyproject.toml."""
     imported = set()
     for path in MODULES:
         for node in ast.walk(ast.parse(path.read_text())):
@@ -139,7 +140,7 @@ VIOLATIONS = {
 
 @pytest.mark.tools
 @pytest.mark.parametrize(("module", "line", "contract"), VIOLATIONS.values(), ids=VIOLATIONS)
-def test_a_planted_import_turns_its_contract_red(copy, module, line, contract):
+def test_a_planted_import_breaks_its_contract(copy, module, line, contract):
     plant(copy, module, line)
     done = lint_imports(copy)
     assert done.returncode == 1
@@ -161,7 +162,7 @@ BANNED = {
 
 @pytest.fixture
 def empty(tmp_path):
-    """The rules, and a room without modules: ruff looks at the planted one alone."""
+    """A project with keel's rules and no modules, so that ruff checks only the planted module."""
     (tmp_path / "keel/mesh").mkdir(parents=True)
     shutil.copy(REPOSITORY / "pyproject.toml", tmp_path)
     return tmp_path
@@ -169,7 +170,7 @@ def empty(tmp_path):
 
 @pytest.mark.tools
 @pytest.mark.parametrize(("source", "rule"), BANNED.values(), ids=BANNED)
-def test_a_banned_call_turns_lint_red(empty, source, rule):
+def test_a_banned_call_fails_the_linter(empty, source, rule):
     module = "keel/mesh/planted.py"
     (empty / module).write_text(source)
     done = subprocess.run(
@@ -182,7 +183,7 @@ def test_a_banned_call_turns_lint_red(empty, source, rule):
 
 
 @pytest.mark.parametrize("path", MODULES, ids=name_of)
-def test_a_module_is_short_says_what_it_owns_and_hides_no_line(path):
+def test_a_module_is_short_has_a_docstring_and_has_no_todo_or_coverage_exemption(path):
     text = path.read_text()
     assert text.count("\n") <= MAX_LINES
     assert "pragma: no " + "cover" not in text
@@ -194,8 +195,9 @@ def test_a_module_is_short_says_what_it_owns_and_hides_no_line(path):
 RULE = r"[A-Z]\d{1,2}"
 
 
-def test_a_rule_that_is_cited_is_the_module_s_own():
-    """Another module's is cited with that module's name: `(keel.mesh.node.pending_change, W1)`."""
+def test_a_cited_invariant_is_defined_in_the_same_module():
+    """An invariant of another module is cited with its name: `(keel.mesh.node.pending_change,
+    W1)`."""
     strange = {}
     for path in MODULES:
         text = path.read_text()
@@ -210,7 +212,7 @@ def test_a_rule_that_is_cited_is_the_module_s_own():
 
 
 def test_nothing_is_defined_that_only_tests_use():
-    """Other programs use the public names."""
+    """Public names count as used, because other programs import them."""
     public = Path(__file__).with_name("public-names.txt").read_text()
     defined, used = set(), set(re.findall(r"\.(\w+)(?=[(:\n])", public))
     used |= {command.run.__name__ for _, command in VERBS}
@@ -242,7 +244,7 @@ def test_no_test_is_skipped_or_patches_keel():
         assert not re.search(r"mock\.patch|monkeypatch\.setattr\((\"|')keel", text), path
 
 
-def test_the_broad_excepts_are_the_three_that_are_allowed():
+def test_only_three_modules_catch_every_exception():
     found = {name_of(path) for path in MODULES if "except Exception" in path.read_text()}
     assert found == {
         "keel.__main__",

@@ -1,5 +1,7 @@
-"""Whatever keel or the manual tells somebody to take out, replace, move or delete stands in
-losses.txt, with what makes sure that nothing of worth is lost by it."""
+"""Every text that advises a destructive action is listed in losses.txt.
+
+The list covers keel's messages and the manual. Each row gives the reason why the advice is safe.
+"""
 
 import ast
 import re
@@ -20,7 +22,7 @@ LOSSES = {
     "delete": r"\b(erase|delete|destroy|wipe) (?!table)|\brm -|\betcdctl del\b",
 }
 DEFINES = {"add_argument", "argument", "flag", "reads", "changes", "Verb", "UsageError"}
-"""What a command is, not when to type it."""
+"""These calls describe a command, and do not advise running it."""
 
 
 def words(text):
@@ -34,7 +36,7 @@ def text_of(node):
 
 
 def texts(node, place):
-    """Each string below with its place: the code that it explains, else the function or name."""
+    """Yield each string in `node` with its place: the error code, or else the enclosing name."""
     module = place.partition(" ")[0]
     if text := text_of(node):
         yield place, text
@@ -73,7 +75,7 @@ def in_manual():
             yield heading, " ".join(text.split())
 
 
-def test_whatever_tells_to_give_something_up_is_listed_with_its_condition():
+def test_all_destructive_advice_is_listed_with_the_reason_why_it_is_safe():
     found = defaultdict(set)
     for place, text in (*in_code(), *in_manual()):
         found[place] |= words(text)
@@ -82,5 +84,5 @@ def test_whatever_tells_to_give_something_up_is_listed_with_its_condition():
     listed = {" | ".join(row.split(" | ")[:2]) for row in rows}
     assert rows == sorted(rows)
     assert all(len(row.split(" | ")) == 3 for row in rows)
-    assert said - listed == set(), "name in losses.txt by what that is known to be worthless"
-    assert listed - said == set(), "nothing says that any more"
+    assert said - listed == set(), "add a row to losses.txt that says why this advice is safe"
+    assert listed - said == set(), "remove these stale rows from losses.txt"

@@ -1,4 +1,4 @@
-"""Other programs import these names: each goes on working with the arguments that it ever took."""
+"""Other programs import these names, so each must accept all arguments that it ever accepted."""
 
 import copy
 import dataclasses
@@ -20,7 +20,7 @@ from keel.mesh.etcdstate import Cluster, Queue, Stage
 from tests.house.docs_kit import DOCS
 
 NAMES = (Path(__file__).parent / "public-names.txt").read_text().splitlines()
-"""A name with its arguments (`=`: may be left out), or with its members."""
+"""Each line is a name with its arguments (`=` marks an optional one), or with its members."""
 MODULES = (
     "keel.api",
     "keel.mesh.etcdpki",
@@ -39,7 +39,7 @@ def found(dotted):
 
 
 @pytest.mark.parametrize("line", NAMES)
-def test_a_public_name_takes_what_it_ever_took(line):
+def test_a_public_name_accepts_its_listed_arguments(line):
     if ": " in line:
         name, members = line.split(": ")
         assert all(getattr(found(name), one) is not None for one in members.split())
@@ -74,7 +74,7 @@ def test_the_manual_lists_the_public_modules_and_its_example_imports_no_other():
     assert {f"{module}.{name}" for module, name in imports} <= {*MODULES, *listed}
 
 
-def test_a_subject_below_the_public_package_loads_neither_the_join_nor_the_tend():
+def test_importing_a_subpackage_of_etcd_loads_neither_the_join_nor_the_tend():
     code = "import sys; from keel.mesh.etcd import backup, signer; print(*sys.modules)"
     run = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True)
     loaded = set(run.stdout.split())

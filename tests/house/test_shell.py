@@ -1,4 +1,4 @@
-"""What the package build makes and ships in shell."""
+"""The shell scripts in the packages pass shellcheck."""
 
 import shutil
 import subprocess
@@ -36,7 +36,7 @@ def test_the_bash_completion_passes_shellcheck(tmp_path):
     assert check(script) == ""
 
 
-def test_a_fault_would_be_found(tmp_path):
+def test_shellcheck_reports_a_faulty_script(tmp_path):
     script = tmp_path / "bad.bash"
     script.write_text("# shellcheck shell=bash\nfor x in $(ls *.txt); do echo $x; done\n")
     assert "SC2" in check(script)

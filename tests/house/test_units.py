@@ -1,4 +1,4 @@
-"""The units: how exposed they leave the machine, and the promises that other parts rely on."""
+"""The systemd units: their hardening, and the settings that other parts of keel rely on."""
 
 import configparser
 import re
@@ -28,7 +28,7 @@ LIBEXEC = {path.name for path in (REPOSITORY / "debian" / "libexec").iterdir()}
 
 KEEL_LIMIT = 30
 ETCD_LIMIT = 20
-"""Of systemd-analyze's exposure, 0 to 100."""
+"""Limits for the exposure that systemd-analyze reports, from 0 to 100."""
 
 # Debian 13's own unit, without its comments.
 DEBIANS_ETCD = """\
@@ -99,13 +99,13 @@ def test_etcd_is_hardened(tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_gate_can_turn_red(tmp_path):
+def test_the_hardening_check_fails_for_an_unhardened_unit(tmp_path):
     root = installed(tmp_path, {"usr/lib/systemd/system/etcd.service": DEBIANS_ETCD})
     assert exposure(ETCD_LIMIT, root, "etcd.service").returncode != 0
 
 
 def section(path, name):
-    """Every value of every key of one section, in order."""
+    """Return all values of each key in one section, in order."""
     found: dict[str, list[str]] = {}
     current = ""
     for line in path.read_text().splitlines():
@@ -118,7 +118,7 @@ def section(path, name):
 
 
 @pytest.mark.parametrize("path", SERVICES, ids=lambda path: path.name)
-def test_a_service_starts_something_that_there_is(path):
+def test_a_service_starts_an_existing_program(path):
     program, *argv = section(path, "Service")["ExecStart"][0].split()
     if program == "/usr/bin/keel":
         assert parser.parse(TREE, argv).command
@@ -131,22 +131,22 @@ def test_a_service_starts_something_that_there_is(path):
 @pytest.mark.parametrize(
     "path", [*SERVICES, SYSTEMD / "keel-mesh-etcd-fast.timer"], ids=lambda path: path.name
 )
-def test_what_is_started_again_and_again_is_never_started_too_often(path):
-    """systemd refuses the sixth start in ten seconds; members' messages and commands ask for more
-    passes than that on a quick machine, and none of them may be lost."""
+def test_units_have_no_start_limit(path):
+    """By default systemd refuses the sixth start in ten seconds. Messages and commands can request
+    more passes than that, and none may be lost."""
     assert section(path, "Unit")["StartLimitIntervalSec"] == ["0"]
 
 
 @pytest.mark.parametrize("unit", PASSES)
-def test_a_pass_that_a_leave_stops_is_no_unit_that_failed(unit):
-    """Of a oneshot a signal is a failure, unless the unit says otherwise."""
+def test_a_pass_that_is_stopped_by_a_leave_does_not_count_as_failed(unit):
+    """By default, a oneshot service that is stopped by a signal counts as failed."""
     (clean,) = section(SYSTEMD / unit, "Service")["SuccessExitStatus"]
     assert clean.split() == ["4", "5", "SIGTERM"]
 
 
 @pytest.mark.parametrize("path", SYSTEMD.glob("*.timer"), ids=lambda path: path.name)
 def test_a_timer_counts_from_its_own_start_and_never_by_the_calendar(path):
-    """Not from the boot, which is long ago when a node joins."""
+    """A timer must not count from the boot, which may be long before the node joins."""
     assert path.with_suffix(".service") in SERVICES
     keys = section(path, "Timer")
     assert "OnCalendar" not in keys
@@ -163,7 +163,7 @@ def test_a_timer_counts_from_its_own_start_and_never_by_the_calendar(path):
         "fast": ("keel-mesh-etcd-fast", "OnUnitInactiveSec", "5s", "500ms"),
     },
 )
-def test_a_timer_has_the_period_that_is_promised(timer, key, period, accuracy):
+def test_a_timer_has_its_documented_period(timer, key, period, accuracy):
     keys = section(SYSTEMD / f"{timer}.timer", "Timer")
     assert (keys[key], keys["AccuracySec"]) == ([period], [accuracy])
 
@@ -176,9 +176,9 @@ def test_the_fast_timer_is_never_enabled_and_the_others_are():
 
 
 @pytest.mark.parametrize("path", UNITS, ids=lambda path: path.name)
-def test_no_unit_stops_with_another_program(path):
-    """firewalld conflicts with nftables.service. Of what stops with that, systemd would rather keep
-    the start at boot, and leave the host without firewalld."""
+def test_no_unit_is_bound_to_a_unit_of_another_package(path):
+    """firewalld conflicts with nftables.service. If a unit were bound to that service, systemd
+    would drop the start of firewalld at boot."""
     keys = section(path, "Unit")
     bound = ("PartOf", "StopPropagatedFrom", "BindsTo", "Requires", "Requisite")
     others = [name for key in bound for names in keys.get(key, []) for name in names.split()]
@@ -186,7 +186,7 @@ def test_no_unit_stops_with_another_program(path):
 
 
 @pytest.mark.parametrize("path", SERVICES, ids=lambda path: path.name)
-def test_state_may_lie_on_another_disk(path):
+def test_the_state_directory_may_be_a_link_to_another_disk(path):
     """systemd refuses a StateDirectory= that is a symbolic link, and the unit with it."""
     assert "StateDirectory" not in section(path, "Service")
 
@@ -198,13 +198,13 @@ def test_services_that_touch_the_machine_wait_for_a_mesh():
             assert genesis in section(path, "Unit")["ConditionPathExists"], path.name
 
 
-def test_the_registrys_services_wait_for_the_overlay_or_for_a_request_to_relay():
+def test_the_etcd_services_need_the_overlay_or_a_request_to_relay():
     either = {f"|{path}" for path in (Paths().capability_marker, Paths().etcd_queue)}
     for path in SYSTEMD.glob("keel-mesh-etcd*.service"):
         assert either <= set(section(path, "Unit")["ConditionPathExists"])
 
 
-def test_the_fast_timer_runs_nowhere_where_no_pass_would_stop_it():
+def test_the_fast_timer_has_the_same_conditions_as_its_service():
     timer, service = (SYSTEMD / f"keel-mesh-etcd-fast.{kind}" for kind in ("timer", "service"))
     wanted = section(service, "Unit")["ConditionPathExists"]
     assert section(timer, "Unit")["ConditionPathExists"] == wanted
@@ -225,9 +225,9 @@ def test_networkd_leaves_keels_interfaces_alone():
         "passes": ("keel-passes.service", 2),
     },
 )
-def test_there_is_room_for_all_that_ask_everybody_at_once(unit, asking):
-    """Each member that is asked costs a worker, each who asks a watchdog; a program that is started
-    is a task as well."""
+def test_the_task_limit_allows_concurrent_queries_of_all_members(unit, asking):
+    """Each queried member needs a thread, each caller needs a watchdog, and each started program is
+    a task too."""
     service = section(SYSTEMD / unit, "Service")
     served = Limits().connections + Limits().waiting
     wanted = asking * (MAX_THREADS + 1) + served + 32
@@ -235,8 +235,8 @@ def test_there_is_room_for_all_that_ask_everybody_at_once(unit, asking):
 
 
 @pytest.mark.parametrize("unit", ["keel-mesh-etcd.service", "keel-mesh-sync.service"])
-def test_what_runs_the_passes_may_do_what_their_own_units_may(unit):
-    """keel.entrypoints.worker; of its own it has only how it is started and bounded."""
+def test_the_worker_has_the_same_sandbox_as_the_passes(unit):
+    """The worker's unit differs only in how it is started and in its resource limits."""
     own = {"Type", "ExecStart", "Restart", "RestartSec", "TimeoutStopSec", "MemoryMax", "TasksMax"}
     warm = section(SYSTEMD / "keel-passes.service", "Service")
     of_a_pass = section(SYSTEMD / unit, "Service")
@@ -247,7 +247,7 @@ def test_what_runs_the_passes_may_do_what_their_own_units_may(unit):
 
 
 def test_the_channel_may_do_little():
-    """What each of these keeps it from is tried in the lab (netns/scenarios/etcd_bootstrap.py)."""
+    """netns/scenarios/etcd_bootstrap.py tests the effect of each setting in the lab."""
     channel = section(SYSTEMD / "keel-channel.service", "Service")
     assert channel["CapabilityBoundingSet"] == ["CAP_NET_ADMIN"]
     assert channel["ReadWritePaths"] == ["/run/keel /var/lib/keel"]
@@ -259,8 +259,8 @@ def test_the_channel_may_do_little():
     assert "ProtectKernelTunables" in channel
 
 
-def test_the_flows_of_the_tests_run_within_the_channels_own_bounds():
-    """tests/fakes/fence.py; a handler that comes to need more is red there."""
+def test_the_fake_sandbox_matches_the_unit_of_the_channel():
+    """The flow tests run every handler in tests/fakes/fence.py, which must match the unit."""
     channel = section(SYSTEMD / "keel-channel.service", "Service")
     hidden = channel["InaccessiblePaths"][0].split()
     assert [f"-/{path}" for path in fence.HIDDEN] == hidden
@@ -268,7 +268,7 @@ def test_the_flows_of_the_tests_run_within_the_channels_own_bounds():
     assert {f"/{path}" for path in fence.WRITABLE} == set(writable.split())
 
 
-def test_the_channel_brings_the_socket_by_which_it_has_passes_run():
+def test_the_channel_depends_on_the_socket_of_the_worker():
     unit = section(SYSTEMD / "keel-channel.service", "Unit")
     assert "keel-passes.socket" in unit["Wants"][0]
     assert "keel-passes.socket" in unit["After"][0]
@@ -279,16 +279,16 @@ def test_the_channel_brings_the_socket_by_which_it_has_passes_run():
 
 @pytest.mark.parametrize("path", SERVICES, ids=lambda path: path.name)
 def test_no_other_service_is_a_way_around_the_channels_sandbox(path):
-    """A process of root's sees the files of another that has no capability more than itself, by
-    /proc/PID/root, and with them the sockets that its own sandbox hides."""
+    """Through /proc/PID/root, a root process can see the files of any process that has no more
+    capabilities than itself. That would expose the sockets that the channel's sandbox hides."""
     channel = section(SYSTEMD / "keel-channel.service", "Service")
     its = set(section(path, "Service")["CapabilityBoundingSet"][0].split())
     mine = set(channel["CapabilityBoundingSet"][0].split())
     assert path.name == "keel-channel.service" or its - mine
 
 
-def test_every_unit_that_a_command_s_help_names_is_there():
-    """It is there to be copied."""
+def test_every_unit_that_the_help_names_exists():
+    """Operators copy these names."""
     texts = [parser.build(*item).description for item in TREE.paths().items()]
     named = {word for text in texts for word in re.findall(r"\bkeel-[a-z.-]*[a-z]", text)}
     assert named <= {unit.name for unit in UNITS}

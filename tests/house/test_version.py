@@ -7,7 +7,7 @@ import keel
 CHANGELOG = Path(keel.__file__).parent.parent / "debian" / "changelog"
 
 
-def test_no_clock_is_believed_that_is_before_the_package():
+def test_the_build_time_is_the_date_of_the_changelog():
     signed = next(one for one in CHANGELOG.read_text().splitlines() if one.startswith(" -- "))
     packaged = parsedate_to_datetime(signed.partition(">  ")[2])
     assert datetime.fromisoformat(keel.BUILT) == packaged

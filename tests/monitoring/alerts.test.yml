@@ -1,18 +1,18 @@
-# Each alert of the package fires for its cause, and alone; over a healthy mesh all are silent.
+# Each cause fires exactly one of the packaged alerts. A healthy mesh fires none.
 rule_files: [../../debian/monitoring/keel.rules.yml]
 evaluation_interval: 30s
 tests:
   - name: a healthy mesh at a round trip of 250 ms, with a reboot, for three hours
     interval: 30s
     input_series:
-      # the other members were silent for four minutes; keel looks every five
+      # a member was reported as down for four minutes
       - series: keel_warning{instance="a", code="member-down", severity="critical"}
         values: 0x100 1x8 0x250
       - series: keel_warning{instance="a", code="etcd-waits", severity="warning"}
         values: 0x100 1x20 0x238
       - series: keel_tend_last_success_timestamp_seconds{instance="a"}
         values: -300+30x360
-      # its leader was rebooted: an election, and no leader for a few seconds
+      # the leader was rebooted, so there was no leader for a few seconds
       - series: etcd_server_has_leader{instance="a"}
         values: 1x100 0 1x258
       - series: etcd_server_leader_changes_seen_total{instance="a"}
@@ -46,7 +46,7 @@ tests:
               code="member-down", severity="critical"}
             value: 1
 
-  - name: a warning stays
+  - name: a warning lasts 30 minutes
     interval: 30s
     input_series:
       - series: keel_warning{instance="a", code="etcd-waits", severity="warning"}
@@ -60,7 +60,7 @@ tests:
               code="etcd-waits", severity="warning"}
             value: 1
 
-  - name: nothing looks after the etcd cluster
+  - name: the etcd timer has stopped
     interval: 30s
     input_series:
       - series: keel_tend_last_success_timestamp_seconds{instance="a"}

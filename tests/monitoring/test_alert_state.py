@@ -1,4 +1,4 @@
-"""Alerted once, reminded daily, closed when gone, kept across restarts."""
+"""An alert is sent once, repeated daily, and closed when its warning clears."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -23,7 +23,7 @@ def send(state, channel, at=NOW):
     return alert_state.mark_sent(state, channel, items, at), [item.event for item in items]
 
 
-def test_a_channel_is_told_once_and_reminded_each_day():
+def test_a_channel_is_notified_once_and_reminded_daily():
     state, events = send(update(Alerts(), AT_ONCE), HOOK)
     assert events == [Event.RAISED]
     for at, wanted in (
@@ -37,7 +37,7 @@ def test_a_channel_is_told_once_and_reminded_each_day():
         assert events == wanted
 
 
-def test_a_clock_that_ran_ahead_for_a_while_keeps_no_alert_back():
+def test_a_clock_that_was_ahead_does_not_delay_an_alert():
     year = timedelta(days=365)
     ahead = NOW + year
     state, _ = send(update(Alerts(), AT_ONCE, at=ahead), HOOK, ahead)
@@ -46,7 +46,7 @@ def test_a_clock_that_ran_ahead_for_a_while_keeps_no_alert_back():
     assert [item.event for item in alert_state.due(slow, HOOK, NOW)] == [Event.RAISED]
 
 
-def test_it_goes_only_once_every_channel_that_was_told_knows():
+def test_a_resolved_alert_is_kept_until_every_notified_channel_knows():
     state, _ = send(update(Alerts(), AT_ONCE), HOOK)
     state, _ = send(state, MAIL)
     state, _ = send(update(state), HOOK)
@@ -56,14 +56,14 @@ def test_it_goes_only_once_every_channel_that_was_told_knows():
     assert (events, state.open) == ([Event.CLOSED], ())
 
 
-def test_what_heals_within_five_minutes_is_told_to_nobody():
+def test_a_warning_that_clears_within_five_minutes_raises_no_alert():
     state = update(Alerts(), SLOW)
     assert alert_state.due(state, HOOK, NOW + HOLD - SECOND) == ()
     assert update(state, at=NOW + HOLD - SECOND).open == ()
     assert [item.event for item in alert_state.due(state, HOOK, NOW + HOLD)] == [Event.RAISED]
 
 
-def test_its_text_may_change_and_it_is_still_the_same():
+def test_an_alert_stays_the_same_when_its_text_changes():
     state, _ = send(update(Alerts(), SLOW), HOOK, NOW + HOLD)
     later = warn("member-down", subject="b", detail="no answer for 600 s")
     state = update(state, later, at=NOW + 2 * HOLD)
@@ -71,14 +71,14 @@ def test_its_text_may_change_and_it_is_still_the_same():
     assert alert_state.due(state, HOOK, NOW + 2 * HOLD) == ()
 
 
-def test_one_that_comes_back_before_its_end_was_told_is_raised_again():
+def test_a_warning_that_returns_before_its_resolution_was_sent_is_raised_again():
     state, _ = send(update(Alerts(), AT_ONCE), HOOK)
     state = update(update(state), AT_ONCE, at=NOW + HOLD)
     assert state.open[0].since == NOW + HOLD
     assert [item.event for item in alert_state.due(state, HOOK, NOW + HOLD)] == [Event.RAISED]
 
 
-def test_what_a_channel_did_not_take_stays_due_and_the_failure_keeps_its_beginning():
+def test_a_failed_notice_stays_due_and_the_failure_keeps_its_start_time():
     state = alert_state.mark_failed(update(Alerts(), AT_ONCE), HOOK, "no answer", NOW)
     state = alert_state.mark_failed(state, HOOK, "it answered 500", NOW + HOLD)
     (failing,) = state.failing
@@ -87,7 +87,7 @@ def test_what_a_channel_did_not_take_stays_due_and_the_failure_keeps_its_beginni
     assert (events, state.failing) == ([Event.RAISED], ())
 
 
-def test_what_is_not_due_yet_is_not_forgotten_for_another_that_was_told():
+def test_sending_one_alert_keeps_an_alert_that_is_not_due_yet():
     state, events = send(update(Alerts(), AT_ONCE, SLOW), HOOK)
     assert events == [Event.RAISED]
     state = alert_state.keep_channels(state, [HOOK])
@@ -96,7 +96,7 @@ def test_what_is_not_due_yet_is_not_forgotten_for_another_that_was_told():
     assert send(update(state, AT_ONCE, SLOW, at=later), HOOK, later)[1] == [Event.RAISED]
 
 
-def test_a_channel_that_the_spec_names_no_more_holds_nothing_up():
+def test_a_channel_that_was_removed_from_the_spec_keeps_no_alert_open():
     state, _ = send(update(Alerts(), AT_ONCE), HOOK)
     state = alert_state.mark_failed(update(state), HOOK, "no answer", NOW)
     state = alert_state.keep_channels(state, [MAIL])
@@ -108,6 +108,6 @@ def test_the_journal_is_always_a_channel():
     assert alert_state.keep_channels(state, []) == state
 
 
-def test_what_is_open_is_bounded():
+def test_the_number_of_open_alerts_is_limited():
     many = [warn("etcd-failed", subject=str(number)) for number in range(MAX_OPEN + 9)]
     assert len(update(Alerts(), *many).open) == MAX_OPEN

@@ -1,4 +1,4 @@
-"""The alerts and the dashboard of the package ask for metrics that keel writes."""
+"""The packaged Prometheus rules and dashboard use only metrics that keel writes."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ from tests.monitoring.textfile import exporter_on, gauges
 SHIPPED = Path(keel.__file__).parent.parent / "debian" / "monitoring"
 
 
-def test_what_is_asked_of_keel_it_writes(tmp_path):
+def test_keel_writes_every_metric_that_the_rules_and_the_dashboard_use(tmp_path):
     world = World(tmp_path)
     world.cluster("abc")
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)

@@ -1,4 +1,4 @@
-"""Up, suspect or down, from samples of the byte counters."""
+"""Deciding from samples of WireGuard's byte counters whether a member is up, suspect or down."""
 
 import itertools
 
@@ -42,11 +42,11 @@ def _heard(after, before):
         "45 s, no answer": (_heard(55, 55), 100, False, Liveness.DOWN),
     },
 )
-def test_the_verdict(sample, now, answer, expected):
+def test_a_member_is_up_suspect_or_down(sample, now, answer, expected):
     assert judge(sample, now=now, answered=answer) is expected
 
 
-def test_without_growth_the_range_stays_and_the_silence_grows():
+def test_the_silence_grows_while_the_counter_stays_the_same():
     samples = _sample(_sample(_sample(Samples(), 0, 10), 32, 20), 32, 50)
     assert samples.peers[KEY] == PeerSample(
         received_bytes=32, sampled_at=50, heard_after=10, heard_before=20, heard_at=PUBLIC
@@ -55,24 +55,24 @@ def test_without_growth_the_range_stays_and_the_silence_grows():
     assert silent_at_most(samples.peers[KEY], now=51) == 41
 
 
-def test_the_first_look_at_a_counter_that_is_not_zero_proves_little():
+def test_the_first_sample_does_not_date_the_last_packet():
     sample = _sample(Samples(), 500, 1000).peers[KEY]
     assert judge(sample, now=1000, answered=False) is Liveness.SUSPECT
     assert silent_at_most(sample, now=1000) is None
 
 
-def test_an_interface_that_was_made_again_counts_from_zero():
+def test_a_recreated_interface_counts_from_zero():
     samples = _sample(Samples(), 500, 10)
     assert _sample(samples, 0, 20).peers[KEY].heard_before == 10
     assert _sample(samples, 32, 20).peers[KEY].heard_before == 20
 
 
-def test_an_answer_counts_as_heard_now():
+def test_a_response_counts_as_a_packet_received_now():
     sample = _sample(Samples(), 0, 10, answered=True).peers[KEY]
     assert silent_seconds(sample, now=12) == silent_at_most(sample, now=12) == 2
 
 
-def test_it_keeps_where_a_peer_was_when_it_was_heard():
+def test_a_sample_keeps_the_endpoint_of_the_last_packet():
     there, moved = Endpoint.parse("192.0.2.1:1"), Endpoint.parse("192.0.2.2:2")
     seen = take(Samples(), make_device(make_state(1, endpoint=there, received_bytes=1)), now=10)
     silent = make_device(make_state(1, endpoint=moved, received_bytes=1))
@@ -87,7 +87,7 @@ def test_samples_of_another_boot_are_forgotten():
     assert (sample.heard_after, sample.heard_before) == (0.0, 5)
 
 
-def test_peers_that_are_gone_are_forgotten_and_without_an_interface_all_are():
+def test_samples_of_missing_peers_and_of_a_missing_interface_are_dropped():
     samples = _sample(Samples(extra={"later": 1}), 1, 10)
     assert take(samples, make_device(), now=20).peers == {}
     assert take(samples, None, now=20) == Samples(extra={"later": 1})
@@ -97,7 +97,7 @@ GAPS = st.lists(st.floats(min_value=0.1, max_value=100), min_size=1, max_size=12
 
 
 @given(looks=GAPS, packets=GAPS)
-def test_however_often_it_looks_it_never_says_up_or_down_against_the_packets(looks, packets):
+def test_the_verdict_never_contradicts_the_packets_at_any_sampling_rate(looks, packets):
     arrivals = list(itertools.accumulate(packets))
     samples = _sample(Samples(), 0, 0.0)
     for now in itertools.accumulate(looks):

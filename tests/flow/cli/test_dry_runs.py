@@ -1,4 +1,4 @@
-"""`--dry-run` of the commands of a mesh: it says what the command does, and does nothing."""
+"""`--dry-run` of the mesh commands shows what the command would do, and changes nothing."""
 
 import base64
 import json
@@ -43,7 +43,7 @@ world = given(three_members)
 
 @contextmanager
 def nothing_happens(world):
-    """No file of any node is another, no machine was touched, no message left."""
+    """Assert that no file changes, no node has an effect, and no message is sent."""
     before = disks(world), done(world)
     yield
     assert (disks(world), done(world)) == before
@@ -55,7 +55,7 @@ def done(world):
 
 
 def shown(world, name, line):
-    """The steps that a dry run prints, as text and as JSON, and that it does nothing."""
+    """Return a dry run's steps. Assert that text and JSON agree, and that nothing changes."""
     with nothing_happens(world):
         status, out, err = typed(world, name, f"{line} --dry-run")
         assert (status, err) == (0, [])
@@ -69,7 +69,7 @@ def shown(world, name, line):
 
 
 def refused_alike(world, name, line):
-    """The rule by which both the dry run and the command refuse, with the same words."""
+    """Assert that the dry run and the command are refused with the same text. Return the rule."""
     with nothing_happens(world):
         dry = typed(world, name, f"{line} --dry-run")
     assert typed(world, name, line) == dry
@@ -109,7 +109,7 @@ def test_trust_add_shows_that_a_block_is_lifted(world):
     assert shown(world, "a", line) == [("lift-block", "b")]
 
 
-def test_trust_is_refused_alike(world):
+def test_trust_and_its_dry_run_are_refused_alike(world):
     assert refused_alike(world, "a", "mesh trust add --root a") == "trust-self"
     assert refused_alike(world, "a", "mesh trust drop --root x") == "member-unknown"
     world.open_window("a", "c")
@@ -117,7 +117,7 @@ def test_trust_is_refused_alike(world):
         assert refused_alike(world, "a", f"mesh trust {verb} --root b") == "window-open"
 
 
-def test_an_invite_is_made_by_the_command_alone(world):
+def test_a_dry_run_of_invite_creates_no_invite(world):
     line = "mesh invite --life 30m"
     for dry in (line, f"{line} --wait"):
         assert shown(world, "a", dry) == [
@@ -131,14 +131,14 @@ def test_an_invite_is_made_by_the_command_alone(world):
         assert listed == typed(world, "a", "mesh invite --list")
 
 
-def test_a_sync_that_fails_in_a_dry_run_is_not_noted(world):
+def test_a_failed_dry_run_of_sync_records_no_failure(world):
     host = world.host("a")
     host.files.write(host.paths.trust, b"damaged")
     assert typed(world, "a", "mesh sync --dry-run")[0] == 3
     assert not host.files.exists(host.paths.sync_failed)
 
 
-def test_an_invite_that_the_last_release_froze_is_listed_so(world):
+def test_an_invite_that_an_earlier_release_froze_is_listed_as_frozen(world):
     host, state = world.host("a"), world.make_invite("a", life=timedelta(minutes=1)).state
     save_invite(host, replace(state, extra={"bad_macs": 10}))
     for shows in ("frozen", "expired"):
@@ -148,7 +148,7 @@ def test_an_invite_that_the_last_release_froze_is_listed_so(world):
         world.net.clock.sleep(60)
 
 
-def test_an_invite_is_refused_alike(world):
+def test_invite_and_its_dry_run_are_refused_alike(world):
     world.node("x", mode="cloud")
     assert refused_alike(world, "x", "mesh invite") == "not-in-mesh"
     assert refused_alike(world, "a", "mesh invite --life 25h") == "invite-life"
@@ -163,7 +163,7 @@ def test_an_invite_is_refused_alike(world):
     assert refused_alike(world, "a", "mesh invite") == "clock-off"
 
 
-def test_a_cancelled_invite_takes_its_claimant_along(world):
+def test_cancelling_a_claimed_invite_removes_the_joining_node(world):
     token = world.invite("a")
     line = f"mesh invite --cancel {token.invite[:8]}"
     assert shown(world, "a", line) == [("cancel-invite", token.invite)]
@@ -184,7 +184,7 @@ def test_a_cancelled_invite_takes_its_claimant_along(world):
     assert refused_alike(world, "a", "mesh invite --cancel ffff") == "invite-unknown"
 
 
-def test_a_cancelled_invite_of_one_that_is_alone_tells_nobody(fresh):
+def test_cancelling_an_invite_on_the_only_member_notifies_no_member(fresh):
     mesh_of(fresh, "a")
     token = fresh.invite("a")
     fresh.node("d", mode="cloud")
@@ -200,7 +200,7 @@ def test_a_cancelled_invite_of_one_that_is_alone_tells_nobody(fresh):
     assert refused_alike(fresh, "a", f"mesh invite --cancel {token.invite}") == "signer-not-live"
 
 
-def test_a_creation_shows_its_steps(fresh):
+def test_create_shows_its_steps(fresh):
     fresh.node("a", mode="cloud")
     assert shown(fresh, "a", "mesh create") == [
         ("make-keys", "this node"),
@@ -214,7 +214,7 @@ ENDS = ["become-member", "raise", "confirm"]
 
 
 def token_file(world, token, name="d"):
-    """The command line that joins with it."""
+    """Write the token to a file, and return the command line that joins with it."""
     path = world.net.nodes[name].root / "token"
     path.write_text(encode_token(token))
     return f"mesh join --token-file {path}"
@@ -225,14 +225,14 @@ def actions(world, name, line):
 
 
 def dies_before(world, token, what):
-    """d's join is killed just before this effect."""
+    """Kill d's join just before this effect."""
     node = world.net.nodes["d"]
     node.effects.crash_on = lambda text: what in text
     assert node.dies(lambda: world.join("d", token))
     node.new_life()
 
 
-def test_a_join_shows_its_steps_and_asks_nobody(world):
+def test_join_shows_its_steps_without_contacting_the_inviter(world):
     world.node("d", mode="cloud")
     token = world.invite("a")
     line = token_file(world, token)
@@ -252,7 +252,7 @@ def test_a_join_shows_its_steps_and_asks_nobody(world):
     assert typed(world, "d", line)[:2] == (0, expected)
 
 
-def test_a_capable_node_s_join_shows_what_it_does_for_etcd(world):
+def test_join_shows_its_steps_for_etcd(world):
     world.node("d")
     line = token_file(world, replace(world.invite("a"), endpoints=()))
     found = shown(world, "d", line)
@@ -261,7 +261,7 @@ def test_a_capable_node_s_join_shows_what_it_does_for_etcd(world):
     assert ("first-contact", "the inviter") in found
 
 
-def test_a_join_that_was_cut_off_shows_what_is_left(world):
+def test_an_interrupted_join_shows_the_remaining_steps(world):
     world.node("d", mode="cloud")
     token, other = world.invite("a"), world.invite("b")
     line = token_file(world, token)
@@ -279,12 +279,12 @@ def test_a_join_that_was_cut_off_shows_what_is_left(world):
     assert typed(world, "d", line)[:2] == (0, "Joined the mesh as d.")
 
 
-def test_a_member_whose_inviter_it_does_not_know_redeems_with_its_own_keys(world):
+def test_a_member_that_does_not_know_the_inviter_redeems_the_invite_with_its_own_keys(world):
     stranger = replace(world.invite("a"), inviter=SigningKey("0" * 64))
     assert actions(world, "b", token_file(world, stranger, "b")) == [*REDEEMS, *ENDS]
 
 
-def test_a_join_of_another_mesh_is_given_up_by_the_command_alone(world):
+def test_a_dry_run_does_not_discard_the_unfinished_join_to_another_mesh(world):
     for name in "dx":
         world.node(name, mode="cloud")
     world.create("x")
@@ -303,7 +303,7 @@ def test_a_join_of_another_mesh_is_given_up_by_the_command_alone(world):
     assert world.host("d").files.names(world.host("d").paths.pending_joins) == ()
 
 
-def test_a_member_gives_a_join_up_and_keeps_its_interface(world):
+def test_a_member_that_discards_an_unfinished_join_keeps_its_interface(world):
     world.node("d", mode="cloud")
     token = world.invite("a")
     dies_before(world, token, "/v1/hello")
@@ -311,7 +311,7 @@ def test_a_member_gives_a_join_up_and_keeps_its_interface(world):
     assert found == [("discard-pending", token.mesh)]
 
 
-def test_a_join_is_refused_alike(world):
+def test_join_and_its_dry_run_are_refused_alike(world):
     for name in "dx":
         world.node(name, mode="cloud")
     world.create("x")
@@ -342,7 +342,7 @@ def test_a_join_is_refused_alike(world):
         "created in the future, within the tolerance": (-0.01, ""),
     },
 )
-def test_a_clock_by_which_every_inviter_refuses_is_told_before_one_is_asked(world, hours, rule):
+def test_a_dry_run_of_join_checks_the_times_of_the_token(world, hours, rule):
     world.node("d", mode="cloud")
     line = token_file(world, world.invite("a"))
     world.net.nodes["d"].clock.wrong_by = timedelta(hours=hours)
@@ -356,7 +356,7 @@ def test_a_clock_by_which_every_inviter_refuses_is_told_before_one_is_asked(worl
     assert json.loads(real[1])["rule"] in ("join-clock", rule)
 
 
-def test_a_confirmation_shows_what_follows_from_a_removal(world):
+def test_confirm_shows_the_remaining_steps_of_a_removal(world):
     open_removal(world)
     whole = [("confirm", "the removal of b"), ("sign-removal", "b"), ("tell-members", "b")]
     assert shown(world, "a", "network confirm") == whole
@@ -367,13 +367,13 @@ def test_a_confirmation_shows_what_follows_from_a_removal(world):
     assert shown(world, "a", "network undo") == []
 
 
-def test_a_right_that_was_lost_meanwhile_leaves_a_block(world):
+def test_confirming_a_removal_without_the_right_to_remove_only_blocks_the_member(world):
     world.open_window("b", "c")  # b never had the right to remove c
     assert shown(world, "b", "network confirm")[1:] == [("block-here", "c")]
     assert typed(world, "b", "network confirm")[:2] == (6, "Blocked c on this node only.")
 
 
-def test_a_confirmation_shows_the_settings_that_stay_and_an_undoing_what_goes(world):
+def test_confirm_and_undo_show_the_changed_settings(world):
     open_reset(world)
     what = "the change of the WireGuard port and MTU"
     assert shown(world, "a", "network confirm") == [
@@ -387,14 +387,14 @@ def test_a_confirmation_shows_the_settings_that_stay_and_an_undoing_what_goes(wo
     assert typed(world, "a", "network undo")[:2] == (0, f"Undid {what}.")
 
 
-def test_a_change_whose_record_is_torn_is_shown_to_be_undone(world):
+def test_undo_shows_a_change_whose_file_is_damaged(world):
     world.net.nodes["a"].paths.pending_change.write_bytes(b"{")
     line = "network undo"
     assert shown(world, "a", line) == [("undo-change", DAMAGED_CHANGE)]
     assert typed(world, "a", line)[:2] == (0, "Undid the pending network change.")
 
 
-def test_a_clock_is_accepted_by_the_command_alone(fresh):
+def test_accept_clock_has_a_dry_run(fresh):
     mesh_of(fresh, "a")
     line = "mesh doctor --accept-clock"
     now = codec.format_time(fresh.host("a").clock.now().replace(microsecond=0))
@@ -404,13 +404,13 @@ def test_a_clock_is_accepted_by_the_command_alone(fresh):
         assert typed(fresh, "a", "mesh doctor --dry-run") == typed(fresh, "a", "mesh doctor")
 
 
-def test_a_clock_that_members_contradict_is_refused_alike(world):
+def test_accept_clock_and_its_dry_run_are_refused_if_other_members_disagree(world):
     world.net.nodes["b"].clock.wrong_by = timedelta(hours=1)
     world.sync("b")
     assert refused_alike(world, "b", "mesh doctor --accept-clock") == "clock-contradicted"
 
 
-def test_alerts_show_who_would_be_told_what(tmp_path):
+def test_alert_shows_the_channels_and_the_alerts(tmp_path):
     world = two_with_alert_channels(tmp_path)
     line = "mesh etcd alert"
     names = [*notify.channel_names(world.spec("a")).values()]
@@ -434,7 +434,7 @@ def test_alerts_show_who_would_be_told_what(tmp_path):
     assert shown(world, "a", line) == []
 
 
-def test_a_node_in_no_mesh_tells_nobody(fresh):
+def test_a_node_without_a_mesh_sends_no_alert(fresh):
     spec = fresh.node("a").paths.spec
     spec.write_text(spec.read_text() + CHANNELS)
     assert shown(fresh, "a", "mesh etcd alert") == []
@@ -447,16 +447,16 @@ UP, SYNC = "mesh up", "mesh sync"
 
 
 def invites(world):
-    """The peers of a's invites, by what they are called; those of the joins are used."""
+    """Return the names of the WireGuard peers of a's invites, including the used invites."""
     return [f"invite {one.invite}" for one in load_invites(world.host("a"))]
 
 
-def test_up_and_sync_have_little_to_do_where_all_is_well(world):
+def test_up_and_sync_have_few_steps_on_a_healthy_node(world):
     assert shown(world, "a", UP) == [FIREWALL]
     assert shown(world, "a", SYNC) == [FIREWALL, EXCHANGE]
 
 
-def test_up_shows_what_a_boot_has_to_raise(world):
+def test_up_and_sync_show_their_steps_after_a_boot(world):
     node = world.net.nodes["a"]
     node.power_off()
     node.power_on()
@@ -477,7 +477,7 @@ def test_up_shows_what_a_boot_has_to_raise(world):
     assert shown(world, "a", SYNC) == [FIREWALL, listens, EXCHANGE]
 
 
-def test_up_shows_what_was_changed_by_hand(world):
+def test_up_and_sync_show_the_repair_of_manual_changes(world):
     node = world.net.nodes["a"]
     device = node.wireguard.devices["keel0"]
     b, stranger = world.loaded("b"), WgKey(base64.b64encode(bytes(32)).decode())
@@ -501,7 +501,7 @@ def test_up_shows_what_was_changed_by_hand(world):
     assert shown(world, "a", UP) == [FIREWALL]
 
 
-def test_up_shows_that_a_capable_node_bounds_tcp_where_the_spec_says_so(world):
+def test_up_shows_the_tcp_bound_if_the_spec_sets_it(world):
     world.make_capable("b")
     assert shown(world, "b", UP) == [FIREWALL, ("sign-self", "this node")]
     edit(world, "b", "network:", "network:\n  tcp_bound: host")
@@ -514,7 +514,7 @@ def test_up_shows_that_a_capable_node_bounds_tcp_where_the_spec_says_so(world):
     assert shown(world, "b", UP) == [FIREWALL]
 
 
-def test_up_names_invites_and_claimants(world):
+def test_up_names_the_peers_of_invites_and_joining_nodes(world):
     world.node("d", mode="cloud")
     dies_before(world, world.invite("a"), "/v1/hello")
     world.net.nodes["a"].wireguard.devices["keel0"].peers.clear()
@@ -523,7 +523,7 @@ def test_up_names_invites_and_claimants(world):
 
 
 @pytest.mark.parametrize("line", [UP, SYNC])
-def test_a_change_that_nobody_confirmed_is_shown_to_be_undone_first(world, line):
+def test_an_abandoned_network_change_is_undone_first(world, line):
     world.open_window("a", "b")  # its timer is gone
     undone = [("undo-change", "the removal of b"), ("raise", "interface")]
     assert shown(world, "a", line) == undone
@@ -534,12 +534,12 @@ def test_a_change_that_nobody_confirmed_is_shown_to_be_undone_first(world, line)
     assert not store.change_is_pending(world.host("a"))
 
 
-def test_a_sync_leaves_what_waits(world):
+def test_sync_keeps_a_pending_network_change(world):
     open_removal(world)
     assert shown(world, "a", SYNC) == [FIREWALL, ("exchange-records", "c")]
 
 
-def test_a_sync_shows_which_invites_end_and_which_are_forgotten(world):
+def test_sync_shows_which_invites_expire_and_which_are_deleted(world):
     token = world.invite("a", life=timedelta(minutes=1))
     for seconds, action in ((61, "end-invite"), (86400, "forget-invite")):
         world.net.clock.sleep(seconds)
@@ -549,7 +549,7 @@ def test_a_sync_shows_which_invites_end_and_which_are_forgotten(world):
     assert load_invites(world.host("a")) == ()
 
 
-def test_a_sync_shows_the_peers_that_are_made_again(world):
+def test_sync_shows_the_peers_that_it_recreates(world):
     world.node("d", mode="cloud")
     dies_before(world, world.invite("a"), "/v1/hello")
     world.net.clock.sleep(61)
@@ -562,20 +562,20 @@ def test_a_sync_shows_the_peers_that_are_made_again(world):
     assert ("renew-peer", "b") in shown(world, "a", SYNC)
 
 
-def test_a_sync_shows_that_it_confirms_a_join_that_was_begun(world):
+def test_sync_shows_the_confirmation_of_an_unfinished_join(world):
     world.node("d", mode="cloud")
     dies_before(world, world.invite("a"), "/v1/hello")
     found = shown(world, "d", SYNC)
     assert found[-2:] == [("confirm", "the inviter"), ("exchange-records", "a, b, c")]
 
 
-def test_a_sync_of_one_that_is_alone_asks_nobody(fresh):
+def test_sync_on_the_only_member_exchanges_no_records(fresh):
     mesh_of(fresh, "a")
     assert shown(fresh, "a", SYNC) == [FIREWALL]
 
 
 @pytest.mark.parametrize("line", [UP, SYNC])
-def test_where_no_mesh_is_both_are_refused_alike(fresh, line):
+def test_up_and_sync_are_refused_without_a_mesh(fresh, line):
     fresh.node("a")
     assert refused_alike(fresh, "a", line) == "not-in-mesh"
 
@@ -593,7 +593,7 @@ READ_ONLY = {
     "keel spec show",
 }
 A_PASS = {"keel mesh etcd tend"}
-"""Each of its steps asks the others and acts on their answers before the next one looks."""
+"""A tend has no dry run, because each step depends on the results of the steps before it."""
 
 
 def test_every_command_that_changes_something_has_a_dry_run():

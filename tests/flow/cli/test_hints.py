@@ -1,4 +1,4 @@
-"""What commands say to whom does not know what to type next."""
+"""The notes and hints that tell an operator what has happened and what to do next."""
 
 import errno
 
@@ -24,7 +24,7 @@ def world(tmp_path):
     return World(tmp_path / "world")
 
 
-def test_env_says_that_no_etcd_runs_yet(world):
+def test_env_reports_that_the_node_is_not_in_a_cluster_yet(world):
     world.mesh("ab")
     world.timers()
     status, out, err = typed(world, "a", "mesh etcd env")
@@ -32,7 +32,7 @@ def test_env_says_that_no_etcd_runs_yet(world):
     assert err[0] == "keel: this node is not a member of an etcd cluster"
 
 
-def test_env_of_a_member_of_the_cluster_says_nothing_else(world):
+def test_env_prints_no_note_on_a_cluster_member(world):
     formed(world)
     assert typed(world, "a", "mesh etcd env")[2] == []
 
@@ -41,14 +41,14 @@ def test_env_of_a_member_of_the_cluster_says_nothing_else(world):
     "command",
     ["mesh etcd form --dry-run", "mesh etcd form", "mesh sync", "mesh leave --dry-run"],
 )
-def test_a_node_without_company_asks_nobody(world, command):
+def test_the_only_member_shows_no_progress_about_other_members(world, command):
     world.mesh("a")
     typed(world, "a", command)
     waited = world.net.nodes["a"].console.waited
     assert [text for text in waited if text.endswith(" ") or "waiting for" in text] == []
 
 
-def test_a_change_to_the_network_of_a_node_without_company_asks_nobody(world):
+def test_a_network_change_on_the_only_member_shows_no_progress(world):
     world.mesh("a")
     path = world.net.nodes["a"].paths.spec
     path.write_text(path.read_text().replace("port: 51820", "port: 51820, mtu: 1300"))
@@ -56,7 +56,7 @@ def test_a_change_to_the_network_of_a_node_without_company_asks_nobody(world):
     assert world.net.nodes["a"].console.waited == []
 
 
-def test_there_is_no_place_to_replace_where_no_cluster_is(world):
+def test_recover_is_refused_before_the_cluster_has_started(world):
     world.mesh("ab")
     world.timers()
     for name in "ab":
@@ -67,7 +67,7 @@ def test_there_is_no_place_to_replace_where_no_cluster_is(world):
 
 @pytest.mark.lives
 @pytest.mark.parametrize(("names", "awaited"), [("abcd", "a, b, c"), ("abcdef", "5 members")])
-def test_members_are_named_in_the_order_in_which_a_person_looks_for_them(world, names, awaited):
+def test_members_are_listed_in_the_order_of_their_names(world, names, awaited):
     """A progress line has room for three names. More members are only counted."""
     world.mesh(names)
     world.timers()
@@ -80,12 +80,12 @@ def test_members_are_named_in_the_order_in_which_a_person_looks_for_them(world, 
     assert [line.split()[0] for line in out.splitlines()[1:]] == [*names.replace("d", "")]
 
 
-def test_a_trust_list_without_company_says_so(world):
+def test_trust_list_reports_that_there_are_no_other_members(world):
     world.mesh("a")
     assert typed(world, "a", "mesh trust list")[2] == ["keel: the mesh has no other members"]
 
 
-def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
+def test_join_reports_what_was_done_and_what_etcd_waits_for(world, tmp_path):
     for name in "abc":
         world.node(name)
     world.create("a")
@@ -109,14 +109,14 @@ def test_a_join_says_what_was_done_and_what_is_awaited(world, tmp_path):
     )
 
 
-def test_serials_are_shown_where_etcd_alone_is(world):
+def test_only_etcd_status_shows_certificate_serials(world):
     formed(world)
     serial = status_json(world.host("a"))["etcd"]["certificates"][0]["serial"]
     assert serial not in typed(world, "a", "mesh status")[1]
     assert serial in typed(world, "a", "mesh etcd status")[1]
 
 
-def test_a_join_beside_a_pass_of_the_timer_says_so_in_no_jargon(world):
+def test_a_join_reports_that_the_etcd_timer_is_already_running(world):
     world.mesh("a")
     world.node("b")
     joined = world.join("b", world.invite("a"))
@@ -126,7 +126,7 @@ def test_a_join_beside_a_pass_of_the_timer_says_so_in_no_jargon(world):
     assert lines[-1] == "the etcd timer is running in the background and continues the work"
 
 
-def test_a_join_whose_first_pass_meets_a_full_disk_is_a_join_and_says_so(world):
+def test_a_full_disk_after_a_join_is_reported_without_failing_the_join(world):
     world.mesh("a")
     world.node("b")
     joined = world.join("b", world.invite("a"))
@@ -135,7 +135,7 @@ def test_a_join_whose_first_pass_meets_a_full_disk_is_a_join_and_says_so(world):
     assert "no space left on device" in lines[-1]
 
 
-def test_env_without_a_certificate_names_what_issues_it(world):
+def test_env_without_a_certificate_names_the_command_that_issues_one(world):
     world.mesh("a")
     world.timers()
     host = world.host("a")
@@ -146,7 +146,7 @@ def test_env_without_a_certificate_names_what_issues_it(world):
     assert typed(world, "a", "mesh etcd env")[0] == 0
 
 
-def test_who_does_not_hear_a_voter_says_that_and_why(world):
+def test_a_blocked_or_offline_voter_gives_one_warning(world):
     formed(world)
     world.sync("a")
     typed(world, "b", "mesh remove c")
@@ -160,7 +160,7 @@ def test_who_does_not_hear_a_voter_says_that_and_why(world):
 
 
 @pytest.mark.parametrize("entry", ["51820", "7000"], ids=["old port", "a NAT's"])
-def test_an_endpoint_that_keeps_the_old_port_is_named(world, entry):
+def test_apply_warns_of_an_endpoint_that_keeps_the_old_port(world, entry):
     world.mesh("ab")
     path = world.net.nodes["a"].paths.spec
     changed = f'port: 51999, endpoints: ["198.51.100.1:{entry}"]'
@@ -170,7 +170,7 @@ def test_an_endpoint_that_keeps_the_old_port_is_named(world, entry):
     assert bool(named) is (entry == "51820")
 
 
-def test_a_trial_of_no_channels_says_where_they_belong(world):
+def test_a_test_alert_without_channels_explains_how_to_add_one(world):
     world.node("a")
     status, out, err = typed(world, "a", "mesh etcd alert --test")
     assert (status, out) == (0, "No alert was sent.")
@@ -178,7 +178,7 @@ def test_a_trial_of_no_channels_says_where_they_belong(world):
     assert typed(world, "a", "mesh etcd alert")[2] == []
 
 
-def test_a_member_whose_mode_was_taken_back_is_still_called_a_voter(world):
+def test_a_member_whose_mode_was_changed_is_still_shown_as_a_voter(world):
     formed(world)
     path = world.net.nodes["b"].paths.spec
     path.write_text(path.read_text().replace("cloud_advanced", "cloud"))
@@ -190,7 +190,7 @@ def test_a_member_whose_mode_was_taken_back_is_still_called_a_voter(world):
 
 
 @pytest.mark.parametrize("command", ["mesh create", "mesh join --token-file {token}"])
-def test_a_member_is_told_in_which_mesh_it_is_already(world, tmp_path, command):
+def test_create_and_join_on_a_member_name_its_mesh(world, tmp_path, command):
     world.mesh("ab")
     token = tmp_path / "token"
     token.write_text(world.make_invite("a").token.reveal().decode())
@@ -199,7 +199,7 @@ def test_a_member_is_told_in_which_mesh_it_is_already(world, tmp_path, command):
     assert (status, out) == (0, f"Nothing to do: this node is already a member of mesh {mesh}.")
 
 
-def test_who_wants_to_go_without_a_quorum_is_given_the_whole_command(world):
+def test_leave_without_a_quorum_gives_the_complete_command(world):
     formed(world)
     for name in "ac":
         world.net.nodes[name].power_off()
@@ -211,7 +211,7 @@ def test_who_wants_to_go_without_a_quorum_is_given_the_whole_command(world):
     assert typed(world, "b", "mesh leave --without-quorum --confirm b")[0] == 0
 
 
-def test_a_node_does_not_leave_by_a_slip(world):
+def test_leave_needs_a_confirmation(world):
     world.mesh("ab")
     status, _, err = typed(world, "b", "mesh leave")
     assert status == 3
@@ -224,7 +224,7 @@ def test_a_node_does_not_leave_by_a_slip(world):
     assert (status, out) == (0, "Removed b (this node) from the mesh.")
 
 
-def test_a_node_whose_leave_was_cut_off_is_asked_for_the_name_it_had(world):
+def test_an_interrupted_leave_is_confirmed_with_the_former_name(world):
     world.mesh("ab")
     victim = world.net.nodes["b"]
     victim.effects.crash_on = lambda text: text.startswith("wg drop")
@@ -234,7 +234,7 @@ def test_a_node_whose_leave_was_cut_off_is_asked_for_the_name_it_had(world):
     assert typed(world, "b", "mesh leave --confirm b")[0] == 0
 
 
-def test_a_sync_says_whom_it_reached_by_name(world):
+def test_sync_names_the_members_that_it_reached(world):
     world.mesh("a", mode="cloud")
     alone = cli_sync.sync.run(world.host("a")).text
     assert alone == "There is no other member to synchronize with."
@@ -252,7 +252,7 @@ def test_a_sync_says_whom_it_reached_by_name(world):
     assert report.text == "Could not synchronize with any member."
 
 
-def test_warnings_about_members_stand_in_their_names_order(fresh):
+def test_warnings_about_members_are_sorted_by_name(fresh):
     fresh.mesh("abcde")
     for name in "bcde":
         fresh.net.nodes[name].power_off()
@@ -263,7 +263,7 @@ def test_warnings_about_members_stand_in_their_names_order(fresh):
 
 
 @pytest.mark.parametrize("size", [4000, 2 << 20])
-def test_a_marker_that_is_far_too_large_is_told_as_a_damaged_file(fresh, size):
+def test_an_oversized_marker_is_reported_as_a_damaged_file(fresh, size):
     fresh.mesh("a")
     host = fresh.host("a")
     host.paths.etcd_marker.parent.mkdir(parents=True)

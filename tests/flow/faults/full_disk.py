@@ -1,9 +1,9 @@
-"""Tests of disks that say no: from each write of a story on, until there is room again.
+"""Runs a story on a disk that rejects all writes from some point on.
 
-As in tests.flow.faults.kill a story is arranged once, and each point runs in a fork from the same
-bytes. The victim's disk refuses from that write on; what was asked for ends with a typed error or
-goes on without it; everything on disk can be read meanwhile; then the disk is well, the same is
-done again, and the end is the same as ever. A point that was not hit is a failure.
+As in tests.flow.faults.kill, a story is set up once, and each point runs in a fork from the same
+bytes. The command must either fail with a typed error or continue without the write, and all state
+must stay readable. Then the disk works again, and repeating the command must give the usual end
+state. A point that is not reached is a failure.
 """
 
 import errno
@@ -30,7 +30,7 @@ CHANGES = GROWS | {"link", "rename", "unlink", "rmdir", "set_access"}
 
 
 class Trouble(Enum):
-    """How a disk says no."""
+    """The error with which the disk rejects writes."""
 
     FULL = errno.ENOSPC
     QUOTA = errno.EDQUOT
@@ -43,7 +43,7 @@ class Trouble(Enum):
 
 @dataclass
 class Refusing:
-    """A disk that takes so many more writes; memory, which /run is, is another matter."""
+    """A disk that accepts `left` more writes. /run is in memory, and is not affected."""
 
     trouble: Trouble
     left: int
@@ -66,8 +66,11 @@ def is_write(step: Primitive, trouble: Trouble) -> bool:
 def refuse_everywhere(
     story: Story, scratch: Path, trouble: Trouble, *, sample: int | None
 ) -> tuple[int, int]:
-    """Refuse from every write on, or from about so many, evenly spread; how many of how many.
-    AssertionError with every point that did not come to the same end."""
+    """Run the story once for each write, or for about `sample` evenly spread writes.
+
+    Returns the number of tested writes and of all writes. The AssertionError lists every write that
+    led to a different end state.
+    """
     world = story.arrange(scratch / "disks")
     shutil.copytree(scratch / "disks", scratch / "pristine", symlinks=True)
     count = forked(lambda: _writes(story, world, trouble))
@@ -115,7 +118,7 @@ def _refuse_and_go_on(story: Story, world: World, number: int, trouble: Trouble)
 
 
 def _read_all(victim: FakeNode) -> None:
-    """Whatever there is of keel's state can be read, and reading changes nothing."""
+    """Check that all of keel's state can be read."""
     host: Host = victim.host
     store.load(host)
     load_invites(host)

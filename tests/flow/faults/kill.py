@@ -1,9 +1,9 @@
-"""Kill tests: one arrangement, then a process of its own for every point at which a node may die.
+"""Kill tests: a node is crashed at every point of a flow, and must reach the same end state.
 
-A `Story` is arranged once. For each point of its clean run the test process is forked, the fork
-lets the victim die exactly there, brings it back, lets operators and timers go on, and looks at the
-end; the disks are put back before the next. So every point starts from the same bytes, keys and
-clocks. A point that was not hit is a failure.
+A `Story` is set up once. For each effect of a run without a crash, the test process is forked. The
+fork crashes the victim at that effect, revives it, repeats the command, runs the timers and checks
+the result. The disks are restored before the next fork, so every point starts from the same bytes,
+keys and clocks. A point that is not reached is a failure.
 """
 
 import os
@@ -52,7 +52,7 @@ class Story:
 
 
 class Tally(NamedTuple):
-    """How many points of how many the victim died at, and how it came back."""
+    """The kind of revival, the number of points that were tested, and the number of all points."""
 
     revival: str
     died_at: int
@@ -156,7 +156,7 @@ def _put_back(victim: FakeNode, durable: DiskModel) -> None:
     for data in (victim.paths.etcd_data, victim.paths.etcd_next_data):
         if data.exists():
             kept = image / data.relative_to(victim.root)
-            if kept.is_file():  # what another program made has no content in the model
+            if kept.is_file():  # the model has no content for files of other programs
                 kept.unlink()
             shutil.rmtree(kept, ignore_errors=True)
             shutil.copytree(data, kept)
@@ -183,12 +183,12 @@ def forked(run: Callable[[], T]) -> T:
     child = os.fork()
     if child == 0:
         os.close(reader)
-        sys.settrace(None)  # what runs in here is too chancy a sample to count as covered
+        sys.settrace(None)  # the sampled points vary, so they must not count for coverage
         status = 1
         try:
             answer = pickle.dumps(run())
             status = 0
-        except BaseException:  # noqa: BLE001  # the one way out of a fork is its exit status
+        except BaseException:  # noqa: BLE001  # a fork must always reach os._exit
             answer = traceback.format_exc().encode()
         with os.fdopen(writer, "wb") as pipe:
             pipe.write(answer)

@@ -1,4 +1,4 @@
-"""Helpers that test_kill.py shares with other tests."""
+"""The stories that the tests of kills, power cuts and full disks run."""
 
 import base64
 from datetime import timedelta
@@ -33,7 +33,7 @@ from tests.flow.growing import three_voters, voters
 from tests.flow.held import crl
 from tests.flow.world import World
 
-# --- arrangements
+# --- setups
 
 
 @arranged
@@ -77,7 +77,7 @@ def a_third_invited(scratch):
 
 @arranged
 def a_third_invited_by_b(scratch):
-    """b is not the signer: it relays, and c asks by itself."""
+    """b is not the signer. It relays the request, and c also asks the signer directly."""
     world = two_members(scratch)
     world.node("c")
     world.tokens["c"] = world.invite("b")
@@ -86,7 +86,7 @@ def a_third_invited_by_b(scratch):
 
 @arranged
 def a_claim_that_lapsed(scratch):
-    """c was granted and promised a bootstrap; its confirmation was lost until its time was over."""
+    """c got a certificate and a place in a bootstrap, but its invite expired unconfirmed."""
     world = two_members(scratch)
     world.node("c")
     world.tokens["c"] = world.invite("a", life=timedelta(minutes=30))
@@ -140,7 +140,7 @@ def one_lost_its_data(scratch):
 
 @arranged
 def a_year_passed(scratch):
-    """Every intermediate is due, and every leaf and the CRL long overdue."""
+    """Every intermediate certificate is due. The 30-day certificates and the CRL have expired."""
     world = three_voters(scratch)
     world.net.clock.leap(270 * 86400.0)
     return world
@@ -157,7 +157,8 @@ def a_crl_is_due(scratch):
 
 @arranged
 def one_has_news(scratch):
-    """b was away while c joined and a's trust changed: its next sync has much to take and give."""
+    """b was cut off while c joined and b changed its trust roots. So b has records to fetch and
+    send."""
     world = World(scratch)
     world.mesh("ab", spare="c", mode="cloud")
     world.net.partition("b", "ac")
@@ -169,7 +170,7 @@ def one_has_news(scratch):
     return world
 
 
-# --- what is done, and done again
+# --- actions, and their repetition after the crash
 
 
 def create(world):
@@ -186,7 +187,7 @@ def invite(world):
 
 
 def invite_again(world):
-    """The operator types the command again, and the token it prints is good."""
+    """Create another invite, and check that its token works."""
     invite(world)
     world.node("b")
     world.join("b", world.tokens["b"])
@@ -203,7 +204,7 @@ def join(name):
 
 
 def join_again(name, others):
-    """The same command with the same token, the same keys and so the same address."""
+    """Repeat the join with the same token. The node must keep its keys, and so its address."""
 
     def act(world):
         began_with = _address_begun(world, name)
@@ -247,13 +248,13 @@ def replace(world):
 
 
 def replace_again(world):
-    """The same command, once who was away has caught up; it says so when it was done."""
+    """Repeat the command after the victim has caught up. It is refused if it had completed."""
     world.timers(*"abc")
     host, spec = world.host("b"), world.spec("b")
     refused = tolerate(lambda: member_place.recover(host, spec, world.loaded("b")))
     assert refused is None or getattr(refused, "rule", "") in ("replace-serves", "locked"), refused
     voters_become(world, *"abc")
-    world.timers("b", seconds=member_place.REPLACE_SECONDS)  # a request is kept for so long
+    world.timers("b", seconds=member_place.REPLACE_SECONDS)  # until the stored request expires
 
 
 def voters_become(world, *names):
@@ -270,7 +271,7 @@ def form(world):
 
 
 def form_again(world):
-    world.settle()  # a member that was off asks the others first who still is one
+    world.settle()  # a member that was off must exchange rosters first
     world.form("a")
     world.rest("a", "b", "c", rounds=12)
 
@@ -293,7 +294,7 @@ def leave(world):
 
 
 def leave_again(world):
-    """Typed again, unless it was done: then the node says that it is in no mesh."""
+    """Repeat the command, unless the node has already left."""
     if store.load(world.host("b")) is not None:
         world.leave("b")
     world.timers("a", "c")
@@ -304,12 +305,12 @@ def renew(world):
 
 
 def renew_again(world):
-    """What was granted and not seen in use yet is looked at again by the next passes."""
+    """Run more passes, which check that the new certificates are in use."""
     world.timers(*"abc", seconds=5.0, rounds=4)
 
 
 def _address_begun(world, name):
-    """The address that follows from the keys that the node holds already."""
+    """Return the address that follows from the node's stored keys, if it has any."""
     host, mesh = world.host(name), world.tokens[name].mesh
     for place in (host.paths.pending_join(mesh), host.paths.mesh):
         raw = host.files.read(place / "signing.key")
@@ -319,12 +320,12 @@ def _address_begun(world, name):
     return None
 
 
-# --- the ends
+# --- checks of the end state
 
 
 def members_are(*names):
-    """One mesh of exactly these, the same everywhere; each invite went to one, each key was
-    admitted once, and everybody lets everybody in."""
+    """Check that exactly these nodes are members, have the same roster and are peers of each other.
+    Each invite was used by one node, and each key was admitted once."""
 
     def holds(world):
         nodes = {name: world.loaded(name) for name in names}
@@ -374,7 +375,7 @@ def whole_under_a_new_id(world):
 
 
 def nothing_is_open(world, *names):
-    """Nobody waits in a line, no wish is left, and the signer's log is closed."""
+    """Check that all queues and the signer's log of learners are empty."""
     for name in names:
         assert files.load_queue(world.host(name)).entries == ()
     assert files.load_learner_log(world.host("a")) == LearnerLog()
@@ -397,8 +398,7 @@ def nothing_is_left_of_the_claim(world):
 
 
 def every_chain_is_new(world):
-    """One new intermediate each, in use and with leaves of its own; etcd was not restarted, and
-    nothing failed."""
+    """Check that each member uses one new intermediate certificate, and that no step failed."""
     ledger = files.load_ledger(world.host("a"))
     for name in "abc":
         host, node = world.host(name), world.loaded(name)

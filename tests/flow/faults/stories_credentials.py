@@ -1,4 +1,4 @@
-"""Certificates for programs, killed at every effect: made, renewed, revoked, on both ends."""
+"""Kill stories for issuing, renewing and revoking the certificate of a program."""
 
 from pathlib import Path
 
@@ -51,7 +51,8 @@ def revoke_again(world: World) -> None:
 
 
 def it_has_its_files(world: World) -> None:
-    """The newest that the signer signed, with the one key."""
+    """Check that the program has the newest certificate, and that all its certificates share a
+    key."""
     host, now = world.host("b"), world.host("a").clock.now()
     place = host.paths.installed_credential("patroni")
     issued = valid_credentials(files.load_ledger(world.host("a")), now, world.loaded("b").address)

@@ -1,4 +1,4 @@
-"""Kill stories of a voter's removal, of its revocation, and of a signer whose disk was put back."""
+"""Kill stories for a voter's removal and revocation, and for a signer whose disk was restored."""
 
 import shutil
 from pathlib import Path
@@ -27,7 +27,7 @@ def three_voters(scratch: Path) -> World:
 
 @arranged
 def put_back(scratch: Path) -> World:
-    """a's state is that of a copy from before c's certificates were revoked."""
+    """a's state was restored from a copy that was made before c's certificates were revoked."""
     world = three_voters(scratch)
     state = world.host("a").paths.etcd
     kept = scratch / "copy"
@@ -44,7 +44,7 @@ def put_back(scratch: Path) -> World:
 
 @arranged
 def removed_by_b(scratch: Path) -> World:
-    """Nobody else has heard of it yet."""
+    """b has signed the removal of c. No other member has the record yet."""
     world = three_voters(scratch)
     for name, other in ("bc", "cb"):
         world.trust(name, other)
@@ -60,7 +60,7 @@ def remove(world: World) -> None:
 
 
 def remove_again(world: World) -> None:
-    """What was armed is undone by its timer; typed again."""
+    """Let the timer undo any pending change, then repeat the command."""
     world.settle()
     world.net.clock.sleep(TIMER)
     world.timers("a", "b")
@@ -75,7 +75,7 @@ def leave(world: World) -> None:
 
 
 def leave_again(world: World) -> None:
-    """The same command, for as long as c is in the mesh; the others' timers take it out of etcd."""
+    """Repeat the command if c is still in the mesh. The other members then remove c from etcd."""
     world.settle()
     if store.load(world.host("c")) is not None:
         world.leave("c")
@@ -84,7 +84,7 @@ def leave_again(world: World) -> None:
 
 
 def c_left(world: World) -> None:
-    """c is in no mesh, its state is aside as a whole, and its etcd stands; a and b go on alone."""
+    """Check that c has moved all its state aside, and that a and b continue without c."""
     host = world.host("c")
     assert store.load(host) is None
     assert not host.paths.mesh.exists()
@@ -105,7 +105,7 @@ def c_left(world: World) -> None:
 
 
 def revoke(world: World) -> None:
-    """b brings the signer the removal of c."""
+    """b sends the removal of c to the signer."""
     revocation.ask_signer(world.host("b"), world.loaded("b"), world.loaded("c").key)
     world.settle()
 
@@ -132,7 +132,8 @@ def removed(world: World) -> None:
 
 
 def revoked(world: World) -> None:
-    """One line in the ledger, and the same CRL on a and b, installed for etcd as well."""
+    """Check that a and b have the same CRL, that it revokes c, and that it is installed for
+    etcd."""
     granted = files.load_intermediate(world.host("c"))
     assert granted is not None
     seen = {name: crl(world, name) for name in "ab"}

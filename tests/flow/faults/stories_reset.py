@@ -1,5 +1,4 @@
-"""The kill stories of a reset: the survivor that holds the root, one that does not, and the signer
-that is asked."""
+"""Kill stories for a reset on the signer, and for a reset on another survivor."""
 
 from collections.abc import Callable
 from functools import partial
@@ -19,7 +18,7 @@ Arrange = Callable[[Path], World]
 
 @arranged
 def one_left(scratch: Path) -> World:
-    """Of three; it is the signer."""
+    """Only the signer is left of three voters."""
     world = three_voters(scratch)
     world.etcd.write_logs()
     die(world, *"bc")
@@ -28,7 +27,7 @@ def one_left(scratch: Path) -> World:
 
 @arranged
 def two_left(scratch: Path) -> World:
-    """Of four: the signer, and b, whose log is newer."""
+    """Two of four voters are left: the signer, and b, whose log is newer."""
     world = three_voters(scratch)
     world.join("d", world.invite("a"))
     grow(world, *"abcd")
@@ -49,8 +48,7 @@ def reset(at: str, *dead: str, world: World) -> None:
 
 
 def reset_again(at: str, *dead: str, world: World) -> None:
-    """The same command, once who was away has caught up; it says that the cluster lives when it was
-    done."""
+    """Repeat the command after the victim has caught up. It is refused if it had completed."""
     world.timers(*living(world))
     refused = tolerate(partial(reset, at, *dead, world=world))
     assert refused is None or getattr(refused, "rule", "") == "reset-has-leader", refused
@@ -58,7 +56,7 @@ def reset_again(at: str, *dead: str, world: World) -> None:
 
 
 def holds(world: World) -> None:
-    """Whoever is left serves one cluster that has every key, and no other one has a leader."""
+    """Check that the survivors serve one cluster with all keys, and that no other has a leader."""
     names = living(world)
     (cluster,) = {one.cluster.serial: one.cluster for one in led(world)}.values()
     assert len(cluster.voters()) == len(names)

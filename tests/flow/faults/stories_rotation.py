@@ -1,5 +1,4 @@
-"""Kill stories of a whole rotation of etcd's root, from its start to the end of the old one, and of
-the way back, and of its replacement at once."""
+"""Kill stories for a root rotation, for its rollback, and for `replace-ca-now`."""
 
 from collections.abc import Callable
 from functools import partial
@@ -17,26 +16,26 @@ from tests.flow.world import World
 
 PASSES = 40
 Type = Callable[[Host, Node], object]
-"""What an operator types."""
+"""A command that the operator runs on the signer."""
 
 
 def rotate(world: World) -> None:
-    """Each command as soon as it is its turn, and the timers; until somebody dies."""
+    """Run the timers, and each command when it is due, until the rotation ends or a node dies."""
     _go(world, signer.start, signer.drop_old)
 
 
 def take_back(world: World) -> None:
-    """To the last phase with a way back, and back, once."""
+    """Rotate until the phase `switched`, then roll back."""
     _go(world, signer.start, signer.roll_back)
 
 
 def replace_now(world: World) -> None:
-    """Typed again if it was cut off before it counted."""
+    """Replace the root. The command is repeated if it was killed before it took effect."""
     _go(world, partial(signer.replace_now, typed="a"))
 
 
 def again(story: Callable[[World], None]) -> Callable[[World], None]:
-    """Once all have booted."""
+    """Continue the story after the timers have run once on all nodes."""
 
     def go_on(world):
         world.timers(seconds=10.0)
@@ -52,7 +51,7 @@ def _go(world: World, begins: Type, ends: Type | None = None) -> None:
         host, node = world.host("a"), world.loaded("a")
         phase = signer.fetch_status(host, node).phase
         if phase is RotationPhase.IDLE:
-            tolerate(partial(begins, host, node))  # whoever was killed may not serve again yet
+            tolerate(partial(begins, host, node))  # the victim may not be serving yet
         if phase is RotationPhase.SWITCHED and ends is not None:
             ends(host, node)
         world.timers(seconds=7.0)

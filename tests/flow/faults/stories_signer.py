@@ -1,4 +1,4 @@
-"""The signer moves or is replaced, killed at every effect on each side: one signs in the end."""
+"""Kill stories for moving and replacing the signer. Exactly one signer must remain."""
 
 from pathlib import Path
 
@@ -41,7 +41,7 @@ def move_again(world: World) -> None:
 
 
 def replace(world: World) -> None:
-    """From the old signer's disk: an export needs seconds for its passphrase."""
+    """Use the old signer's disk, because decrypting an export takes seconds."""
     host, node = world.host("b"), world.loaded("b")
     tolerate(lambda: signer_export.replace(host, node, world.host("a").paths.etcd, None))
 
@@ -57,7 +57,7 @@ def passes(world: World, *names: str) -> None:
 
 
 def b_signs_for(world: World, names: str) -> None:
-    """With all that was granted before."""
+    """Check that b is the only signer, and that its ledger has all earlier certificates."""
     found = [name for name in names if State(world.host(name)).authority is not None]
     assert found == ["b"]
     for name in names:
@@ -100,7 +100,7 @@ def make_new_root_again(world: World) -> None:
 
 
 def new_root_signs(world: World) -> None:
-    """With one new root, which both have."""
+    """Check that b signs with one new root, which both members trust."""
     (new, old) = files.load_roots(world.host("b"))
     assert certs.generation_of(old) == 1
     for name in "bc":

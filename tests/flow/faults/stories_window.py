@@ -1,4 +1,4 @@
-"""Kill stories of the network window: by a removal, by new settings, and of its undoing."""
+"""Kill stories for pending network changes: a removal, new settings, and the undo of each."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -13,7 +13,7 @@ from tests.flow.world import World
 
 PORT = 51999
 TIMER = 125.0
-"""Seconds after which whatever was armed is undone."""
+"""Seconds after which any pending change has been undone."""
 
 
 @arranged
@@ -38,7 +38,7 @@ def edited(scratch: Path) -> World:
 
 @arranged
 def removal_armed(scratch: Path) -> World:
-    """Over an SSH session from b, so that only the operator could confirm it."""
+    """The removal of b is pending. a has an SSH session from b, so the operator must confirm."""
     world = three(scratch)
     world.net.nodes["a"].machine.sessions = (world.loaded("b").address,)
     world.remove("a", "b")
@@ -55,7 +55,7 @@ def reset_armed(scratch: Path) -> World:
 
 @arranged
 def votes_pending(scratch: Path) -> World:
-    """b has voted on the founder, whom nobody may remove by right; one vote more suffices."""
+    """b has voted to remove the founder, which has no inviter. One more vote is a majority."""
     world = three(scratch)
     world.remove("b", "a", Mode.VOTE)
     world.timers()
@@ -67,7 +67,7 @@ def remove(name: str, whom: str, mode: Mode = Mode.PLAIN) -> Callable[[World], o
 
 
 def remove_again(name: str, whom: str, mode: Mode = Mode.PLAIN) -> Callable[[World], object]:
-    """The timer undoes what was armed; typed again."""
+    """Let the timer undo any pending change, then repeat the command."""
 
     def again(world):
         world.settle()
@@ -85,7 +85,7 @@ def confirm(world: World) -> None:
 
 
 def confirm_again(world: World) -> None:
-    """Typed again while it still waits; else the timer was first."""
+    """Confirm again. If the timer has already undone the change, repeat the removal."""
     tolerate(lambda: world.confirm("a"))
     world.net.nodes["a"].machine.sessions = ()
     remove_again("a", "b")(world)
@@ -116,8 +116,8 @@ def timers(world: World) -> None:
 
 
 def gone(whom: str, *names: str) -> Callable[[World], None]:
-    """These know of it, let it in no more, and hold one roster; nothing waits, nothing was signed
-    twice."""
+    """Check that these members have the same roster and no peer for `whom`, that no change is
+    pending, and that no record was signed twice."""
 
     def holds(world):
         address = world.loaded(whom).address

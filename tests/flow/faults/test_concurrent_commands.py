@@ -1,6 +1,9 @@
-"""Two operators at once: another command runs whole at an effect of the first one's, on the same
-node or another. Nobody meets a bug; who is refused is told why and what to do; both again, and the
-end is one that the two come to one after the other. For a pass of a timer nobody is refused."""
+"""Two commands at the same time, on the same node or on different nodes.
+
+The second command runs completely at one of the first command's effects. A refusal must have a
+summary and a remedy, and a timer's pass must never cause one. After the refused commands are
+repeated, the mesh and the cluster must be consistent.
+"""
 
 import random
 import shutil
@@ -35,7 +38,7 @@ def whole(scratch):
 
 @arranged
 def with_lost_data(scratch, name="c"):
-    """The same, and the data of one is gone."""
+    """Like `whole`, but one voter has lost its etcd data."""
     world = whole(scratch)
     node = world.net.nodes[name]
     node.units.stop(UNIT)
@@ -88,11 +91,11 @@ SOME = (
     (with_lost_data, "c: recover", "d: join"),
 )
 TIMERS = frozenset({"a: tend", "c: tend", "d: tend", "a: sync", "d: sync", "a: up", "a: alert"})
-"""What runs beside every command, unasked: nobody is refused for it."""
+"""These run automatically beside any command, so they must not cause a refusal."""
 
 
 def run(world, command):
-    """A command's refusal, which says what to do."""
+    """Run a command and return its error, if any. An error must have a summary and a remedy."""
     error = tolerate(lambda: COMMANDS[command](world))
     if error is not None:
         assert error.summary()
@@ -101,7 +104,7 @@ def run(world, command):
 
 
 def at_once(world, first, second, effect):
-    """`second` just before that effect of `first`; who was refused tries again; time passes."""
+    """Run `second` just before an effect of `first`, repeat what failed, and run the timers."""
     node = world.net.nodes[first[0]]
     node.new_life()
     refused: dict[str, KeelError | None] = {}
@@ -128,7 +131,7 @@ def at_once(world, first, second, effect):
 
 
 def holds(world):
-    """One cluster, one view of the mesh, and every member of it that can be is a voter."""
+    """Check that there is one cluster and one list of members, and that no work is left."""
     assert len(world.etcd.births()) == 1
     here = [name for name in joined(world) if world.loaded(name).address in _known(world)]
     views = {frozenset(m.display for m in world.loaded(name).view.members) for name in here}
@@ -147,7 +150,7 @@ def _known(world):
 
 
 def effects_of(world, command):
-    """Where the other one may come in: before what is no mere fsync."""
+    """Return the numbers of the command's effects, except for fsyncs."""
     node = world.net.nodes[command[0]]
     node.new_life()
     run(world, command)
@@ -155,7 +158,7 @@ def effects_of(world, command):
 
 
 def everywhere(arrange, first, second, scratch, sample):
-    """At so many of the first one's effects, each from the same bytes."""
+    """Test `sample` of the first command's effects, each from the same initial state."""
     world = arrange(scratch / "disks")
     shutil.copytree(scratch / "disks", scratch / "pristine", symlinks=True)
     places = forked(lambda: effects_of(world, first))
@@ -173,7 +176,7 @@ def everywhere(arrange, first, second, scratch, sample):
 @pytest.mark.parametrize(
     ("arrange", "first", "second"), SOME, ids=[f"{one}, {two}" for _, one, two in SOME]
 )
-def test_two_commands_at_once_come_to_an_end_of_one_after_the_other(
+def test_selected_pairs_of_concurrent_commands_leave_a_consistent_mesh(
     tmp_path, arrange, first, second
 ):
     everywhere(arrange, first, second, tmp_path, 2)
@@ -190,7 +193,5 @@ def test_two_commands_at_once_come_to_an_end_of_one_after_the_other(
     ],
     ids=[*FIRST, *(f"data lost, {one}" for one in FIRST_AFTER_LOSS), "data lost, a: recover"],
 )
-def test_any_two_commands_at_once_come_to_an_end_of_one_after_the_other(
-    tmp_path, arrange, first, second
-):
+def test_all_pairs_of_concurrent_commands_leave_a_consistent_mesh(tmp_path, arrange, first, second):
     everywhere(arrange, first, second, tmp_path, 3)

@@ -1,6 +1,7 @@
-"""A full or a read-only disk, or a used-up quota, at every write of every story of the kill tests:
-a typed error or a note of what is missing, state that can be read, and the same command finishes
-later."""
+"""The kill stories on a disk that is full, read-only or over its quota.
+
+The command reports the problem, the state stays readable, and the same command completes later.
+"""
 
 import errno
 from pathlib import Path
@@ -31,7 +32,7 @@ HERE_AND_THERE = [
 @pytest.mark.parametrize(
     ("story", "trouble"), HERE_AND_THERE, ids=[f"{s}: {t.name}" for s, t in HERE_AND_THERE]
 )
-def test_a_disk_that_refuses_loses_nothing(tmp_path, story, trouble):
+def test_selected_stories_recover_from_a_disk_error(tmp_path, story, trouble):
     tried, _ = refuse_everywhere(STORIES[story], tmp_path, trouble, sample=2)
     assert tried >= 2
 
@@ -45,14 +46,14 @@ def test_a_disk_that_refuses_loses_nothing(tmp_path, story, trouble):
 )
 @pytest.mark.parametrize("trouble", list(Trouble), ids=lambda it: it.name.lower())
 @pytest.mark.parametrize("story", STORIES)
-def test_a_disk_that_refuses_anywhere_loses_nothing(tmp_path, story, trouble, sample):
+def test_all_stories_recover_from_a_disk_error(tmp_path, story, trouble, sample):
     tried, count = refuse_everywhere(STORIES[story], tmp_path, trouble, sample=sample)
     assert tried == count or sample is not None
     only_deletes = story == "window by removal, undone" and trouble is not Trouble.READ_ONLY
     assert (count == 0) == only_deletes
 
 
-def test_a_root_that_is_half_installed_is_not_damaged(tmp_path):
+def test_a_half_installed_root_does_not_count_as_damaged(tmp_path):
     story = STORIES["signer replaced"]
     world = story.arrange(tmp_path)
     world.net.nodes["b"].disk.refuse = (
@@ -63,7 +64,7 @@ def test_a_root_that_is_half_installed_is_not_damaged(tmp_path):
     assert State(world.host("b")).authority is None
 
 
-def test_a_full_run_directory_costs_its_hints_and_no_pass(world):
+def test_a_full_run_directory_does_not_make_a_pass_fail(world):
     world.cluster("abc")
     world.sync("b")
     victim = world.net.nodes["a"]
@@ -83,7 +84,7 @@ def test_a_full_run_directory_costs_its_hints_and_no_pass(world):
     assert any(text.startswith("Could not save an optional file: ") for text in victim.console.said)
 
 
-def test_a_sync_that_fails_is_told_by_status_and_alerts_until_there_is_room(world):
+def test_a_failed_sync_is_in_the_status_and_the_alerts_until_the_disk_has_space(world):
     world.cluster("abc", spare="d")
     victim = world.net.nodes["b"]
     world.timers(seconds=600.0)
@@ -108,7 +109,7 @@ def test_a_sync_that_fails_is_told_by_status_and_alerts_until_there_is_room(worl
     assert alerts(world, "b")[-1].startswith("alert: resolved: ")
 
 
-def test_a_sync_that_waits_for_another_command_has_not_failed(world):
+def test_a_sync_that_finds_the_lock_held_records_no_failure(world):
     world.mesh("a", mode="cloud")
     host = world.host("a")
     with host.locks.hold(host.paths.lock, what="the mesh"), pytest.raises(LockHeld):

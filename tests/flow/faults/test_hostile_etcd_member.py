@@ -1,5 +1,4 @@
-"""A member that is one, signs what it says, and lies about the etcd cluster: nobody else is
-harmed."""
+"""A member that signs false statements about the etcd cluster does not harm the other members."""
 
 import json
 
@@ -43,7 +42,7 @@ def world(tmp_path):
 
 
 def lies(world, name, **twists):
-    """From now on that member's answers to these kinds are what `twist` makes of the true ones."""
+    """Make the member pass its responses of these kinds through the given functions."""
     node = world.net.nodes[name]
     handlers = etcd.doors()
     kinds = dict(handlers.etcd)
@@ -61,7 +60,7 @@ def _twisted(act, twist):
 
 
 def forged(reply, values):
-    """What this keel itself would not say."""
+    """Return a copy of the reply with values that keel's own validation would reject."""
     copy = replace(reply)
     for name, value in values.items():
         object.__setattr__(copy, name, value)
@@ -87,7 +86,7 @@ OUT_OF_RANGE: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("claim", UNPROVEN)
-def test_who_claims_more_than_it_can_show_stops_the_signer_once_an_hour_at_most(world, claim):
+def test_an_unproven_claim_stops_the_signer_at_most_once_an_hour(world, claim):
     host, before = world.host("a"), _crl_number(world)
     lies(world, "b", probe=lambda reply: replace(reply, **UNPROVEN[claim]))
     world.timers(rounds=6)
@@ -100,7 +99,7 @@ def test_who_claims_more_than_it_can_show_stops_the_signer_once_an_hour_at_most(
 
 
 @pytest.mark.parametrize("claim", OUT_OF_RANGE)
-def test_who_answers_with_a_number_that_is_none_has_not_answered(world, claim):
+def test_a_response_with_a_number_out_of_range_is_ignored(world, claim):
     host = world.host("a")
     lies(world, "b", probe=lambda reply: forged(reply, OUT_OF_RANGE[claim]))
     found = probe_capable(State(host, world.loaded("a")))
@@ -108,8 +107,8 @@ def test_who_answers_with_a_number_that_is_none_has_not_answered(world, claim):
     assert files.load_restored(host) is None
 
 
-def test_who_claims_more_and_then_says_nothing_stops_the_signer_once_an_hour_at_most(world):
-    """With one more who answers: of two others both have to be heard."""
+def test_a_claim_followed_by_a_refusal_stops_the_signer_at_most_once_an_hour(world):
+    """d is needed because the signer must hear from both members if there are only two others."""
     host = world.host("a")
     world.admit("d")
     world.timers(rounds=2)
@@ -129,7 +128,7 @@ def _crl_number(world):
     return State(world.host("a")).crl.number
 
 
-def test_only_what_a_node_signed_itself_says_how_long_its_disk_lived(world):
+def test_only_a_record_that_the_node_signed_proves_its_disk_age(world):
     record = says(world, "b", lived=10**9)
     before = disk_age.ask_remembered_age(world.host("a"))
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=record))
@@ -142,8 +141,8 @@ def test_only_what_a_node_signed_itself_says_how_long_its_disk_lived(world):
     assert world.formed("abc")
 
 
-def test_nobody_speaks_for_the_etcd_of_another(tmp_path):
-    """e waits in line and says that d, a learner that is off, has caught up."""
+def test_a_member_cannot_report_the_state_of_another_members_etcd(tmp_path):
+    """e is in the queue, and claims that the offline learner d has caught up."""
     world = growing.three_voters(tmp_path)
     world.etcd.catch_up_seconds = 10**6
     for name in "de":
@@ -161,7 +160,7 @@ def test_nobody_speaks_for_the_etcd_of_another(tmp_path):
     assert growing.voters(world) == "abc"
 
 
-def test_enrolments_in_a_loop_end_and_the_ledger_stays_small(world):
+def test_repeated_enrolments_are_refused_and_the_ledger_stays_small(world):
     host, node = world.host("b"), world.loaded("b")
     signer = members.find(node.view, "a")
     reasons = []
@@ -181,7 +180,7 @@ def test_enrolments_in_a_loop_end_and_the_ledger_stays_small(world):
     assert _crl_number(world) == 2
 
 
-def test_who_calls_itself_the_signer_keeps_no_joiner_from_its_grant(fresh):
+def test_a_false_signer_record_does_not_keep_a_new_node_from_its_certificate(fresh):
     fresh.mesh("ab")
     fresh.admit("x", mode="cloud")
     node = fresh.loaded("b")
@@ -208,7 +207,7 @@ def test_who_calls_itself_the_signer_keeps_no_joiner_from_its_grant(fresh):
 @pytest.mark.parametrize(
     "name", ["record", "cluster.json", "queue.json", "crl.der", "holder", "failures.json"]
 )
-def test_a_state_file_that_cannot_be_read_is_shown_and_stops_no_look(world, name):
+def test_a_damaged_state_file_is_reported_and_does_not_stop_the_status(world, name):
     path = world.host("c").paths.etcd / name
     path.write_bytes(b"garbage")
     found = status_json(world.host("c"))

@@ -1,4 +1,5 @@
-"""A member, or a token's signer, that signs what is valid and means harm: it harms nobody else."""
+"""Harmful messages with valid signatures, from a member or an inviter, do not harm other
+members."""
 
 import base64
 from datetime import UTC, datetime
@@ -34,7 +35,7 @@ world = given(three_members)
 
 
 def tell(world, teller, listener, *records):
-    """The teller says these records to one member, and keeps none of them."""
+    """Send the records from `teller` to `listener`, without storing them on `teller`."""
     node = world.loaded(teller)
     member = members.find(node.view, listener)
     ask = RosterRequest(digest=roster.digest(node.roster), records=records)
@@ -57,7 +58,7 @@ NOWHERE = {
     [pytest.param(None, id="inside the mesh")]
     + [pytest.param(value, id=name) for name, value in NOWHERE.items()],
 )
-def test_endpoints_that_no_packet_should_go_to_are_left_out_and_stop_no_sync(world, endpoint):
+def test_unusable_endpoints_are_skipped_and_do_not_stop_the_sync(world, endpoint):
     bad = endpoint or inside(world)
     good = world.net.nodes["b"].endpoint(51820)
     tell(
@@ -82,7 +83,7 @@ def peer_of(world, at, name):
     return device.peers[wireguard].endpoint
 
 
-def test_who_is_blocked_here_is_not_heard_while_its_peer_is_still_there(world):
+def test_a_blocked_member_is_rejected_while_its_peer_still_exists(world):
     host, node = world.host("a"), world.loaded("a")
     tell(world, "b", "a")
     blocked = with_block(node.trust, world.loaded("b").key, why="", now=host.clock.now())
@@ -92,7 +93,7 @@ def test_who_is_blocked_here_is_not_heard_while_its_peer_is_still_there(world):
     tell(world, "c", "a")
 
 
-def test_a_joiner_may_not_take_its_invites_own_key(world):
+def test_a_joiner_cannot_use_the_wireguard_key_of_its_invite(world):
     joiner = world.node("d", mode="cloud")
     token = world.invite("a")
     _take_key_of_invite(world, joiner, token.invite)
@@ -100,13 +101,13 @@ def test_a_joiner_may_not_take_its_invites_own_key(world):
         world.join("d", token)
 
 
-def test_a_member_that_takes_an_invites_key_later_stops_no_sync(world):
+def test_a_member_that_changes_to_the_key_of_an_invite_does_not_stop_the_sync(world):
     joiner = world.node("d", mode="cloud")
     token = world.invite("a")
     world.join("d", token)
     world.settle()
     wireguard = _take_key_of_invite(world, joiner, token.invite)
-    with pytest.raises(PeerError):  # a looks for it under the new key at once
+    with pytest.raises(PeerError):  # a switches to the new key before it responds
         tell(world, "d", "a", says(world, "d", wireguard=wireguard))
     world.sync("a")
     assert world.loaded("d").address in world.peers("a")
@@ -114,7 +115,7 @@ def test_a_member_that_takes_an_invites_key_later_stops_no_sync(world):
 
 
 def _take_key_of_invite(world, joiner, invite):
-    """Make the joiner's WireGuard key the one that the token makes; its public key."""
+    """Give the joiner the WireGuard key that is derived from the token. Return the public key."""
     node = world.loaded("a")
     (state,) = (i for i in load_invites(world.host("a")) if i.invite == invite)
     pair = state.keys(node.mesh, node.prefix).pair
@@ -138,7 +139,7 @@ def test_a_machine_with_very_many_addresses_joins_and_syncs(world):
 
 
 def answers(world, name, *, body, time):
-    """From now on this member gives this signed answer, whatever it is asked."""
+    """Make the member send this signed response to every request."""
     node = world.loaded(name)
 
     def handle(path, source, raw):
@@ -199,7 +200,7 @@ def test_a_member_that_dawdles_and_has_always_more_to_tell_holds_no_pass_up(worl
 
 
 @pytest.mark.lives
-def test_one_member_s_word_of_a_removal_ends_no_voter(fresh):
+def test_one_members_claim_of_a_removal_does_not_stop_a_voter(fresh):
     fresh.cluster("abc")
     token = fresh.invite("c")
     keys = derive(

@@ -1,4 +1,4 @@
-"""Killed at every effect of every flow, and run again: always the same end."""
+"""A flow that is killed at any effect reaches the same end state when it is run again."""
 
 from collections.abc import Callable
 
@@ -15,7 +15,7 @@ Note = Callable[[str, object], None]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("story", STORIES)
-def test_killed_here_and_there_it_comes_to_the_same_end(tmp_path, story, record_property):
+def test_a_story_recovers_from_a_kill_at_a_few_points(tmp_path, story, record_property):
     for tally in kill_everywhere(STORIES[story], tmp_path, list(Revival), sample=1):
         record_property(KILLED, (story, *tally))
 
@@ -29,7 +29,7 @@ def test_killed_here_and_there_it_comes_to_the_same_end(tmp_path, story, record_
 )
 @pytest.mark.parametrize("revival", list(Revival), ids=lambda it: it.name.lower())
 @pytest.mark.parametrize("story", STORIES)
-def test_killed_anywhere_it_comes_to_the_same_end(
+def test_a_story_recovers_from_a_kill_at_any_point(
     tmp_path, story, revival, sample, record_property
 ):
     (tally,) = kill_everywhere(STORIES[story], tmp_path, [revival], sample=sample)

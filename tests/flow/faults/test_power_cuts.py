@@ -1,9 +1,9 @@
-"""The power goes at every point of the recorded trace of a create, a join and a bootstrap.
+"""A power cut at every disk operation of a create, a join and a bootstrap.
 
-What each flow does to its node's disk is recorded once; every prefix of it is made into the disk
-that a power cut leaves, and asked what node it is. It never knows less than it knew a moment
-before, so it can never act as a fresh one; and it can always be read. That the next run then goes
-on from there to the same end is shown by the kill tests, which cut the power too.
+The disk operations of each flow are recorded once. Every prefix of that trace is turned into the
+disk that a power cut would leave. Each such disk must be readable, and must have at least the state
+of the disk before it. So a node never mistakes itself for a new node. The kill tests show that the
+next run continues from there.
 """
 
 import base64
@@ -40,7 +40,7 @@ STAGES = {Stage.IDLE: 0, Stage.STARTING: 1, Stage.FORMED: 2}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Knows:
-    """What a disk says of its node; every field only ever grows."""
+    """The state that is stored on a node's disk. Every field may only grow."""
 
     keys: frozenset[bytes]
     member: bool
@@ -57,7 +57,7 @@ class Knows:
     lived: int
 
     def lost(self, later):
-        """What a later look no longer knows."""
+        """Return the names of the fields that have shrunk in `later`."""
         return [one.name for one in fields(self) if not _grew(self, later, one.name)]
 
 
@@ -67,7 +67,7 @@ def _grew(before, after, name):
 
 
 def knows(host):
-    """Read as the commands read it: StateCorrupt for what they would stop at."""
+    """Read the state as the commands do. Raises StateCorrupt if a file is damaged."""
     node = store.load(host)
     records = node.roster.entries if node else {}
     invites = load_invites(host)
@@ -117,7 +117,7 @@ def _keys(host):
         "bootstrap, the other",
     ],
 )
-def test_a_power_cut_anywhere_leaves_a_disk_that_knows_all_it_knew(tmp_path, name, unsynced):
+def test_a_power_cut_at_any_point_loses_no_stored_state(tmp_path, name, unsynced):
     story = STORIES[name]
     world = story.arrange(tmp_path / "disks")
     victim = world.net.nodes[story.victim]

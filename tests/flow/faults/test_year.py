@@ -1,7 +1,7 @@
-"""A year in fast motion: five members and their timers.
+"""A simulated year of five members and their timers.
 
-The signer is away for two months and one member for forty days. What has to be renewed is, nothing
-expires that should not, what can't be renewed is told in time, and who comes back heals by itself.
+The signer is offline for two months, and one member for forty days. Certificates are renewed before
+they expire, a delayed renewal raises an alert, and a member that returns recovers automatically.
 """
 
 from datetime import timedelta
@@ -18,14 +18,14 @@ from keel.mesh.node import store
 from tests.flow.growing import five_voters
 
 EVERY = 21.5
-"""Days from one round of the timers to the next: every leaf and the CRL are due by then, and none
-has ended. More often would only take longer."""
+"""Days between two rounds of the timers. By then the 30-day certificates and the CRL are due, but
+have not expired."""
 DAY = 86400.0
 NAMES = "abcde"
 
 
 def rounds(world, count, *, away=()):
-    """So many rounds; those that are here are tended, and are as they should be after each."""
+    """Run `count` rounds of the timers on the members that are online, and check each member."""
     here = [name for name in NAMES if name not in away]
     for _ in range(count):
         world.net.clock.leap(EVERY * DAY)
@@ -50,7 +50,7 @@ def nothing_expired(world, name):
 
 
 def renewal_alerts(world, name):
-    """What the journal of that node holds, but for what heals by itself."""
+    """Return the alerts in the node's journal that mention a renewal."""
     lines = world.net.nodes[name].console.said
     return [line for line in lines if line.startswith("alert: ") and "renew" in line]
 

@@ -25,7 +25,7 @@ def two_with_alert_channels(scratch):
 
 
 def break_start(world):
-    """By a marker of a start that keel's own state knows nothing of: a person is to judge that."""
+    """Make etcd's start fail, with a marker file from a cluster that keel does not know."""
     place = world.host("a").paths.etcd_marker
     place.parent.mkdir(parents=True, exist_ok=True)
     place.write_bytes(codec.dumps(Marker(formation=FormationId("0" * 16), attempt=1)))

@@ -1,4 +1,4 @@
-"""Alerts, gauges and silence on whole nodes."""
+"""Alerts, metrics and the warning `tend-silent`, on simulated nodes."""
 
 import json
 import re
@@ -27,7 +27,7 @@ world = given(two_with_alert_channels)
 
 
 def tend(world, name="a"):
-    """One pass, a minute and more after the last."""
+    """Wait until the next check is due, run a sync and a tend, and return the step `alerts`."""
     world.net.clock.sleep(notify.STATUS_INTERVAL_SECONDS + 1)
     world.sync(name)
     found = world.tend_step(name, "alerts")
@@ -36,13 +36,13 @@ def tend(world, name="a"):
 
 
 def events(world):
-    """What the webhook was told of the step `etcd`."""
+    """Return the events that the webhook received for the step `etcd`."""
     taken = [json.loads(what) for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
     found = [one for each in taken for one in each["alerts"]]
     return [one["event"] for one in found if one["subject"] == "etcd"]
 
 
-def test_a_failure_is_told_to_every_channel_once_reminded_daily_and_closed(world):
+def test_every_channel_gets_an_alert_a_daily_reminder_and_the_resolution(world):
     place = break_start(world)
     assert tend(world).result is Result.DONE
     tend(world)
@@ -60,7 +60,7 @@ def test_a_failure_is_told_to_every_channel_once_reminded_daily_and_closed(world
     assert of_etcd == ["critical", "critical (reminder)", "resolved"]
 
 
-def test_a_document_names_mesh_node_and_remedy(world):
+def test_an_alert_document_names_the_mesh_the_node_and_the_remedy(world):
     break_start(world)
     tend(world)
     (told,) = [what for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
@@ -75,7 +75,7 @@ def test_a_document_names_mesh_node_and_remedy(world):
     )
 
 
-def test_several_at_once_are_one_message(world):
+def test_simultaneous_alerts_are_sent_in_one_message(world):
     break_start(world)
     (world.host("a").paths.generation(1) / "root.key").write_bytes(b"")
     tend(world)
@@ -84,7 +84,7 @@ def test_several_at_once_are_one_message(world):
     assert re.search(r" and \d+ more$", mail.splitlines()[0])
 
 
-def test_what_a_channel_did_not_take_is_told_when_it_answers_again(world):
+def test_a_failed_delivery_is_retried_until_the_channel_responds(world):
     node = world.net.nodes["a"]
     node.alerts.deaf.add(HOOK)
     break_start(world)
@@ -102,7 +102,7 @@ def test_what_a_channel_did_not_take_is_told_when_it_answers_again(world):
     assert "alert-not-told" not in failed(world, "a")
 
 
-def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
+def test_a_failure_of_the_alert_unit_is_reported(world):
     node = world.net.nodes["a"]
     tells = node.units.on_start[ALERT_UNIT]
     node.units.on_start[ALERT_UNIT] = lambda: False
@@ -117,7 +117,7 @@ def test_a_unit_that_ends_before_it_tells_anybody_is_a_failure(world):
     assert "alert-not-told" not in failed(world, "a")
 
 
-def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
+def test_a_healthy_node_is_checked_only_at_the_slow_interval(world):
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
     for seconds, checks in ((5.0, False), (notify.STATUS_INTERVAL_SECONDS, False), (300.0, True)):
@@ -125,7 +125,7 @@ def test_while_all_is_well_it_looks_with_the_slow_timer_alone(world):
         assert (world.tend_step("a", "alerts").text != SKIPPED) is checks
 
 
-def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
+def test_a_node_with_a_failure_is_checked_once_a_minute(world):
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
     tend(world)
     break_start(world)
@@ -134,7 +134,7 @@ def test_while_something_is_wrong_it_looks_every_minute_and_no_faster(world):
         assert (world.tend_step("a", "alerts").text != SKIPPED) is checks
 
 
-def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeypatch):
+def test_a_failed_status_check_is_alerted_together_with_earlier_failures(world, monkeypatch):
     def deaf(interface):
         raise ProcFailed(["wg", "show", interface], 1, "no such module")
 
@@ -148,7 +148,7 @@ def test_a_look_that_fails_is_told_itself_with_what_failed_before(world, monkeyp
     assert {one["subject"] for one in json.loads(told)["alerts"]} >= {"etcd", "status"}
 
 
-def test_of_two_webhooks_an_operator_sees_which_one_failed(world):
+def test_a_test_alert_names_the_webhook_that_failed(world):
     node = world.net.nodes["a"]
     other = "https://bot:pa55@pager.example:8443/t0ken?key=k3y"
     more = f"{{channels: [{{type: webhook, url: '{other}'}}, "
@@ -162,12 +162,12 @@ def test_of_two_webhooks_an_operator_sees_which_one_failed(world):
     assert err == ["keel: monitor.channels[1], webhook to hooks.example: no answer"]
 
 
-def test_without_a_channel_or_anything_due_nobody_is_told(world):
+def test_nothing_is_sent_without_a_channel_or_a_due_alert(world):
     assert notify.deliver(world.host("b"), world.spec("b"), is_trial=True) == Done(value=())
     assert notify.deliver(world.host("a"), world.spec("a")) == Done(value=())
 
 
-def test_the_textfile_has_the_phase_the_ends_and_the_warnings(world):
+def test_the_metrics_have_the_phase_the_expiry_times_and_the_warnings(world):
     path, place = exporter_on(world, "a"), break_start(world)
     tend(world)
     found = gauges(path)
@@ -182,7 +182,7 @@ def test_the_textfile_has_the_phase_the_ends_and_the_warnings(world):
     assert found["keel_etcd_certificate_not_after_timestamp_seconds", "member"] > now
 
 
-def test_a_cluster_is_counted_in_the_textfile(tmp_path):
+def test_the_metrics_describe_the_cluster(tmp_path):
     made = World(tmp_path)
     made.cluster("abc")
     made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
@@ -195,8 +195,8 @@ def test_a_cluster_is_counted_in_the_textfile(tmp_path):
     assert found[("keel_crl_number",)] == 1.0
 
 
-def test_what_is_told_at_once_is_told_within_a_minute(tmp_path):
-    """A sync finds it: the next pass of the tend is up to five minutes away."""
+def test_an_urgent_alert_is_raised_within_a_minute(tmp_path):
+    """The sync detects the alarm, because the next tend may be five minutes away."""
     made = World(tmp_path)
     made.cluster("abc")
     made.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
@@ -211,13 +211,13 @@ def test_what_is_told_at_once_is_told_within_a_minute(tmp_path):
 
 
 def minute(world):
-    """The next pass of a's sync, and what it has run."""
+    """Wait a minute, then run a's sync and the units that it starts."""
     world.net.clock.sleep(60.0)
     world.sync("a")
     world.settle()
 
 
-def test_what_held_for_five_minutes_is_told_by_the_next_sync(world):
+def test_a_warning_that_lasted_five_minutes_is_alerted_by_the_next_sync(world):
     tend(world)
     world.host("a").paths.mesh.chmod(0o755)
     world.net.clock.sleep(notify.QUIET_INTERVAL_SECONDS)
@@ -228,7 +228,7 @@ def test_what_held_for_five_minutes_is_told_by_the_next_sync(world):
         minute(world)
 
 
-def test_a_member_is_told_of_by_how_long_it_was_silent_not_by_when_it_was_looked_for(world):
+def test_the_delay_of_a_member_down_alert_counts_from_the_last_packet(world):
     world.sync("a")
     world.net.cut("a", "b")
     world.net.clock.sleep(200.0)
@@ -239,7 +239,7 @@ def test_a_member_is_told_of_by_how_long_it_was_silent_not_by_when_it_was_looked
     assert sum("alert: critical: b is down" in line for line in lines) == 1
 
 
-def test_a_list_of_alerts_that_cannot_be_read_stops_no_sync(world):
+def test_a_damaged_alerts_file_does_not_stop_the_sync(world):
     tend(world)
     world.host("a").paths.alerts.write_bytes(b"{")
     minute(world)
@@ -247,8 +247,8 @@ def test_a_list_of_alerts_that_cannot_be_read_stops_no_sync(world):
 
 
 @pytest.mark.parametrize("mode", ["cloud", "cloud_advanced"])
-def test_every_node_tells_its_channels(fresh, mode):
-    """Whether or not it can run etcd."""
+def test_every_node_sends_alerts(fresh, mode):
+    """This includes nodes that cannot run etcd."""
     fresh.mesh("ab", mode=mode)
     spec = fresh.net.nodes["b"].paths.spec
     spec.write_text(spec.read_text() + CHANNELS)
@@ -260,7 +260,7 @@ def test_every_node_tells_its_channels(fresh, mode):
     ]
 
 
-def test_a_node_tells_its_channels_that_it_was_removed(fresh):
+def test_a_removed_node_sends_an_alert_about_its_removal(fresh):
     fresh.mesh("ab", mode="cloud")
     spec = fresh.net.nodes["b"].paths.spec
     spec.write_text(spec.read_text() + CHANNELS)
@@ -277,7 +277,7 @@ def silent(world, name):
     return [w.subject for w in found if w.code == "tend-silent"]
 
 
-def test_what_nothing_tends_is_reported_by_it_by_the_others_and_by_the_textfile(world):
+def test_a_stopped_etcd_timer_is_reported_by_the_node_by_other_members_and_in_the_metrics(world):
     tend(world, "a")
     tend(world, "b")
     world.net.clock.sleep(3 * 300 - 10)
@@ -294,7 +294,7 @@ def test_what_nothing_tends_is_reported_by_it_by_the_others_and_by_the_textfile(
 
 
 @pytest.mark.parametrize("stamp", [None, b"{", b"1e18"])
-def test_without_a_stamp_of_this_boot_it_is_the_boot_that_counts(world, stamp):
+def test_without_a_valid_timestamp_the_timer_counts_as_silent_since_boot(world, stamp):
     host = world.host("a")
     host.paths.tended.unlink()
     if stamp is not None:
@@ -303,8 +303,8 @@ def test_without_a_stamp_of_this_boot_it_is_the_boot_that_counts(world, stamp):
     assert last_pass.silent_seconds(host) == int(host.clock.monotonic())
 
 
-def test_a_boot_is_not_taken_for_a_tend_that_is_silent_since_the_machine_s(world):
-    """In a container the clock of the machine goes on, and /run is empty."""
+def test_a_container_that_just_booted_does_not_report_a_silent_timer(world):
+    """When a container boots, /run is empty, but the host's monotonic clock keeps running."""
     world.net.clock.sleep(last_pass.SILENT_SECONDS)
     world.net.nodes["a"].power_off()
     world.boot("a")
@@ -313,7 +313,7 @@ def test_a_boot_is_not_taken_for_a_tend_that_is_silent_since_the_machine_s(world
     assert sorted(silent(world, "a")) == ["a", "b"]
 
 
-def test_a_textfile_that_cannot_be_written_keeps_nobody_untold(world):
+def test_a_failure_to_write_the_metrics_does_not_stop_alerts(world):
     exporter_on(world, "a").mkdir()
     break_start(world)
     assert tend(world).result is Result.FAILED
@@ -322,7 +322,7 @@ def test_a_textfile_that_cannot_be_written_keeps_nobody_untold(world):
 
 
 @pytest.mark.parametrize("damage", [b"network: [", b""], ids=["garbled", "emptied"])
-def test_that_the_spec_cannot_be_read_is_told_to_the_channels_that_stood_there(world, damage):
+def test_an_invalid_spec_is_alerted_to_the_channels_of_the_last_valid_spec(world, damage):
     tend(world)
     world.net.nodes["a"].paths.spec.write_bytes(damage)
     for _ in range(2):  # the first pass finds the problem, the second raises the alert
@@ -332,7 +332,7 @@ def test_that_the_spec_cannot_be_read_is_told_to_the_channels_that_stood_there(w
     assert {who for who, about_it in told if about_it} == {HOOK, "root@localhost", "/usr/bin/tell"}
 
 
-def test_channels_that_were_taken_out_or_damaged_are_told_nothing(world):
+def test_removed_channels_and_a_damaged_copy_of_the_spec_leave_no_channel(world):
     kept = world.host("a").paths.spec_cache
     tend(world)
     path = world.net.nodes["a"].paths.spec

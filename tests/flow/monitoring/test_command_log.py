@@ -1,4 +1,4 @@
-"""`keel mesh log`: what was done to the mesh, and by whom."""
+"""`keel mesh log` shows what was done to the mesh, and by whom."""
 
 import json
 
@@ -24,7 +24,7 @@ def world(tmp_path):
 
 
 def keep_journal(calls, answers):
-    """journalctl has what logger was told, and a line of somebody else's."""
+    """Make journalctl return the logged messages, followed by entries that keel did not write."""
 
     def journal(_):
         logged = [one.argv[-1] for one in calls if one.argv[0] == "logger"]
@@ -60,7 +60,7 @@ def test_every_member_tells_who_came_and_went(world):
     assert text[-1].split(maxsplit=2)[1].endswith("@a")
 
 
-def test_who_does_not_say_what_was_typed_there_is_named(world):
+def test_a_member_whose_commands_cannot_be_fetched_is_named(world):
     typed(world, "b", "mesh up")
     assert log(world, "a")[-1] == ("b", "keel mesh up", "done")
     world.net.nodes["b"].power_off()
@@ -71,14 +71,14 @@ def test_who_does_not_say_what_was_typed_there_is_named(world):
     )
 
 
-def test_another_signer_and_another_root_are_told_by_every_member(tmp_path):
+def test_a_move_of_the_signer_is_in_the_log_of_other_members(tmp_path):
     world = three_voters(tmp_path)
     typed(world, "a", "mesh etcd signer move b")
     world.timers(*"abc", rounds=2)
     assert ("b", "", "b signs etcd's certificates with root g1") in log(world, "c")
 
 
-def test_what_changed_nothing_or_a_unit_ran_is_not_told(world, monkeypatch):
+def test_commands_that_changed_nothing_or_ran_in_a_unit_are_not_logged(world, monkeypatch):
     before = log(world, "b")
     typed(world, "b", "mesh leave --dry-run")
     typed(world, "b", "mesh remove nobody")
@@ -88,7 +88,7 @@ def test_what_changed_nothing_or_a_unit_ran_is_not_told(world, monkeypatch):
     assert log(world, "b") == before
 
 
-def test_a_command_that_did_not_finish_is_told_as_that(world):
+def test_an_incomplete_command_is_logged_with_its_outcome(world):
     for name in "ac":
         world.net.nodes[name].power_off()
     assert typed(world, "b", "mesh remove c")[0] == 4
@@ -96,7 +96,7 @@ def test_a_command_that_did_not_finish_is_told_as_that(world):
     assert [text for _, _, text in log(world, "b")[-2:]] == ["not finished", "only on this node"]
 
 
-def test_without_a_journal_the_command_is_done_all_the_same(world):
+def test_a_command_succeeds_without_a_journal(world):
     def fails(call):
         raise ProcFailed(call.argv, 127, "")
 

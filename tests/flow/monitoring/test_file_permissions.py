@@ -1,4 +1,4 @@
-"""What is secret is its owner's alone, and status says where it is not."""
+"""Directories with keys or data are private, and the status warns if one is not."""
 
 import os
 
@@ -31,14 +31,14 @@ def one(world, name, pattern):
     return sorted(root.glob(pattern))[0]
 
 
-def test_everything_is_installed_as_it_has_to_be(world):
+def test_all_directories_are_private_after_installation(world):
     assert {name: status.exposed_directories(world.host(name)) for name in "abcd"} == dict.fromkeys(
         "abcd", ()
     )
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_secret_that_others_may_read_is_a_warning(world, kind):
+def test_a_directory_that_other_users_can_read_is_a_warning(world, kind):
     path = one(world, "a", KINDS[kind])
     before = path.stat().st_mode & 0o7777
     os.chmod(path, before | 0o040)
@@ -52,7 +52,7 @@ def test_a_secret_that_others_may_read_is_a_warning(world, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_secret_that_is_somebody_elses_is_a_warning(world, kind):
+def test_a_directory_with_the_wrong_owner_is_a_warning(world, kind):
     node, path = world.net.nodes["a"], one(world, "a", KINDS[kind])
     name = str(path.relative_to(node.root))
     before = node.disk.owners.get(name)
@@ -68,8 +68,8 @@ def test_a_secret_that_is_somebody_elses_is_a_warning(world, kind):
             node.disk.owners[name] = before
 
 
-def test_a_data_disk_behind_a_link_is_judged_by_itself(world):
-    """A link's own mode is 0777, and says nothing."""
+def test_a_linked_data_directory_is_checked_at_its_target(world):
+    """The mode of a symbolic link is always 0777, so the target's mode counts."""
     node = world.net.nodes["a"]
     there, disk = one(world, "a", "var/lib/keel-etcd"), node.root / "data-disk"
     there.rename(disk)
@@ -84,7 +84,7 @@ def test_a_data_disk_behind_a_link_is_judged_by_itself(world):
         disk.rename(there)
 
 
-def test_status_says_it_and_what_mends_it(world):
+def test_status_shows_an_exposed_directory_and_the_fix(world):
     path = world.host("a").paths.mesh
     os.chmod(path, 0o704)
     warnings = [w for w in status_json(world.host("a"))["warnings"] if w["code"] == "file-exposed"]  # type: ignore[attr-defined]
@@ -93,7 +93,7 @@ def test_status_says_it_and_what_mends_it(world):
     assert "chmod 700" in warnings[0]["remedy"]
 
 
-def test_the_real_disk_tells_mode_and_owner_and_what_is_not_there(tmp_path):
+def test_the_real_disk_reports_mode_owner_and_missing_files(tmp_path):
     files, path = DurableFiles(), tmp_path / "key"
     assert files.access(path) is None
     files.write(path, b"x")
@@ -103,7 +103,7 @@ def test_the_real_disk_tells_mode_and_owner_and_what_is_not_there(tmp_path):
         assert files.access(path) == (0o600, "54321")
 
 
-def test_the_directory_of_hints_is_roots_alone_and_no_pass_changes_that(world):
+def test_the_run_directory_is_private_and_a_pass_does_not_change_its_mode(world):
     node = world.net.nodes["a"]
     before = len(node.effects.done)
     world.net.clock.sleep(1200)

@@ -1,4 +1,4 @@
-"""What status says of real states: golden documents and texts of whole nodes."""
+"""The output of `keel mesh status` on simulated nodes, compared with golden files."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -39,7 +39,7 @@ def suspect(world):
 
 
 def cut_off(world):
-    """Seen from the one that is alone: its etcd has no leader, and it says so."""
+    """a is cut off from both other members, so its etcd has no leader."""
     formed(world)
     cli.collect_status(world.host("a"))
     for name in "bc":
@@ -49,7 +49,7 @@ def cut_off(world):
 
 
 def all_silent(world):
-    """The same, for so long that it may have been removed meanwhile."""
+    """a is cut off for so long that it may have been removed."""
     cut_off(world)
     world.net.clock.sleep(600)
 
@@ -71,14 +71,14 @@ def one_way(world):
 
 
 def clock_far_off(world):
-    """c's etcd serves; only what its keel says of that is of another time than this clock's."""
+    """c's etcd is serving, but c's clock is so far off that a cannot query its state."""
     formed(world)
     world.net.nodes["c"].clock.wrong_by = timedelta(minutes=10)
 
 
 def cloned(world):
-    """A copy of b signed another self record under the same counter; of the two that one counts
-    whose hash is lower, here the copy's."""
+    """A copy of b signed a different self record with the same counter. The record with the lower
+    hash counts, which here is the copy's."""
     without_etcd(world)
     b, host = world.loaded("b"), world.host("a")
     (own,) = [one for one in b.roster.entries.values() if one.signer == b.key]
@@ -89,7 +89,7 @@ def cloned(world):
 
 
 def unconfirmed(world):
-    """b was admitted and its confirmation is never answered."""
+    """b was admitted, but the responses to its confirmation are lost."""
     for name in "ab":
         world.node(name, mode="cloud")
     world.create("a")
@@ -105,7 +105,7 @@ def interface_gone(world):
 
 
 def changed_by_hand(world):
-    """Its address is off, and something else had its channel's port."""
+    """The interface has lost its address, and the channel's socket is stopped."""
     without_etcd(world)
     node = world.net.nodes["a"]
     node.wireguard.devices["keel0"].address = None
@@ -143,14 +143,14 @@ STATES: dict[str, tuple[Callable[[World], None], str]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_status_says_what_is_so(state, tmp_path):
+def test_status_matches_the_golden_file(state, tmp_path):
     arrange, name = STATES[state]
     world = World(tmp_path)
     arrange(world)
     expect(state, cli.collect_status(world.host(name)))
 
 
-def test_check_is_red_with_any_warning_and_green_without(world):
+def test_check_exits_with_1_only_if_there_is_a_warning(world):
     without_etcd(world)
     assert cli.status.run(world.host("a"), check=True).exit == 0
     world.host("a").wireguard.drop_interface("keel0")
@@ -158,7 +158,7 @@ def test_check_is_red_with_any_warning_and_green_without(world):
     assert cli.status.run(world.host("a"), check=False).exit == 0
 
 
-def test_when_nobody_was_heard_for_long_this_node_may_be_the_one_that_is_out(world):
+def test_a_node_that_hears_no_member_for_ten_minutes_may_have_been_removed(world):
     world.mesh("abc", mode="cloud")
     world.timers()
     world.off("b", seconds=600)
@@ -173,7 +173,7 @@ def test_when_nobody_was_heard_for_long_this_node_may_be_the_one_that_is_out(wor
     assert "does not list this node, run `keel mesh invite` there" in told["remedy"]
 
 
-def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_that(world):
+def test_all_silent_hides_member_down_in_the_status_but_not_in_the_alerts(world):
     world.mesh("abc", mode="cloud")
     cli.collect_status(world.host("a"))
     for name in "bc":
@@ -191,7 +191,7 @@ def test_what_all_members_have_in_common_is_shown_once_and_no_alert_is_over_by_t
     assert [one.code for one in held] == ["all-silent", "member-down", "member-down"]
 
 
-def test_when_all_are_down_at_once_the_hint_looks_at_this_node_first(world):
+def test_if_all_members_are_down_the_hint_starts_with_the_local_network(world):
     world.mesh("abc", mode="cloud")
     world.timers()
 
@@ -206,7 +206,7 @@ def test_when_all_are_down_at_once_the_hint_looks_at_this_node_first(world):
     assert hints() == [True, True]
 
 
-def test_a_removed_node_that_boots_again_is_told_what_that_looks_like(world):
+def test_a_removed_node_reports_all_silent_after_a_boot(world):
     world.mesh("ab", mode="cloud")
     world.net.nodes["b"].power_off()
     world.remove("a", "b")
@@ -217,7 +217,7 @@ def test_a_removed_node_that_boots_again_is_told_what_that_looks_like(world):
     assert "from any other member since the interface came up" in told["text"]
 
 
-def test_a_voter_whose_mode_was_taken_back_is_told_that_it_still_is_one(world):
+def test_a_voter_whose_mode_was_changed_is_warned_that_it_is_still_a_voter(world):
     formed(world)
     path = world.net.nodes["b"].paths.spec
     path.write_text(path.read_text().replace("cloud_advanced", "cloud"))
@@ -232,7 +232,7 @@ def test_a_voter_whose_mode_was_taken_back_is_told_that_it_still_is_one(world):
     [(None, False), (0, True), (179, True), (-179, True), (181, False), (-181, False)],
     ids=["no handshake ever", "just now", "just in time", "a clock set back", "old", "far ahead"],
 )
-def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
+def test_the_hint_for_a_suspect_member_depends_on_the_age_of_the_handshake(seconds, carries, world):
     suspect(world)
     spec, now = world.spec("a"), world.net.clock.now()
     seen = status.collect(world.host("a"), spec)
@@ -256,7 +256,7 @@ def test_a_link_carries_both_ways_while_handshakes_end(seconds, carries, world):
         "never": (None, None, "no packet has arrived from it", "<none>"),
     },
 )
-def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
+def test_the_age_of_the_last_packet_is_shown_only_as_precisely_as_it_is_known(
     ago, at_most, expected, shown, world
 ):
     suspect(world)
@@ -271,7 +271,7 @@ def test_when_something_was_heard_is_reported_no_more_exactly_than_it_is_known(
     assert row.split()[-2] == shown
 
 
-def test_a_channel_that_is_down_here_is_no_reason_of_a_members_silence(world):
+def test_a_stopped_local_channel_is_not_blamed_for_a_member_that_is_down(world):
     without_etcd(world)
     cli.collect_status(world.host("a"))
     world.net.nodes["a"].units.stop("keel-channel.socket")

@@ -1,5 +1,6 @@
-"""What status, `--check` and `keel diff` say of the etcd cluster in every state:
-golden documents and texts of whole nodes, also with etcd down.
+"""The output of `keel mesh status`, `--check` and `keel diff` in each state of the etcd cluster.
+
+Each state is a function that prepares the world and returns the node on which to run the commands.
 """
 
 from collections.abc import Callable
@@ -37,7 +38,7 @@ def leader(world):
 
 
 def take_out(world, name):
-    """etcd's list without it, as after a `member remove`."""
+    """Remove the member from etcd's list, as `etcdctl member remove` does."""
     (cluster,) = world.etcd.births()
     address = world.loaded(name).address.compressed
     gone = next(number for number, one in cluster.members.items() if address in one.peer_url)
@@ -46,20 +47,20 @@ def take_out(world, name):
 
 
 def two_ready(world):
-    """Two capable members: never formed by two."""
+    """Two members can run etcd, which is too few for a cluster."""
     world.mesh("ab")
     world.timers()
     return "b"
 
 
 def no_root(world):
-    """Three capable members of a mesh without an etcd root."""
+    """Three members can run etcd, but the mesh has no root certificate."""
     mesh_without_root(world, "abc")
     return "b"
 
 
 def forming(world):
-    """Confirmed, told to start, and no leader yet: the other two do not start."""
+    """c has started etcd, but there is no leader because etcd does not start on a and b."""
     world.mesh("ab", spare="c")
     for name in "ab":
         world.etcd.guards[name] = lambda: False
@@ -105,7 +106,7 @@ def quorum_lost(world):
 
 
 def half_lost(world):
-    """Two of four voters are off; b's etcd is as able to serve as a's."""
+    """Two of four voters are off. etcd is running on a and b, without a quorum."""
     fourth(world)
     (cluster,) = world.etcd.births()
     for number, member in cluster.members.items():
@@ -131,7 +132,7 @@ def etcd_of_another_down(world):
 
 
 def cut_off_from_raft(world):
-    """Its node is heard, and a firewall shuts etcd's own port."""
+    """The node is reachable, but a firewall blocks etcd's peer port."""
     formed(world)
     cut = next(name for name in "cba" if name != leader(world))
     world.etcd.shut.add(cut)
@@ -140,7 +141,7 @@ def cut_off_from_raft(world):
 
 
 def others_etcd_down(world):
-    """Every node is up, and only one etcd."""
+    """All nodes are up, but etcd is running only on a."""
     formed(world)
     for name in "bc":
         world.net.nodes[name].units.stop("etcd.service")
@@ -149,7 +150,7 @@ def others_etcd_down(world):
 
 
 def full(world):
-    """c's database reached its quota, by a's word."""
+    """c's database has reached its quota. The status is taken on a."""
     formed(world)
     world.etcd.full.add("c")
     return "a"
@@ -162,7 +163,7 @@ def corrupt(world):
 
 
 def corrupt_and_gone(world):
-    """The alarm of a member that has been replaced or taken out since."""
+    """There is an alarm for a member that is not in the cluster anymore."""
     formed(world)
     (cluster,) = world.etcd.births()
     cluster.alarms.add(81985529216486895)
@@ -184,7 +185,7 @@ def one_voter(world):
 
 
 def out_of_the_list(world):
-    """c's etcd was taken out of the list; c is a member of the mesh still."""
+    """c was removed from etcd's list, but is still a member of the mesh."""
     two_voters(world)
     return "c"
 
@@ -210,7 +211,7 @@ def learner_by_another(world):
 
 
 def learner_cut(world):
-    """It does not say its list without a leader; the signer's record does."""
+    """A learner does not return the member list, so the list comes from the signer's record."""
     fourth(world)
     for other in "abc":
         world.net.cut("d", other)
@@ -220,7 +221,7 @@ def learner_cut(world):
 
 
 def in_line(world):
-    """A fifth while the fourth is a learner."""
+    """A fifth node waits in the queue while the fourth is a learner."""
     world.etcd.catch_up_seconds = 600.0
     fourth(world)
     world.node("e")
@@ -240,7 +241,7 @@ def signer_gone_and_in_line(world):
 
 
 def failed(world):
-    """Something that the tend cannot do, kept until it is gone."""
+    """A step of the tend has a recorded failure."""
     formed(world)
     host = world.host("a")
     store.save_anyway(
@@ -259,7 +260,7 @@ def failed(world):
 
 
 def data_lost(world):
-    """Stopped, and its data directory gone."""
+    """etcd is stopped, and its data directory is missing."""
     formed(world)
     node = world.net.nodes["c"]
     node.units.stop("etcd.service")
@@ -268,14 +269,14 @@ def data_lost(world):
 
 
 def data_lost_and_tended(world):
-    """Its tend has failed of that, too."""
+    """The data is missing, and the tend has recorded that as a failure."""
     data_lost(world)
     world.tend("c")
     return "c"
 
 
 def starting(world):
-    """Just booted: systemd has started it, and it does not serve yet."""
+    """systemd has started etcd, which is not serving yet."""
     formed(world)
     world.net.nodes["c"].units.stop("etcd.service")
     comes_up(world, "c")
@@ -327,7 +328,7 @@ STATES: dict[str, Callable[[World], str]] = {
 
 
 def diff(world, name):
-    """`keel diff`: its exit status and what it prints, or why it says nothing."""
+    """Return the exit status of `keel diff`, with its output or its error."""
     try:
         found = cli_spec.diff.run(world.host(name))
     except KeelError as error:
@@ -336,7 +337,7 @@ def diff(world, name):
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_status_tells_the_truth_about_the_cluster(state, world):
+def test_status_and_diff_match_the_golden_file(state, world):
     name = STATES[state](world)
     found = cli.collect_status(world.host(name))
     check = cli.status.run(world.host(name), check=True).exit
@@ -344,8 +345,8 @@ def test_status_tells_the_truth_about_the_cluster(state, world):
     expect(f"etcd-{state}", found, *more)
 
 
-def test_the_list_is_asked_of_a_voter_that_answers(world):
-    """The first one's keel answered and its etcd has stopped since."""
+def test_the_member_list_comes_from_a_voter_that_responds(world):
+    """The first voter's keel has responded, but its etcd has stopped since then."""
     formed(world)
     world.net.nodes["b"].units.stop("etcd.service")
     voters = [world.loaded(name).address for name in "bc"]
@@ -358,7 +359,7 @@ def test_the_list_is_asked_of_a_voter_that_answers(world):
     assert member_list.best_known(world.host("a"), own, ()).source is Source.RECORD
 
 
-def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_it(world):
+def test_a_member_that_follows_a_leader_is_a_voter_before_the_tend_records_that(world):
     formed(world)
     host = world.host("b")
     starting = replace(files.load_cluster(host), stage=etcdstate.Stage.STARTING)
@@ -368,7 +369,7 @@ def test_a_member_whose_etcd_follows_a_leader_forms_no_more_before_a_pass_notes_
     assert status_json(host)["etcd"]["phase"] == "forming"
 
 
-def test_the_cluster_s_own_status_shows_what_failed(world):
+def test_etcd_status_shows_failures(world):
     failed(world)
     text = cli.etcd_status.run(world.host("a")).text
     assert "failing since" in text
@@ -386,7 +387,7 @@ def told(world, spec, seen, etcd):
     return [(one.code, one.text.split(". ")[-1] if ". " in one.text else "") for one in found]
 
 
-def test_a_voter_that_is_down_is_no_word_of_fault_tolerance_while_others_are_to_spare(world):
+def test_fault_tolerance_is_mentioned_only_if_none_is_left(world):
     down(world)
     spec, seen, etcd = seen_from_a(world)
     assert told(world, spec, seen, etcd) == [("member-down", SPARE)]
@@ -395,7 +396,7 @@ def test_a_voter_that_is_down_is_no_word_of_fault_tolerance_while_others_are_to_
     assert told(world, spec, seen, five) == [("member-down", "")]
 
 
-def test_who_waits_for_a_voter_that_is_down_says_only_that_it_is(world):
+def test_a_wait_for_a_voter_that_is_down_gives_no_second_warning(world):
     formed(world)
     waiting = (Waiting(what="a renewal", waiting_for="c", why="it does not answer"),)
     spec, seen, etcd = seen_from_a(world)
@@ -407,14 +408,14 @@ def test_who_waits_for_a_voter_that_is_down_says_only_that_it_is(world):
     assert told(world, spec, seen, replace(etcd, waiting=waiting)) == [("member-down", SPARE)]
 
 
-def test_an_etcd_that_starts_over_lost_data_is_told_by_that(world):
+def test_missing_data_is_reported_while_etcd_is_starting(world):
     data_lost(world)
     comes_up(world, "c")
     (told,) = status_json(world.host("c"))["warnings"]
     assert (told["code"], "its etcd data is missing" in told["text"]) == ("etcd-down", True)
 
 
-def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
+def test_a_failure_that_keeps_etcd_down_gives_one_warning(world):
     data_lost_and_tended(world)
     spec = world.spec("c")
     seen, etcd = status.collect_all(State(world.host("c"), spec=spec))
@@ -425,7 +426,7 @@ def test_what_keeps_etcd_down_is_told_once_though_its_tend_fails_of_it(world):
     assert found == [("etcd-down", SPARE), ("etcd-failed", "")]
 
 
-def test_what_keeps_etcd_down_is_alerted_at_once_as_what_its_tend_fails_of(world):
+def test_a_failure_that_keeps_etcd_down_is_alerted_immediately(world):
     data_lost_and_tended(world)
     world.net.clock.sleep(61)
     world.tend("c")
@@ -435,7 +436,7 @@ def test_what_keeps_etcd_down_is_alerted_at_once_as_what_its_tend_fails_of(world
     ]
 
 
-def test_a_voter_that_is_no_node_of_the_mesh_is_told_as_such_alone(world):
+def test_a_voter_outside_the_mesh_gives_only_the_warning_etcd_stranger(world):
     formed(world)
     (cluster,) = world.etcd.births()
     cluster.members[7] = Member(7, "https://[fd00::7]:2380")
@@ -444,8 +445,8 @@ def test_a_voter_that_is_no_node_of_the_mesh_is_told_as_such_alone(world):
     assert names == ["a", "b", "c", "fd00::7"]
 
 
-def test_who_joins_while_a_look_is_taken_is_no_stranger(world):
-    """The signer's record of the cluster is newer than the members that were asked."""
+def test_a_node_that_joins_during_the_check_is_not_a_stranger(world):
+    """The signer's record of the cluster is newer than the list of members in the report."""
     world.mesh("ab", spare="c")
     spec, before, _ = seen_from_a(world)
     for name in "ab":
@@ -457,7 +458,7 @@ def test_who_joins_while_a_look_is_taken_is_no_stranger(world):
     assert "etcd-stranger" not in dict(told(world, spec, before, etcd))
 
 
-def test_a_silent_voter_behind_a_path_that_is_too_narrow_is_told_by_that_alone(world):
+def test_a_voter_behind_a_path_with_a_small_mtu_gives_only_the_warning_path_mtu(world):
     formed(world)
     cli.collect_status(world.host("a"))
     world.net.narrow("a", "c")
@@ -466,7 +467,7 @@ def test_a_silent_voter_behind_a_path_that_is_too_narrow_is_told_by_that_alone(w
     assert told(world, *seen_from_a(world)) == [("path-mtu", SPARE)]
 
 
-def test_what_waits_for_the_operator_says_why_and_what_to_type_and_once(world):
+def test_a_wait_for_the_operator_gives_one_warning_with_reason_and_hint(world):
     formed(world)
     spec, seen, etcd = seen_from_a(world)
     waiting = Waiting(

@@ -16,7 +16,9 @@ world = given(three_in_a_cluster)
 
 
 @pytest.mark.parametrize("after_a_boot", [False, True])
-def test_a_node_with_a_copied_wireguard_key_leaves_its_owner_alone(world, after_a_boot):
+def test_a_node_with_a_copied_wireguard_key_does_not_disturb_the_owner_of_the_key(
+    world, after_a_boot
+):
     key_file = world.host("c").paths.wireguard_key
     own_key, roster = key_file.read_bytes(), world.loaded("c").roster
     key_file.write_bytes(world.host("b").paths.wireguard_key.read_bytes())
