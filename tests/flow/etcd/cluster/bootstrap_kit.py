@@ -1,4 +1,4 @@
-"""Helpers that test_bootstrap.py shares with other tests."""
+"""Meshes just before and just after the bootstrap of etcd."""
 
 from tests.flow.arranged import arranged
 from tests.flow.growing import voters
@@ -7,7 +7,7 @@ from tests.flow.world import World
 
 @arranged
 def two_and_one_invited(scratch):
-    """a founded the mesh, b is in it and has its grant, c is invited."""
+    """a has created the mesh, b is a member and has its certificate, and c is invited."""
     made = World(scratch)
     made.mesh("ab", spare="cd")
     made.timers("a", "b")
@@ -16,12 +16,9 @@ def two_and_one_invited(scratch):
 
 
 def one_cluster(world, *names):
-    """One bootstrap ever, its voters exactly these, all of them serving."""
+    """Assert that only one cluster ever started, and that exactly these members serve as voters."""
     assert voters(world) == "".join(sorted(names))
     assert world.formed(names)
-
-
-# --- what a member refuses
 
 
 @arranged

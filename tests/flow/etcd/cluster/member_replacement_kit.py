@@ -1,4 +1,4 @@
-"""Helpers that test_member_replacement.py shares with other tests."""
+"""Helpers for tests in which a member loses its data and is replaced."""
 
 import pytest
 
@@ -12,7 +12,7 @@ from tests.flow.growing import FOUNDERS, the_cluster, voters
 
 
 def lose(world, name):
-    """Its etcd's data is gone; the rest of its disk is there."""
+    """Stop the member's etcd and delete its data. The rest of the disk stays."""
     node = world.net.nodes[name]
     node.units.stop(UNIT)
     node.files.remove(node.paths.etcd_data)
@@ -35,6 +35,7 @@ def own_id(world, name):
 
 
 def whole_again(world, name):
+    """Run the timers, and assert that the member is a voter again and has the data."""
     for _ in range(12):
         if voters(world) == FOUNDERS and world.formed(FOUNDERS):
             break

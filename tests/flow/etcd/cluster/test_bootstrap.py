@@ -1,4 +1,4 @@
-"""The bootstrap of the etcd cluster on bad days: one cluster ever, and every member in it."""
+"""Despite races and failures, a bootstrap creates exactly one cluster, with every member."""
 
 import shutil
 from pathlib import Path
@@ -26,7 +26,7 @@ world = given(two_and_one_invited)
 
 
 def while_answering(world, name, path, run):
-    """Let `run` happen once after the node acted on a request and before its answer arrives."""
+    """Call `run` once, after the node has handled a request and before its response arrives."""
     node = world.net.nodes[name]
     handler, left = node.handler, [run]
 
@@ -39,12 +39,12 @@ def while_answering(world, name, path, run):
     node.handler = and_then  # type: ignore[assignment]
 
 
-# --- two at once
+# --- concurrent joins
 
 
 @pytest.mark.lives
 @pytest.mark.parametrize("path", ["/v1/join", "/v1/hello"])
-def test_of_two_invites_redeemed_at_one_moment_one_forms_and_the_other_waits(world, path):
+def test_of_two_concurrent_joiners_one_bootstraps_and_the_other_becomes_a_learner(world, path):
     world.tokens["d"] = world.invite("a")
     while_answering(world, "a", path, lambda: world.join("d", world.tokens["d"]))
     world.join("c", world.tokens["c"])
@@ -59,7 +59,7 @@ def test_of_two_invites_redeemed_at_one_moment_one_forms_and_the_other_waits(wor
     assert loser in "cd"
 
 
-def test_a_reservation_whose_joiner_never_confirms_ends_and_the_next_one_forms(world):
+def test_an_unconfirmed_attempt_expires_and_the_next_joiner_bootstraps(world):
     world.net.lose("request", source="c", path="/v1/hello", count=999)
     with pytest.raises(PeerError):
         world.join("c", world.tokens["c"])
@@ -74,11 +74,11 @@ def test_a_reservation_whose_joiner_never_confirms_ends_and_the_next_one_forms(w
     one_cluster(world, "a", "b", "d")
 
 
-# --- somebody is missing
+# --- missing members
 
 
 @pytest.mark.lives
-def test_a_third_member_that_is_off_for_three_hours_joins_the_same_cluster(world):
+def test_a_member_that_is_offline_for_three_hours_joins_the_same_cluster(world):
     while_answering(world, "a", "/v1/join", world.net.nodes["b"].power_off)
     world.join("c", world.tokens["c"])
     world.settle()
@@ -92,13 +92,13 @@ def test_a_third_member_that_is_off_for_three_hours_joins_the_same_cluster(world
     assert world.host("b").etcd_at(world.loaded("b").address).get(b"before") == b"kept"
 
 
-def test_a_founder_that_cannot_run_etcd_joins_people_and_says_that_there_is_no_root(fresh):
+def test_a_founder_without_etcd_admits_nodes_and_reports_that_there_is_no_root(fresh):
     fresh.node("x", mode="cloud")
     fresh.create("x")
     for name in "abc":
         fresh.node(name)
         joined = fresh.join(name, fresh.invite("x"))
-        assert "no etcd root" in (joined.etcd.note or "")
+        assert joined.etcd.note == "the mesh has no root certificate for etcd"
         fresh.settle()
     fresh.timers()
     assert fresh.etcd.births() == []
@@ -116,16 +116,16 @@ class Garbling:
         """There is no certificate to store."""
 
 
-def test_a_garbled_request_for_a_certificate_does_not_stop_a_join(world):
+def test_a_malformed_certificate_request_does_not_stop_a_join(world):
     host = world.host("c")
     joined = joiner.join(host, world.spec("c"), world.tokens["c"], Garbling(), discard=False).value
     assert joined.etcd.grant is None
-    assert joined.etcd.note == "value: not JSON"
+    assert joined.etcd.note == "the certificate request is malformed: invalid data: not JSON"
     world.rest("a", "b", "c")
     one_cluster(world, "a", "b", "c")
 
 
-def test_a_node_without_the_overlay_joins_without_etcd(world):
+def test_a_node_without_the_overlay_package_joins_without_etcd(world):
     world.net.nodes["c"].overlay_etcd_installed = False
     joined = world.join("c", world.tokens["c"])
     world.settle()
@@ -138,19 +138,19 @@ def test_a_node_without_the_overlay_joins_without_etcd(world):
     one_cluster(world, "a", "b", "c")
 
 
-def test_a_signer_whose_state_is_damaged_still_admits_to_the_mesh(world):
+def test_a_signer_with_damaged_state_still_admits_a_node_to_the_mesh(world):
     world.net.nodes["a"].paths.ledger.write_bytes(b"{}\n")
     joined = world.join("c", world.tokens["c"])
     assert joined.etcd.grant is None
-    assert joined.etcd.note == "a file of its state cannot be read"
+    assert joined.etcd.note == "a state file of keel is damaged or missing"
     assert sorted(m.display for m in world.loaded("c").view.members) == ["a", "b", "c"]
 
 
 formed = given(three_formed)
 
 
-def test_a_member_knows_the_others_by_the_word_that_begins_the_bootstrap(world):
-    """Its tunnel to the third is made while its etcd starts; no sync came in between."""
+def test_the_cluster_record_introduces_the_other_members(world):
+    """b needs its tunnel to c as soon as etcd starts, and no sync has run yet."""
     world.join("c", world.tokens["c"])
     world.kicks.clear()
     third = world.loaded("c").address
@@ -160,7 +160,7 @@ def test_a_member_knows_the_others_by_the_word_that_begins_the_bootstrap(world):
     assert world.loaded("b").view.by_address(third)
 
 
-# --- never a second bootstrap
+# --- no second bootstrap
 
 
 @pytest.mark.lives
@@ -172,7 +172,7 @@ def test_a_member_knows_the_others_by_the_word_that_begins_the_bootstrap(world):
         "write-ahead log": ("etcd_log",),
     },
 )
-def test_two_of_three_wiped_refuse_to_start_and_say_what_to_do(formed, what):
+def test_two_wiped_members_of_three_refuse_to_start_and_give_a_hint(formed, what):
     formed.host("a").etcd_at(formed.loaded("a").address).put(b"before", b"kept")
     for name in "bc":
         node = formed.net.nodes[name]
@@ -195,7 +195,7 @@ def test_two_of_three_wiped_refuse_to_start_and_say_what_to_do(formed, what):
     assert cluster.data[b"before"] == b"kept"
 
 
-def test_a_lost_answer_of_the_signer_costs_nothing(world):
+def test_lost_and_duplicated_messages_do_not_stop_the_bootstrap(world):
     for path in ("/v1/join", "/v1/hello", "/v1/etcd", "/v1/roster"):
         world.net.lose("reply", path=path)
         world.net.duplicates.add(path)
@@ -221,8 +221,8 @@ def test_a_partition_during_the_bootstrap_heals_into_one_cluster(world, pair):
     one_cluster(world, "a", "b", "c")
 
 
-def test_a_record_that_was_taken_already_is_taken_and_hastens_the_tend(formed):
-    """A pass is at work with it already, unless a kill came in between."""
+def test_a_repeated_cluster_record_is_accepted_and_starts_the_fast_timer(formed):
+    """keel may have been killed after it stored the record, and before a pass used the record."""
     record = files.load_record(formed.host("c"))
     assert record is not None
     formed.host("c").units.stop(FAST_TIMER)

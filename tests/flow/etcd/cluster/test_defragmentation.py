@@ -1,4 +1,4 @@
-"""Space in etcd's databases: given back by a command on all members, and by the tend on its own."""
+"""`keel mesh etcd defrag` defragments all members, and the tend defragments its own member."""
 
 import pytest
 
@@ -37,23 +37,25 @@ def refused(world):
 
 
 def done(world):
-    """What a asked of etcd that changes something."""
+    """Return the kinds of change that a has requested from etcd."""
     effects = [text.split() for text in world.net.nodes["a"].effects.done]
     return [one[1] for one in effects if one[0] == "etcd" and one[1] != "answer"]
 
 
-def test_one_after_the_other_the_leader_last(world):
+def test_members_are_defragmented_one_at_a_time_and_the_leader_last(world):
     world.etcd.free = dict.fromkeys("abc", LARGE)
     assert steps(world) == [("defragment", name) for name in "acb"]
     assert world.etcd.free
     world.net.nodes["a"].effects.done.clear()
-    assert defrag(world) == ["etcd's databases have 0.1 MB now, and had 300.1 MB"]
+    assert defrag(world) == [
+        "Defragmented every member. The databases total 0.1 MB (before: 300.1 MB)."
+    ]
     assert done(world) == ["defragment"] * 3
     asked = [one for one in world.net.nodes["a"].effects.done if "etcd defragment" in one]
     assert asked[-1].endswith(world.loaded("b").address.compressed)
 
 
-def test_a_full_database_takes_writes_again(world):
+def test_a_full_database_is_compacted_and_its_alarm_is_disarmed(world):
     world.etcd.full, world.etcd.free = {"c"}, {"c": LARGE}
     assert [action for action, _ in steps(world)] == ["compact", *["defragment"] * 3, "disarm"]
     world.net.nodes["a"].effects.done.clear()
@@ -62,47 +64,49 @@ def test_a_full_database_takes_writes_again(world):
     assert not world.etcd.full
 
 
-def test_an_alarm_that_came_with_restored_data_ends_as_well(world):
+def test_a_quota_alarm_from_restored_data_is_disarmed_too(world):
     world.etcd.full_once = 4711
     defrag(world)
     assert not world.etcd.full_once
 
 
-def test_one_that_is_full_of_what_is_needed_says_so(world):
+def test_the_alarm_stays_if_the_database_is_still_full(world):
     world.etcd.full, world.etcd.used = {"c"}, 256 << 20
     assert refused(world) == "space-still-full"
     assert world.etcd.full == {"c"}
 
 
-def test_never_while_one_is_not_healthy(world):
+def test_defrag_is_refused_unless_every_member_is_a_healthy_voter(world):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))
     world.timers("d", seconds=5.0)
     assert refused(world) == "space-learner"
     world.etcd.shut.add("d")
-    with pytest.raises(Refused, match="etcd of d does not serve") as caught:
+    with pytest.raises(Refused, match="etcd on d is not serving") as caught:
         defrag(world)
-    assert "`keel mesh remove d`" in caught.value.remedy()  # a full cluster waits for it
+    # Without this hint, a lost member would keep a full cluster from being defragmented.
+    assert "`keel mesh remove d`" in caught.value.remedy()
     off(world, "c")
     assert refused(world) == "space-unhealthy"
     off(world, "b")
     assert refused(world) == "space-no-leader"
 
 
-def test_never_on_a_disk_that_it_would_fill(world):
-    """etcd dies with the next write then."""
+def test_a_member_with_too_little_disk_space_is_not_defragmented(world):
+    """etcd would exit at its next write."""
     world.etcd.used, world.etcd.free = LARGE, dict.fromkeys("abc", LARGE)
     world.net.nodes["c"].machine.free = LARGE
-    with pytest.raises(Refused, match="110 MB of disk on c, and 100 MB are free"):
+    summary = "cannot defragment c: that needs 110 MB of disk space, and only 100 MB are free"
+    with pytest.raises(Refused, match=summary):
         defrag(world)
     assert set(world.etcd.free) == {*"abc"}
     with pytest.raises(Refused):
         defrag(world)
     assert world.tend_step("c", "space").result is Result.FAILED
-    assert "110 MB of disk on this member" in world.tend_step("c", "space").text
+    assert summary in world.tend_step("c", "space").text
 
 
-def test_one_that_does_not_come_back_stops_it(world):
+def test_defrag_times_out_if_a_member_does_not_serve_again(world):
     node = world.net.nodes["a"]
 
     def goes(text):
@@ -115,12 +119,14 @@ def test_one_that_does_not_come_back_stops_it(world):
         defrag(world)
 
 
-def test_the_tend_does_it_when_it_is_worth_it(world):
+def test_the_tend_defragments_a_mostly_empty_database_and_the_leader_last(world):
     assert world.tend_step("a", "space").result is Result.NOTHING
     world.etcd.free = dict.fromkeys("abc", LARGE)
-    assert world.tend_step("b", "space").text == "it leads, and others are first"
+    step = world.tend_step("b", "space")
+    assert step.text == "this member is the leader, and is defragmented after the others"
     for name in "acb":
-        assert world.tend_step(name, "space").text == "gave 100 MB back to the disk"
+        step = world.tend_step(name, "space")
+        assert step.text == "defragmented this member's database, which freed 100 MB"
     assert not world.etcd.free
 
 

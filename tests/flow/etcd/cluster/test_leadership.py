@@ -1,4 +1,4 @@
-"""`keel mesh etcd leader`: another voter leads."""
+"""`keel mesh etcd leader` transfers the leadership to another voter."""
 
 import pytest
 
@@ -25,25 +25,25 @@ def steps(world, name, *, at="a"):
 
 
 @pytest.mark.parametrize("at", "abc")
-def test_whoever_is_asked_the_named_one_leads(world, at):
+def test_any_member_can_transfer_the_leadership(world, at):
     assert steps(world, "b", at=at) == [("move-leader", "b")]
     assert the_cluster(world).leader == world.etcd.processes["a"].member
-    assert leader(world, "b", at=at) == "b leads"
+    assert leader(world, "b", at=at) == "Transferred the leadership of etcd to b."
     assert the_cluster(world).leader == world.etcd.processes["b"].member
-    assert leader(world, "b", at=at) == "already so"
+    assert leader(world, "b", at=at) == "Nothing to do: b is already the leader of etcd."
     assert steps(world, "b", at=at) == []
 
 
-def test_who_cannot_lead_is_refused(world):
+def test_a_transfer_is_refused_without_a_healthy_target_or_without_a_leader(world):
     off(world, "c")
-    with pytest.raises(Refused, match="c is no voter that serves"):
+    with pytest.raises(Refused, match="c is not a healthy voter"):
         leader(world, "c")
     off(world, "b")
-    with pytest.raises(Refused, match="no leader"):
+    with pytest.raises(Refused, match="cannot reach the leader of etcd: etcd on a has no leader"):
         leader(world, "b")
 
 
-def test_a_change_that_never_comes_is_told(world):
+def test_a_transfer_that_etcd_does_not_make_times_out(world):
     world.etcd.stubborn = True
     with pytest.raises(DeadlinePassed):
         leader(world, "b")

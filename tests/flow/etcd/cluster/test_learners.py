@@ -1,5 +1,7 @@
-"""A cluster that grows, by whole nodes: the fourth and the fifth, lost answers, a voter down, one
-that never starts, a dead one. Judged by the etcds, not by keel's own status."""
+"""The fourth and fifth members join etcd as learners, also when requests or members fail.
+
+The tests read the result from the simulated etcd, not from keel's own status.
+"""
 
 from datetime import timedelta
 
@@ -36,7 +38,7 @@ pytestmark = pytest.mark.lives
 world = given(three_voters)
 
 
-def test_the_fourth_is_a_learner_once_it_has_joined_and_then_a_voter(world):
+def test_the_fourth_member_becomes_a_learner_and_then_a_voter(world):
     token = world.invite("a")
     assert token.etcd is EtcdHint.RUNNING
     answered = world.join("d", token)
@@ -50,13 +52,15 @@ def test_the_fourth_is_a_learner_once_it_has_joined_and_then_a_voter(world):
     assert world.tend_step("a", "membership").result is Result.NOTHING
 
 
-def test_two_that_join_at_once_come_in_one_after_the_other(world):
+def test_two_concurrent_joiners_are_added_one_after_the_other(world):
     world.etcd.catch_up_seconds = 60.0
     tokens = [world.invite("a"), world.invite("a")]
     for name, token in zip("de", tokens, strict=True):
         world.join(name, token)
     world.timers(*"abcde", seconds=1.0)
-    assert waits(world, "e").startswith("a place in the cluster waits for a: place 1 of 1")
+    assert waits(world, "e").startswith(
+        "this node's admission to etcd is waiting for a: this node is number 1 of 1 in the queue"
+    )
     world.etcd.catch_up_seconds = 6.0
     grow(world, *"abcde")
     world.timers()
@@ -70,7 +74,7 @@ def test_two_that_join_at_once_come_in_one_after_the_other(world):
 
 @pytest.mark.parametrize("lost", ["answer", "request"])
 @pytest.mark.parametrize("kind", ["add_learner", "promote"])
-def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
+def test_a_change_without_a_response_is_made_exactly_once(world, kind, lost):
     losses = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
     losses[kind] = 1
     world.join("d", world.invite("a"))
@@ -79,7 +83,7 @@ def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
     assert len(the_cluster(world).members) == 4
 
 
-def test_while_the_signer_is_off_the_fourth_joins_and_waits_for_it(world):
+def test_a_new_member_waits_for_an_offline_signer(world):
     token = world.invite("b")
     assert (token.etcd, token.holder) == (EtcdHint.WAITING, "a")
     off(world, "a")
@@ -94,27 +98,29 @@ def test_while_the_signer_is_off_the_fourth_joins_and_waits_for_it(world):
     grow(world, *"abcd")
 
 
-def test_while_a_voter_is_down_the_fourth_waits_with_its_name(world):
+def test_a_new_member_names_the_offline_voter_that_it_waits_for(world):
     off(world, "c")
     world.join("d", world.invite("a"))
     world.settle()
     step = world.tend_step("a", "membership")
     assert (step.result, step.waiting[0].waiting_for) == (Result.WAITING, "c")
     world.timers("d")
-    assert waits(world, "d").endswith("d as a learner waits for c: " + learner_plan.VOTER_DOWN)
+    assert waits(world, "d").endswith(
+        f"the addition of d to etcd is waiting for c: {learner_plan.VOTER_DOWN}"
+    )
     assert learners(world) == []
     world.boot("c")
     grow(world, *"abcd")
 
 
 def pass_by(world, *names, seconds, rounds):
-    """Rounds of the timers so far apart; what comes every few seconds is not played out between."""
+    """Run the timers every `seconds`, and skip the fast timer's runs in between."""
     for _ in range(rounds):
         world.timers(*names, seconds=20.0)
         world.net.clock.leap(seconds - 20.0)
 
 
-def test_a_learner_that_never_starts_gives_way_after_an_hour_and_goes_last(world):
+def test_a_learner_that_never_starts_goes_to_the_end_of_the_queue_after_an_hour(world):
     guard = world.etcd.guards["d"]
     world.etcd.guards["d"] = lambda: False
     world.join("d", world.invite("a"))
@@ -129,7 +135,7 @@ def test_a_learner_that_never_starts_gives_way_after_an_hour_and_goes_last(world
     assert len(the_cluster(world).members) == 5
 
 
-def test_for_ten_minutes_a_learner_that_has_not_started_is_looked_for_every_few_seconds(world):
+def test_the_fast_timer_runs_for_ten_minutes_while_a_learner_has_not_started(world):
     fast = world.net.nodes["a"].units.unit(FAST_TIMER)
     world.etcd.guards["d"] = lambda: False
     world.join("d", world.invite("a"))
@@ -144,8 +150,8 @@ def test_a_dead_learner_is_not_promoted_and_is_reported_after_a_day(world):
     world.join("e", world.invite("a"))
     world.timers(*"abce", seconds=60.0, rounds=3)
     assert voters(world) == "abc"
-    step = world.tend_step("a", "membership")
-    assert (step.waiting[0].waiting_for, step.waiting[0].why) == ("d", "its etcd does not answer")
+    waiting = world.tend_step("a", "membership").waiting[0]
+    assert (waiting.waiting_for, waiting.why) == ("d", "etcd on d does not respond")
     pass_by(world, *"abce", seconds=5 * 3600.0, rounds=6)
     assert voters(world) == "abc"
     (failure,) = files.load_failures(world.host("a")).entries
@@ -156,44 +162,46 @@ def test_a_dead_learner_is_not_promoted_and_is_reported_after_a_day(world):
     assert files.load_failures(world.host("a")).entries == ()
 
 
-# --- what keeps the signer from it
+# --- what keeps the signer from adding a learner
 
 
-def test_while_a_change_to_the_network_waits_nobody_comes_in(world):
+def test_no_learner_is_added_during_a_pending_network_change(world):
     token = world.invite("b")
     world.open_window("a", "c")
     world.join("d", token)
     world.tend("d")
     assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == [
-        "the change to the network"
+        "a pending network change"
     ]
     assert learners(world) == []
     world.host("a").paths.pending_change.unlink()
     grow(world, *"abcd")
 
 
-def test_with_a_wrong_clock_the_signer_brings_nobody_in(world):
+def test_a_signer_with_a_wrong_clock_adds_no_learner(world):
     off(world, "c")
     world.join("d", world.invite("a"))
     world.boot("c")
     world.net.nodes["a"].clock.wrong_by = timedelta(minutes=10)
     world.sync("a")
-    assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == ["the clock"]
+    assert [one.waiting_for for one in world.tend_step("a", "membership").waiting] == [
+        "a correct clock"
+    ]
     assert learners(world) == []
 
 
-def test_without_a_leader_it_waits_for_one(world):
+def test_the_signer_waits_for_a_leader(world):
     for name in "bc":
         off(world, name)
     (waiting,) = world.tend_step("a", "membership").waiting
     assert waiting.waiting_for == "the cluster's leader"
 
 
-# --- a learner's place for the next in line
+# --- `keel mesh etcd form --replace-learner`
 
 
 def a_dead_learner(world):
-    """It has caught up, and etcd would promote it."""
+    """d has caught up and is switched off. etcd itself would still promote d."""
     world.etcd.lost_requests["promote"] = 99
     world.admit("d")
     world.tend("d")
@@ -208,7 +216,7 @@ def refused(world, name):
     return caught.value.rule
 
 
-def test_only_a_silent_learner_that_keeps_another_waiting_is_taken_out_by_hand(world):
+def test_replace_learner_removes_only_an_offline_learner_that_blocks_another_node(world):
     assert refused(world, "b") == "replace-learner-unknown"
     a_dead_learner(world)
     assert refused(world, "b") == "replace-learner-unknown"
@@ -216,22 +224,27 @@ def test_only_a_silent_learner_that_keeps_another_waiting_is_taken_out_by_hand(w
     world.join("e", world.invite("a"))
     world.timers(*"abce")
     shown = typed(world, "a", "mesh etcd form --replace-learner d --dry-run")[1]
-    assert shown.splitlines()[1] == "add-learner e: it is next in line; by the tend"
+    assert shown.splitlines()[1:] == [
+        "  - remove the learner d from etcd",
+        "  - let the etcd timer add e as a learner",
+    ]
     assert learners(world) == ["d"]
     world.etcd.lost_requests["remove"] = 1
     did = cli_form.form.run(world.host("a"), replace_learner="d", dry_run=False)
-    assert did.text.startswith("the removal of d waits for the next pass")
+    assert did.text.startswith("the removal of d from etcd is waiting for the next attempt")
     did = cli_form.form.run(world.host("a"), replace_learner="d", dry_run=False)
-    assert did.text == "d was taken out; the next in line is added by the tend"
+    assert did.text == (
+        "Removed the learner d from etcd. The etcd timer adds the next node in the queue."
+    )
     grow(world, *"abce")
     world.boot("d")
     world.timers("d", "a")
-    assert learners(world) == []  # its data served: its operator gives that up, nobody else
+    assert learners(world) == []  # d's data has served, so only the operator may abandon it.
     member_place.recover(world.host("d"), world.spec("d"), world.loaded("d"))
     grow(world, *"abcde")
 
 
-def test_one_that_answers_is_not_taken_out_by_hand(world):
+def test_replace_learner_refuses_a_learner_that_responds(world):
     world.etcd.catch_up_seconds = 3600.0
     world.join("d", world.invite("a"))
     world.join("e", world.invite("a"))
@@ -239,25 +252,26 @@ def test_one_that_answers_is_not_taken_out_by_hand(world):
     assert refused(world, "d") == "replace-learner-answers"
 
 
-# --- records, and what is nobody's
+# --- the queue, cluster records, and learners that keel did not add
 
 
-def test_a_learner_that_somebody_else_added_and_that_never_starts_goes(world):
+def test_a_manually_added_learner_that_never_starts_is_removed(world):
     world.host("a").etcd_at(LOCALHOST).add_learner("https://[fd00::99]:2380")
     world.timers(*FOUNDERS)
     (waiting,) = world.tend_step("a", "membership").waiting
-    assert waiting.why == "its etcd has not started yet"
+    (stranger,) = (member for member in the_cluster(world).members.values() if member.learner)
+    assert waiting.why == f"etcd has not started on {stranger.id:x} yet"
     world.net.clock.sleep(3700)
     world.timers(*FOUNDERS)
     assert len(the_cluster(world).members) == 3
 
 
-def stands(world, name):
-    """Its place in the signer's line."""
+def position(world, name):
+    """Return the node's position in the signer's queue."""
     return add_learners.queue_position(world.host("a"), world.loaded(name).key).place
 
 
-def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):
+def test_a_node_that_cannot_run_etcd_any_more_leaves_the_queue(world):
     off(world, "c")
     world.join("d", world.invite("a"))
     world.timers("a", "b", "d")
@@ -266,21 +280,21 @@ def test_whoever_can_not_run_etcd_any_more_leaves_the_line(world):
     world.boot("c")
     world.timers(*"abcd", seconds=20.0, rounds=3)
     assert (learners(world), voters(world)) == ([], FOUNDERS)
-    assert stands(world, "d") is None
+    assert position(world, "d") is None
 
 
-def test_whom_the_signer_has_blocked_stands_in_no_line(world):
+def test_a_node_that_the_signer_has_blocked_leaves_the_queue(world):
     off(world, "c")
     world.join("d", world.invite("b"))
     world.timers("a", "b", "d")
-    assert stands(world, "d") == 1
+    assert position(world, "d") == 1
     world.remove("a", "d")
     assert world.loaded("d").key in world.loaded("a").blocked
     world.tend_step("a", "membership")
-    assert stands(world, "d") is None
+    assert position(world, "d") is None
 
 
-def test_a_learner_that_was_off_for_hours_gets_a_record_that_lives(world):
+def test_a_learner_that_was_unreachable_for_hours_gets_an_unexpired_record(world):
     world.etcd.guards["d"] = lambda: False
     world.net.lose("request", source="a", target="d", count=99)
     token = world.invite("b")
@@ -292,7 +306,7 @@ def test_a_learner_that_was_off_for_hours_gets_a_record_that_lives(world):
     grow(world, *"abcd", rounds=40)
 
 
-def test_a_signer_that_lost_its_log_signs_nothing(world):
+def test_a_signer_whose_log_lacks_the_cluster_signs_nothing(world):
     host = world.host("a")
     log = files.load_bootstrap_log(host)
     host.save(host.paths.bootstrap_log, replace(log, formed=FormationId("ff" * 8)))
@@ -301,7 +315,7 @@ def test_a_signer_that_lost_its_log_signs_nothing(world):
     assert "not in the signer's log" in failed["membership"]
 
 
-def test_a_signer_that_is_in_no_cluster_signs_once_for_the_others(world):
+def test_a_signer_outside_the_cluster_signs_the_new_record_only_once(world):
     host = world.host("a")
     mine = next(
         one.id
@@ -311,15 +325,17 @@ def test_a_signer_that_is_in_no_cluster_signs_once_for_the_others(world):
     world.host("b").etcd_at(LOCALHOST).remove(mine)
     world.net.nodes["a"].units.stop(UNIT)
     world.net.clock.sleep(20)
-    assert world.tend_step("a", "membership").text == "told c, b"
+    assert world.tend_step("a", "membership").text == "sent the cluster record to c, b"
     before = files.load_bootstrap_log(host).epoch
     assert world.tend_step("a", "membership").result is Result.NOTHING
     assert files.load_bootstrap_log(host).epoch == before
 
 
-def test_who_was_not_granted_yet_says_that_it_waits_for_the_signer(world):
+def test_a_member_without_a_certificate_reports_that_it_waits_for_the_signer(world):
     world.node("x", mode="cloud")
     world.join("x", world.invite("a"))
     world.make_capable("x")
-    why = "a place in the cluster waits for a: it has not granted this node's certificate yet"
-    assert waits(world, "x") == why
+    assert waits(world, "x") == (
+        "this node's admission to etcd is waiting for a: the signer has not issued this node's"
+        " certificate yet"
+    )

@@ -1,4 +1,4 @@
-"""A newcomer's version of etcd, units that apply enables, and the connections a rotation ends."""
+"""A new member's etcd version, units that apply enables, and connections that a rotation closes."""
 
 import pytest
 
@@ -52,10 +52,11 @@ def test_a_newcomer_with_an_older_series_waits_until_it_has_the_named_version(wo
     join_with(world, "d", OLDER)
     assert (voters(world), learners(world)) == ("abc", [])
     (warning,) = warnings(world, "d")
-    assert warning["text"] == "etcd: a place in the cluster waits for the operator"
+    assert warning["text"] == "this node's admission to etcd is waiting for the operator"
     assert warning["remedy"].endswith(
-        "d has etcd 3.4.23, which cannot join this cluster (it runs 3.5.16); install etcd 3.5.16"
-        " or a later 3.5 on d: `apt-get install 'etcd-server=3.5.*' 'etcd-client=3.5.*'`"
+        "d has etcd 3.4.23, which cannot join this cluster (the cluster runs 3.5.16). To fix this,"
+        " run `apt-get install 'etcd-server=3.5.*' 'etcd-client=3.5.*'` on d to install etcd 3.5.16"
+        " or a later 3.5"
     )
     assert "d has etcd 3.4.23" in world.tend_step("a", "membership").text
     world.net.nodes["d"].machine.etcd = "3.5.16"
@@ -64,7 +65,7 @@ def test_a_newcomer_with_an_older_series_waits_until_it_has_the_named_version(wo
 
 
 @pytest.mark.lives
-def test_the_next_in_line_passes_a_newcomer_that_cannot_join(world):
+def test_the_next_node_in_the_queue_passes_a_newcomer_that_cannot_join(world):
     join_with(world, "d", OLDER)
     join_with(world, "e", "3.5.30")
     grow(world, *"abce")
@@ -93,7 +94,7 @@ def test_status_knows_at_once_that_apply_has_enabled_the_units(world):
 
 
 @pytest.mark.lives
-def test_a_rotation_ends_only_connections_to_the_mesh_s_etcd(world):
+def test_a_rotation_closes_only_connections_to_the_etcd_of_members(world):
     typed(world, "a", "mesh etcd rotate-ca start")
     for _ in range(12):
         world.timers(*"abc", seconds=5.0)
@@ -104,6 +105,6 @@ def test_a_rotation_ends_only_connections_to_the_mesh_s_etcd(world):
     assert terms == {f"{end} {at}" for end in ("src", "dst") for at in ("[::1]:2379", *wanted)}
 
 
-def test_a_node_without_etcd_ends_no_connection(world):
+def test_a_node_without_etcd_closes_no_connection(world):
     world.host("d").overlay.end_connections()
     assert not [call for call in world.net.nodes["d"].proc.calls if call.argv[0] == "ss"]

@@ -1,4 +1,4 @@
-"""Changes of etcd's list: what each answer, and each that is lost, comes to."""
+"""Changes to etcd's member list, when etcd accepts them, refuses them, or does not respond."""
 
 from collections.abc import Callable
 from ipaddress import IPv6Address
@@ -15,7 +15,7 @@ from tests.flow.growing import off, three_voters
 
 NEW = IPv6Address("fd00::d")
 OTHER = IPv6Address("fd00::e")
-NOT_SHOWN = "the list does not show it"
+NOT_SHOWN = "etcd's member list does not show the change yet"
 
 
 @given
@@ -49,50 +49,53 @@ Change = Callable[..., Members | Waiting]
 
 
 def waits(world, change, whom):
-    """For whom, and why; nobody once it is so."""
-    found = change(host(world), whom, (), "it")
+    """Request the change. Return what the change is waiting for and why, or DONE."""
+    found = change(host(world), whom, (), "the change")
     return (found.waiting_for, found.why) if isinstance(found, Waiting) else ("", "")
 
 
 DONE = ("", "")
 
 
-def test_a_learner_is_added_once_and_the_next_waits_for_it(world):
+def test_a_learner_is_added_once_and_a_second_learner_waits(world):
     for _ in range(2):
         assert waits(world, member_list.add, OTHER) == DONE
         assert [one.address for one in listed(world) if one.learner] == [OTHER]
-    assert waits(world, member_list.add, NEW) == ("the next pass", learner_plan.ONE_AT_A_TIME)
+    assert waits(world, member_list.add, NEW) == ("the next attempt", learner_plan.ONE_AT_A_TIME)
 
 
 @pytest.mark.parametrize("late", [False, True], ids=["made", "not made"])
 @pytest.mark.parametrize("kind", ["add_learner", "remove"])
-def test_a_lost_answer_is_read_from_the_list(world, kind, late):
+def test_after_a_lost_response_the_list_decides_whether_the_change_was_made(world, kind, late):
     (world.etcd.lost_requests if late else world.etcd.lost_answers)[kind] = 1
     if kind == "remove":
         found = waits(world, member_list.remove, id_of(world, "c"))
     else:
         found = waits(world, member_list.add, NEW)
-    assert found[0] == ("the next pass" if late else "")
+    assert found[0] == ("the next attempt" if late else "")
 
 
-def test_what_the_voters_can_not_spare_is_neither_added_nor_removed(world):
+def test_while_a_voter_is_down_only_that_voter_can_be_removed(world):
     off(world, "c")
-    unsteady = ("the next pass", "etcd waits until every voter has been connected for five seconds")
+    unsteady = (
+        "the next attempt",
+        "etcd requires every voter to have been connected for five seconds",
+    )
     assert waits(world, member_list.add, NEW) == unsteady
     assert waits(world, member_list.remove, id_of(world, "b")) == unsteady
     assert waits(world, member_list.remove, id_of(world, "c")) == DONE
     assert len(listed(world)) == 2
 
 
-def test_without_a_leader_nothing_is_asked_for(world):
+def test_no_change_is_requested_without_a_leader(world):
     for name in "bc":
         off(world, name)
     for change in (member_list.add, member_list.promote, member_list.remove):
-        assert waits(world, change, 7) == ("the next pass", "it has no leader")
+        assert waits(world, change, 7) == ("the next attempt", "etcd on a has no leader")
 
 
 def instead(world, act):
-    """What this node's own etcd does when it is asked to remove a member."""
+    """Make a's etcd call `act` when it is asked to remove a member."""
     at = world.net.nodes["a"].etcd_at
 
     class Other:
@@ -107,7 +110,7 @@ def instead(world, act):
     )
 
 
-def test_the_quorum_goes_between_the_change_and_the_look(world):
+def test_a_change_waits_if_the_quorum_is_lost_before_the_list_is_read_again(world):
     gone, real = id_of(world, "c"), host(world).etcd_at(LOCALHOST)
 
     def dies(member_id):
@@ -115,24 +118,24 @@ def test_the_quorum_goes_between_the_change_and_the_look(world):
         off(world, "b")
 
     instead(world, dies)
-    assert waits(world, member_list.remove, gone)[0] == "the next pass"
+    assert waits(world, member_list.remove, gone)[0] == "the next attempt"
 
 
-def test_an_answer_that_the_list_does_not_bear_out_is_not_believed(world):
+def test_a_change_that_the_list_does_not_show_is_not_reported_as_done(world):
     instead(world, lambda _: None)
     found = waits(world, member_list.remove, id_of(world, "c"))
-    assert found == ("the next pass", NOT_SHOWN)
+    assert found == ("the next attempt", NOT_SHOWN)
 
 
 def test_a_learner_is_not_asked_for_the_list(world):
-    world.etcd.catch_up_seconds = 600.0  # no pass promotes it meanwhile
+    world.etcd.catch_up_seconds = 600.0  # No pass promotes d during the test.
     world.admit("d")
     world.net.clock.sleep(2)
     found = member_list.read_list(world.host("d"))
-    assert found == NoQuorum(why="it is a learner")
+    assert found == NoQuorum(why="etcd on d is only a learner")
 
 
-def test_another_etcd_is_asked_when_the_own_one_does_not_serve(world):
+def test_another_member_is_asked_if_the_local_etcd_is_down(world):
     world.net.nodes["a"].units.stop(UNIT)
     world.net.clock.sleep(20)
     assert isinstance(member_list.read_list(host(world)), NoQuorum)
@@ -140,11 +143,11 @@ def test_another_etcd_is_asked_when_the_own_one_does_not_serve(world):
     assert isinstance(found, member_list.MemberList)
     assert found.at == address(world, "b")
     mine = member_list.by_address(found.members, address(world, "a"))
-    left = member_list.remove(host(world), mine.id, (found.at,), "it")
+    left = member_list.remove(host(world), mine.id, (found.at,), "the change")
     assert not isinstance(left, Waiting)
 
 
-def test_the_leader_is_asked_to_promote(world):
+def test_every_member_finds_the_leader_for_a_promotion(world):
     leader = next(
         name
         for name, process in world.etcd.processes.items()
@@ -161,4 +164,4 @@ def test_only_a_learner_that_has_caught_up_is_promoted(world):
     (learner,) = (one for one in listed(world) if one.learner)
     assert "has not caught up" in waits(world, member_list.promote, learner.id)[1]
     assert waits(world, member_list.promote, id_of(world, "b")) == DONE
-    assert waits(world, member_list.promote, 7)[0] == "the next pass"
+    assert waits(world, member_list.promote, 7)[0] == "the next attempt"

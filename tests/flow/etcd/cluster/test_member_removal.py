@@ -1,4 +1,4 @@
-"""A removed member's place in etcd: the gates before, the end of it after, what is reported."""
+"""etcd's part of a removal: the checks before, the change of the list, and the output."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -36,7 +36,7 @@ from tests.records import replace
 @given
 @arranged
 def world(scratch):
-    """a, b and c are voters; a founded and holds the root. d is a member without etcd."""
+    """a, b and c are voters, and a is the signer. d is a member without etcd."""
     made = World(scratch)
     for name in "abc":
         made.node(name)
@@ -50,7 +50,7 @@ def world(scratch):
 
 
 def listed(world):
-    """The names of the nodes that etcd lists."""
+    """Return the names of the nodes that etcd lists."""
     at = {world.loaded(name).address.packed.hex(): name for name in "abc"}
     return {at[one.name.removeprefix("keel-")] for one in the_cluster(world).members.values()}
 
@@ -67,7 +67,7 @@ def two_voters(world):
 
 
 def still_counted(world, name):
-    """What the node's status says of removed members that etcd lists."""
+    """Return the node's warnings about removed members that etcd still lists."""
     return [one["text"] for one in warned(world, name) if one["code"] == "etcd-still-listed"]
 
 
@@ -79,10 +79,10 @@ def serves(world, name):
     return tolerate(lambda: world.host(name).etcd_at(LOCALHOST).put(b"k", b"v")) is None
 
 
-# --- the gates
+# --- the checks before a removal
 
 
-def test_a_node_that_is_ready_and_not_listed_may_go(world):
+def test_a_node_that_is_not_in_etcd_yet_can_be_removed(world):
     world.admit("e")
     assert before(world, "b", "e") == ()
 
@@ -97,7 +97,7 @@ def _no_quorum(world):
 
 
 def _own_etcd_down(world):
-    """This node's own etcd does not run, and with it one voter is missing already."""
+    """Stop the etcd of the node that removes, so that one voter is already missing."""
     world.net.nodes["a"].units.stop(UNIT)
     world.net.clock.sleep(10)
 
@@ -108,10 +108,10 @@ def _own_etcd_down(world):
         "one of the others is down": (_one_down, "a"),
         "there is no quorum now": (_no_quorum, "a"),
         "this node's own etcd is down": (_own_etcd_down, "a"),
-        "told by a node without etcd": (_one_down, "d"),
+        "run on a node without etcd": (_one_down, "d"),
     },
 )
-def test_whose_going_would_cost_the_quorum_is_refused(world, arrange, by):
+def test_a_removal_that_would_cost_the_quorum_is_refused(world, arrange, by):
     arrange(world)
     unchanged = disk(world.net.nodes[by])
     with pytest.raises(Refused) as caught:
@@ -122,7 +122,7 @@ def test_whose_going_would_cost_the_quorum_is_refused(world, arrange, by):
     assert isinstance(before(world, by, "c", Override(without_quorum=True)), tuple)
 
 
-def test_whoever_waits_for_a_place_is_no_voter_that_a_node_without_etcd_counts(world):
+def test_a_node_without_etcd_does_not_count_a_waiting_node_as_a_voter(world):
     world.node("e")
     world.net.cut("a", "e")
     world.admit("e", "b")
@@ -132,17 +132,17 @@ def test_whoever_waits_for_a_place_is_no_voter_that_a_node_without_etcd_counts(w
     assert before(world, "d", "c")
 
 
-def test_the_last_but_one_is_taken_out_first_while_both_serve(world):
+def test_one_of_two_voters_is_removed_from_etcd_first(world):
     two_voters(world)
     (told,) = before(world, "a", "b", Override(one_voter=True))
-    assert "1 voter is left" in told
+    assert "etcd has only 1 voter" in told
     assert listed(world) == {"a"}
     assert world.loaded("b").key not in world.loaded("a").view.removed
     assert remove(world, "a", "b").waiting == ()
     assert serves(world, "a")
 
 
-def test_the_last_but_one_whose_removal_is_undone_has_a_way_back_that_is_reported(world):
+def test_the_removal_of_one_of_two_voters_says_how_to_add_the_member_again(world):
     two_voters(world)
     over_ssh(world, "a", world.loaded("b").address)  # only the operator may confirm
     begun = world.remove("a", "b", typed="b", consent=Override(one_voter=True))
@@ -154,7 +154,7 @@ def test_the_last_but_one_whose_removal_is_undone_has_a_way_back_that_is_reporte
     assert "`keel mesh etcd recover --replace` on b" in way
 
 
-def test_when_the_last_but_one_is_not_taken_out_nothing_else_begins(world):
+def test_the_removal_is_refused_if_etcd_does_not_remove_one_of_two_voters(world):
     two_voters(world)
     seen = before(world, "a", "d")
     assert seen == ()
@@ -164,58 +164,60 @@ def test_when_the_last_but_one_is_not_taken_out_nothing_else_begins(world):
     assert listed(world) == {"a", "b"}
 
 
-def test_the_last_but_one_is_taken_out_though_etcd_says_no_at_first(world):
-    """As it does when the leader takes itself out."""
+def test_the_removal_of_one_of_two_voters_is_retried_after_an_error(world):
+    """etcd returns such an error when the leader removes itself."""
     two_voters(world)
     world.etcd.refusals["remove"] = 1
     assert before(world, "a", "b", Override(one_voter=True)) != ()
     assert listed(world) == {"a"}
 
 
-# --- the end of its place
+# --- the removal from etcd's list
 
 
-def test_a_member_that_is_not_the_signer_removes_and_has_it_revoked(world):
+def test_a_removal_on_another_member_makes_the_signer_revoke_the_certificates(world):
     world.trust("b", "c")
     world.trust("c", "b")
     for name in "cba":
         world.sync(name)
     found = remove(world, "b", "c")
     assert found.waiting == ()
-    assert found.holds[1] == "etcd: the signer's CRL 2 revokes the certificates of c"
+    assert found.holds[1] == "the signer revoked the etcd certificates of c (CRL 2)"
     assert listed(world) == {"a", "b"}
 
 
-def test_what_a_node_without_etcd_removes_the_members_take_out(world):
+def test_the_voters_complete_a_removal_by_a_node_without_etcd(world):
     world.trust("d", "c")
     world.trust("c", "d")
     for name in "cda":
         world.sync(name)
     found = remove(world, "d", "c")
-    assert found.holds[0] == "etcd: the cluster's members take c out of their list by themselves"
+    assert found.holds[0] == "this node runs no etcd. If c is in etcd, the other members remove it"
     world.timers("a", "b")
     assert listed(world) == {"a", "b"}
 
 
-def test_a_member_without_etcd_leaves_etcd_alone(world):
+def test_removing_a_member_without_etcd_does_not_change_etcd(world):
     found = remove(world, "a", "d")
     assert found == member_removal.Enforced()
     assert listed(world) == {"a", "b", "c"}
 
 
-def test_without_a_quorum_it_stays_listed_until_any_tend_with_the_evidence_can(world):
+def test_any_voter_completes_a_removal_once_the_quorum_is_back(world):
     crash(world, "b")
     sign(world, "a", "c")
     remover = world.net.nodes["a"]
     remover.effects.done.clear()
     found = finish(world, "a", "c")
-    assert found.waiting[0].what == "the end of c's place in etcd"
+    assert found.waiting[0].what == "the removal of c from etcd"
     assert f"start {TEND_UNIT}" in remover.effects.done
     assert listed(world) == {"a", "b", "c"}
     step = take_out(world, "a")
     assert step.result is Result.WAITING
-    assert still_counted(world, "a") == ["etcd still counts c, which was removed from the mesh"]
-    world.kicks.clear()  # a is not the one that does it
+    assert still_counted(world, "a") == [
+        "c was removed from the mesh, but is still a member of the etcd cluster"
+    ]
+    world.kicks.clear()  # b, not a, must complete the removal.
     world.boot("b")
     world.settle()
     world.net.clock.sleep(10)
@@ -228,8 +230,8 @@ def test_without_a_quorum_it_stays_listed_until_any_tend_with_the_evidence_can(w
     ("healed_after", "done"),
     [pytest.param(14.0, True, id="an election"), pytest.param(34.0, False, id="an outage")],
 )
-def test_the_command_waits_for_etcd_as_long_as_an_election_takes(world, healed_after, done):
-    world.etcd.lead("b")  # which a does not hear meanwhile
+def test_the_command_waits_for_an_election_but_not_for_an_outage(world, healed_after, done):
+    world.etcd.lead("b")  # a is cut off from this leader below.
     sign(world, "a", "c")
     world.net.cut("a", "b")
     world.net.clock.sleep(10)
@@ -241,10 +243,10 @@ def test_the_command_waits_for_etcd_as_long_as_an_election_takes(world, healed_a
     assert listed(world) == {"a", "b"}
 
 
-def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_removal_takes(
+def test_the_tend_retries_a_removal_every_few_seconds_for_ten_minutes(
     world,
 ):
-    """Also when somebody dates a vote to the end of time."""
+    """A vote that is dated far in the future does not extend the ten minutes."""
     crash(world, "b")
     sign(world, "a", "c")
     liar, end = world.loaded("d"), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
@@ -259,8 +261,8 @@ def test_for_ten_minutes_the_tend_looks_every_few_seconds_for_the_quorum_that_a_
         assert (step.result, step.open) == (Result.WAITING, soon)
 
 
-def test_of_two_that_go_the_second_waits_when_another_voter_failed_meanwhile(tmp_path):
-    """etcd would take it out: by its own count the one that goes helps to the end."""
+def test_the_second_of_two_removals_waits_if_another_voter_has_failed(tmp_path):
+    """etcd would allow the second removal, because it counts the removed voter as healthy."""
     world = five_voters(tmp_path)
     for name in "de":
         sign(world, "a", name)
@@ -277,7 +279,7 @@ def test_of_two_that_go_the_second_waits_when_another_voter_failed_meanwhile(tmp
     assert serves(world, "a")
 
 
-def test_nothing_is_asked_of_etcd_once_the_list_was_seen_to_be_clean(world):
+def test_the_tend_changes_nothing_if_etcd_lists_no_removed_member(world):
     assert take_out(world, "b").result is Result.NOTHING
     remove(world, "a", "d")
     world.timers("b")
@@ -287,8 +289,8 @@ def test_nothing_is_asked_of_etcd_once_the_list_was_seen_to_be_clean(world):
     assert node.effects.done == []
 
 
-def test_a_removed_member_that_somebody_added_again_is_taken_out_again(world):
-    """The list was seen to be clean; the signer's next record tells every member that it is not."""
+def test_a_removed_member_that_was_added_manually_is_removed_again(world):
+    """The members have already seen a list without c. The signer's next record lists c again."""
     address = world.loaded("c").address.compressed
     remove(world, "a", "c")
     world.timers("a", "b")
@@ -298,10 +300,10 @@ def test_a_removed_member_that_somebody_added_again_is_taken_out_again(world):
     assert len(the_cluster(world).members) == 2
 
 
-# --- the removed side
+# --- on the removed node
 
 
-def test_a_removed_node_that_hears_of_it_stops_its_etcd_and_says_what_to_do(world):
+def test_a_node_that_learns_of_its_removal_stops_etcd_and_gives_a_hint(world):
     host = world.host("c")
     sign(world, "a", "c")
     raws = [world.loaded("a").roster.raws[r] for r in _removals(world, "a", "c")]
@@ -315,7 +317,7 @@ def test_a_removed_node_that_hears_of_it_stops_its_etcd_and_says_what_to_do(worl
     assert (state.active, state.enabled) == ("inactive", "masked")
 
 
-def test_a_removed_node_that_comes_back_with_its_old_data_starts_no_etcd(world):
+def test_a_removed_node_does_not_start_etcd_after_a_boot(world):
     host = world.host("c")
     remove(world, "a", "c")
     raws = [world.loaded("a").roster.raws[r] for r in _removals(world, "a", "c")]
@@ -332,24 +334,24 @@ def _removals(world, at, name):
     return world.loaded(at).view.removed[world.loaded(name).key]
 
 
-# --- as the operator types it
+# --- `keel mesh remove`
 
 
-def test_keel_mesh_remove_says_what_is_enforced(world):
+def test_remove_reports_the_completed_parts(world):
     done = world.remove("a", "c")
     assert isinstance(done, Done)
     found = done.value
     assert (found.counts, found.etcd, found.enforced.waiting) == (True, "", ())
     assert found.enforced.holds == (
-        "etcd: c is out of the list of members",
-        "etcd: CRL 2 revokes the certificates of c",
+        "c was removed from etcd",
+        "revoked the etcd certificates of c (CRL 2)",
     )
-    assert "etcd: c is out of the list of members" in removal_notes(found)
+    assert "c was removed from etcd" in removal_notes(found)
     assert listed(world) == {"a", "b"}
-    assert any("2 voters are left" in text for text in world.net.nodes["a"].console.said)
+    assert any("etcd has only 2 voters" in text for text in world.net.nodes["a"].console.said)
 
 
-def test_keel_mesh_remove_says_what_is_not_enforced_yet(world):
+def test_remove_reports_the_parts_that_are_not_finished(world):
     crash(world, "b")
     for typed, rule in ((None, "name-not-typed"), ("b", "name-not-typed")):
         with raises(Refused, rule):
@@ -363,13 +365,13 @@ def test_keel_mesh_remove_says_what_is_not_enforced_yet(world):
         done = world.confirm("a")
     found = done.value
     (waiting,) = found.enforced.waiting
-    assert waiting.what == "the end of c's place in etcd"
-    assert any(text.startswith("not enforced yet: the end of c's") for text in removal_notes(found))
+    assert waiting.what == "the removal of c from etcd"
+    assert f"not finished yet: {waiting.text}" in removal_notes(found)
     assert world.loaded("c").key in world.loaded("a").view.removed
     assert listed(world) == {"a", "b", "c"}
 
 
-def test_a_dry_run_takes_nobody_out(world):
+def test_a_dry_run_removes_no_member_from_etcd(world):
     two_voters(world)
     with raises(Refused, "removal-one-voter"):
         world.plan("a", remove_flow.remove, "b", Mode.PLAIN)
@@ -379,7 +381,7 @@ def test_a_dry_run_takes_nobody_out(world):
 
 @arranged
 def a_voter_whom_the_signer_did_not_admit(scratch):
-    """As above, but d let b in."""
+    """Like `world`, but d has admitted b."""
     made = World(scratch)
     for name in "abc":
         made.node(name)
@@ -394,8 +396,8 @@ def a_voter_whom_the_signer_did_not_admit(scratch):
 
 
 @pytest.mark.parametrize("mode", [Mode.VOTE, Mode.PLAIN])
-def test_of_two_voters_neither_goes_while_etcd_goes_on_counting_it(tmp_path, mode):
-    """Its peer would go now, and its place only once the removal counts: etcd would stop."""
+def test_one_of_two_voters_can_be_neither_voted_against_nor_blocked(tmp_path, mode):
+    """b's WireGuard peer would go at once, while etcd still lists b. So etcd would stop."""
     world = two_voters(a_voter_whom_the_signer_did_not_admit(tmp_path))
     unchanged = disk(world.net.nodes["a"])
     for consent in (None, Override(one_voter=True), Override(without_quorum=True)):
@@ -408,7 +410,7 @@ def test_of_two_voters_neither_goes_while_etcd_goes_on_counting_it(tmp_path, mod
     assert serves(world, "a")
 
 
-def test_a_block_by_a_voter_costs_no_fault_tolerance_and_says_nothing_of_it(world):
+def test_a_block_gives_no_warning_about_fault_tolerance(world):
     subject = world.member("b", "c")
     host, node = replace(world.host("b"), dry_run=True), world.loaded("b")
     told = {
@@ -421,7 +423,7 @@ def test_a_block_by_a_voter_costs_no_fault_tolerance_and_says_nothing_of_it(worl
     assert told[Means.REMOVAL]
 
 
-def test_a_block_by_a_node_that_carries_no_etcd_passes_no_gates(tmp_path):
+def test_a_block_on_a_node_without_etcd_skips_the_quorum_check(tmp_path):
     world = a_voter_whom_the_signer_did_not_admit(tmp_path)
     crash(world, "b")
     assert world.plan("d", remove_flow.remove, "c", Mode.PLAIN)
@@ -429,9 +431,9 @@ def test_a_block_by_a_node_that_carries_no_etcd_passes_no_gates(tmp_path):
         world.plan("d", remove_flow.remove, "c", Mode.VOTE)
 
 
-def test_a_change_to_the_network_that_begins_while_the_gates_are_asked_stops_a_vote(tmp_path):
+def test_a_network_change_that_begins_during_the_quorum_check_stops_a_vote(tmp_path):
     world = a_voter_whom_the_signer_did_not_admit(tmp_path)
-    world.remove("a", "b")  # a block on a alone
+    world.remove("a", "b")  # This only blocks b on a.
     world.net.delay("a", "c", 1.0)
     world.net.clock.after(1.0, lambda: world.open_window("a", "d"))
     before = world.loaded("a").roster.raws
@@ -440,41 +442,41 @@ def test_a_change_to_the_network_that_begins_while_the_gates_are_asked_stops_a_v
     assert world.loaded("a").roster.raws == before
 
 
-def test_a_block_on_one_node_leaves_etcd_alone_and_says_so(world):
+def test_a_block_reports_that_the_member_stays_in_etcd(world):
     done = world.remove("b", "c")
     if isinstance(done, Incomplete):
         done = world.confirm("b")
     found = done.value
-    assert "stays a member of etcd" in found.etcd
+    assert found.etcd == "c stays in etcd until it is removed from the mesh"
     assert found.enforced == member_removal.Enforced()
     assert listed(world) == {"a", "b", "c"}
 
 
-# --- what else may be in the way
+# --- other obstacles
 
 
-def test_what_can_t_be_done_now_is_among_what_waits_and_nothing_fails(world):
+def test_a_part_of_a_removal_that_fails_is_reported_as_waiting(world):
     sign(world, "a", "c")
     world.net.nodes["a"].clock.wrong_by = timedelta(seconds=600)
     world.sync("a")
     world.settle()
     found = finish(world, "a", "c")
     assert found.holds == ()
-    assert found.waiting[-1].waiting_for == "the timer"
+    assert found.waiting[-1].waiting_for == "the etcd timer"
     assert "clock" in found.waiting[-1].why
 
 
-def test_when_etcd_does_not_take_it_out_the_next_pass_tries_again_soon(world):
+def test_the_next_pass_soon_retries_a_removal_that_etcd_refused(world):
     world.etcd.refusals["remove"] = 99
     found = remove(world, "a", "c")
-    assert found.waiting[0].what == "the end of c's place in etcd"
+    assert found.waiting[0].what == "the removal of c from etcd"
     step = take_out(world, "a")
     assert (step.result, step.open) == (Result.WAITING, True)
     world.etcd.refusals.clear()
     assert take_out(world, "a").result is Result.DONE
 
 
-def test_a_listed_member_that_is_nobody_s_is_called_by_its_id(world):
+def test_an_unknown_member_of_etcd_does_not_stop_a_removal_and_stays_listed(world):
     stranger = Member(0xABCDEF, "https://[fd00::9]:2380", learner=True)
     the_cluster(world).members[stranger.id] = stranger
     assert before(world, "a", "c")
@@ -482,7 +484,7 @@ def test_a_listed_member_that_is_nobody_s_is_called_by_its_id(world):
     assert stranger.id in the_cluster(world).members
 
 
-def test_before_there_is_a_cluster_everybody_may_go(fresh):
+def test_any_member_can_be_removed_before_there_is_a_cluster(fresh):
     fresh.node("a", mode="cloud")
     fresh.node("b")
     fresh.create("a")

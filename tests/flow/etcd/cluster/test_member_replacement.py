@@ -1,4 +1,4 @@
-"""A member whose data is lost gets a new place, by whole nodes."""
+"""`keel mesh etcd recover --replace` adds a member whose data is lost or corrupt to etcd again."""
 
 from datetime import timedelta
 from functools import partial
@@ -38,7 +38,7 @@ def preview(world, name):
 
 
 @pytest.mark.parametrize("name", ["b", "a"], ids=["a member", "the signer itself"])
-def test_lost_data_comes_back_under_a_new_id(world, name):
+def test_a_member_with_lost_data_rejoins_with_a_new_id(world, name):
     lose(world, name)
     before = own_id(world, name)
     assert preview(world, name) == [
@@ -56,8 +56,8 @@ def test_lost_data_comes_back_under_a_new_id(world, name):
     assert own_id(world, name) != before
 
 
-def test_one_that_another_hand_took_out_of_etcd_comes_back(world):
-    """Of its old ID nobody here kept a note."""
+def test_a_member_that_was_removed_from_etcd_manually_can_rejoin(world):
+    """The signer has no record of the old member ID."""
     for _ in range(2):
         del the_cluster(world).members[own_id(world, "b")]
         world.net.clock.sleep(20)
@@ -65,7 +65,7 @@ def test_one_that_another_hand_took_out_of_etcd_comes_back(world):
         whole_again(world, "b")
 
 
-def test_one_that_has_the_record_of_its_new_place_is_signed_no_other_before_it_starts(world):
+def test_no_further_record_is_signed_while_a_replaced_member_has_not_started(world):
     lose(world, "b")
     guard = world.etcd.guards["b"]
     world.etcd.guards["b"] = lambda: False
@@ -78,7 +78,7 @@ def test_one_that_has_the_record_of_its_new_place_is_signed_no_other_before_it_s
     whole_again(world, "b")
 
 
-def test_what_is_left_of_the_data_is_moved_aside(world):
+def test_the_old_data_is_moved_aside(world):
     node = world.net.nodes["b"]
     node.units.stop(UNIT)
     world.net.clock.sleep(20)
@@ -88,7 +88,7 @@ def test_what_is_left_of_the_data_is_moved_aside(world):
     assert len(kept) == 1
 
 
-def test_one_whose_data_etcd_calls_corrupt_serves_nothing(world):
+def test_replacing_a_corrupt_member_clears_the_alarm(world):
     world.etcd.corrupt.add("b")
     assert world.tend_step("a", "membership").result is Result.NOTHING
     before = own_id(world, "b")
@@ -102,14 +102,14 @@ def test_one_whose_data_etcd_calls_corrupt_serves_nothing(world):
     world.host("a").etcd_at(LOCALHOST).put(b"late", b"kept")
 
 
-def test_whose_data_is_corrupt_is_found_where_etcd_names_nobody(world):
-    """etcd 3.5: the alarm is nobody's, and goes only once the bad member has the others' data."""
+def test_the_corrupt_member_is_found_if_the_alarm_names_no_member(world):
+    """etcd 3.5 names no member. The alarm stays until all voters have the same data."""
     world.etcd.nameless = True
     world.etcd.corrupt.add("b")
     for name in "abc":
-        told = [one for one in warned(world, name) if one["code"] == "etcd-corrupt"]
-        assert [one["text"][:27] for one in told] == ["etcd's data on b is corrupt"]
-        assert "recover --replace` on b" in told[0]["remedy"]
+        (warning,) = [one for one in warned(world, name) if one["code"] == "etcd-corrupt"]
+        assert warning["text"].startswith("the etcd data on b is corrupt")
+        assert "recover --replace` on b" in warning["remedy"]
     assert "alarm" not in world.tend_step("a", "membership").text
     recover(world, "b")
     world.etcd.corrupt.clear()
@@ -130,7 +130,7 @@ def test_a_corrupt_member_is_stopped_and_still_named_on_every_member(world, bad,
     assert bad not in world.etcd.processes
     for name in "abc":
         told = {one["code"]: one for one in warned(world, name)}
-        assert told["etcd-corrupt"]["text"].startswith(f"etcd's data on {bad} is corrupt")
+        assert told["etcd-corrupt"]["text"].startswith(f"the etcd data on {bad} is corrupt")
     (down,) = [one for one in warned(world, bad) if one["code"] == "etcd-down"]
     assert "keel stopped etcd because this member's data is corrupt" in down["text"]
     recover(world, bad)
@@ -143,7 +143,7 @@ def test_a_corrupt_member_is_stopped_and_still_named_on_every_member(world, bad,
     assert "corrupt" not in down["text"]
 
 
-def test_a_corrupt_member_runs_on_while_the_quorum_needs_it(world):
+def test_a_corrupt_member_keeps_running_while_the_quorum_needs_it(world):
     world.etcd.corrupt.add("b")
     world.net.nodes["c"].units.stop(UNIT)
     world.tends("ab")
@@ -157,7 +157,7 @@ def test_a_member_that_etcd_names_wrongly_is_not_stopped(world):
     assert set(world.etcd.processes) == set("abc")
 
 
-def test_where_no_majority_says_whose_data_is_right_a_person_decides(world):
+def test_without_a_majority_the_operator_must_find_the_corrupt_member(world):
     world.etcd.nameless = True
     world.etcd.corrupt |= {"b"}
     world.net.nodes["c"].units.stop(UNIT)
@@ -166,22 +166,23 @@ def test_where_no_majority_says_whose_data_is_right_a_person_decides(world):
     assert "keel mesh etcd compare" in told["remedy"]
 
 
-def test_of_two_voters_a_person_takes_the_one_with_wrong_values_out(world):
-    """etcd's alarm names nobody, and one against one is no majority."""
+def test_the_operator_compares_two_voters_and_removes_the_corrupt_voter(world):
+    """etcd's alarm names no member, and neither of two voters is a majority."""
     typed(world, "a", "mesh remove c")
     world.tends("ab")
     many = {f"key{number:03}".encode(): b"so" for number in range(120)}
     the_cluster(world).data |= {b"long": b"x" * 99 + b"right", **many}
-    assert typed(world, "a", "mesh etcd compare b")[1] == "every key is the same"
+    out = typed(world, "a", "mesh etcd compare b")[1]
+    assert out == "The keys and values on a and b are identical."
     world.etcd.nameless, world.etcd.corrupt = True, {"b"}
     world.etcd.wrong["b"] = {b"long": b"x" * 99 + b"wrong", **dict.fromkeys(many, b"other")}
     status, out, err = typed(world, "a", "mesh etcd compare b")
     shown = [line.split() for line in out.splitlines()]
     assert (status, shown[0], len(shown)) == (0, ["KEY", "a", "b"], 101)
     assert shown[1] == ["key000", "'so'", "'other'"]
-    assert err == ["keel: 21 more keys differ"]
+    assert err == ["keel: found differences in 21 more keys"]
     typed(world, "a", "mesh remove b --one-voter --confirm b")
-    typed(world, "a", "network confirm")  # nobody else is there who could
+    typed(world, "a", "network confirm")  # No other member is left to confirm the change.
     world.etcd.corrupt.clear()
     world.tends("a")
     assert voters(world) == "a"
@@ -189,17 +190,18 @@ def test_of_two_voters_a_person_takes_the_one_with_wrong_values_out(world):
     world.host("a").etcd_at(LOCALHOST).put(b"late", b"kept")
 
 
-def test_an_alarm_that_cannot_be_taken_back_now_is_taken_back_by_a_later_pass(world):
+def test_a_later_pass_retries_disarming_the_alarm_of_a_former_member(world):
     the_cluster(world).alarms.add(7)
     world.etcd.lost_requests["disarm"] = 1
     assert "alarm" not in world.tend_step("a", "membership").text
     assert "alarm" in world.tend_step("a", "membership").text
     assert the_cluster(world).alarms == set()
     the_cluster(world).alarms.add(own_id(world, "b"))
-    assert "alarm" not in world.tend_step("a", "membership").text  # its data has to go first
+    # The alarm of a current member stays until that member is replaced.
+    assert "alarm" not in world.tend_step("a", "membership").text
 
 
-def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):
+def test_a_replaced_member_adopts_the_disk_age_that_the_signer_remembers(world):
     host = world.host("b")
     world.net.nodes["b"].units.stop(UNIT)
     world.net.clock.sleep(20)
@@ -209,7 +211,7 @@ def test_an_old_disk_is_not_taken_for_a_restored_one_again(world):
     assert files.load_disk_age(host).counter >= known.lived
 
 
-def test_no_pass_does_the_same_beside_the_command(world):
+def test_the_command_does_not_run_beside_a_pass(world):
     lose(world, "b")
     node = world.net.nodes["b"]
     with node.locks.hold(node.paths.tend_lock, what="the tend"), pytest.raises(LockHeld):
@@ -218,7 +220,7 @@ def test_no_pass_does_the_same_beside_the_command(world):
 
 @pytest.mark.parametrize("kind", ["remove", "add_learner"])
 @pytest.mark.parametrize("lost", ["answer", "request"])
-def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
+def test_a_change_without_a_response_is_made_exactly_once(world, kind, lost):
     losses = world.etcd.lost_answers if lost == "answer" else world.etcd.lost_requests
     lose(world, "b")
     losses[kind] = 1
@@ -228,7 +230,7 @@ def test_a_change_that_was_not_answered_is_made_once(world, kind, lost):
 
 
 @pytest.mark.parametrize("lost", ["request", "reply"])
-def test_the_signers_answer_is_lost_and_the_tend_goes_on(world, lost):
+def test_the_tend_continues_a_replacement_after_a_lost_message(world, lost):
     lose(world, "b")
     world.net.lose(lost, source="b", path="/v1/etcd", count=1, skip=1)
     with pytest.raises(PeerError):
@@ -237,7 +239,7 @@ def test_the_signers_answer_is_lost_and_the_tend_goes_on(world, lost):
     whole_again(world, "b")
 
 
-def test_the_signer_is_off_and_the_wish_is_not_kept_before_it_agreed(world):
+def test_no_request_is_saved_while_the_signer_is_offline(world):
     lose(world, "b")
     off(world, "a")
     with pytest.raises(PeerError):
@@ -245,7 +247,7 @@ def test_the_signer_is_off_and_the_wish_is_not_kept_before_it_agreed(world):
     assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
 
 
-def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
+def test_a_replacement_waits_while_another_voter_is_down(world):
     for name in "de":
         world.join(name, world.invite("a"))
     grow(world, *"abcde")
@@ -253,9 +255,10 @@ def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
     lose(world, "b")
     off(world, "c")
     report = cli_etcd.recover.run(world.host("b"))
-    assert report.text == (
-        f"a new place in the cluster waits for c: {learner_plan.VOTER_DOWN}; the timer goes on"
-    )
+    assert report.text.splitlines() == [
+        "Requested the replacement. The etcd timer completes it automatically.",
+        f"Pending: the replacement of this member is waiting for c: {learner_plan.VOTER_DOWN}",
+    ]
     assert voters(world) == "acde"
     waiting = world.tend_step("b", "replacement").waiting
     assert [one.waiting_for for one in waiting] == ["c"]
@@ -263,7 +266,7 @@ def test_while_another_voter_is_down_the_new_place_waits_for_it(world):
     grow(world, *"abcde")
 
 
-def test_a_voter_that_serves_again_needs_no_new_place(world):
+def test_the_replacement_is_canceled_if_the_voter_serves_again(world):
     node = world.net.nodes["b"]
     node.units.stop(UNIT)
     world.net.clock.sleep(20)
@@ -274,23 +277,24 @@ def test_a_voter_that_serves_again_needs_no_new_place(world):
     node.units.start(UNIT, block=False)
     world.net.clock.sleep(20)
     world.net.clock.sleep(member_place.REPLACE_SECONDS)
-    assert world.tend_step("b", "replacement").text.startswith("this member's etcd serves again")
+    step = world.tend_step("b", "replacement")
+    assert step.text == "canceled the replacement because this member's etcd is serving again"
     whole_again(world, "b")
     assert own_id(world, "b") == before
 
 
-def test_while_the_signer_is_off_the_tend_says_for_whom_the_wish_waits(world):
+def test_the_tend_reports_that_a_replacement_waits_for_the_offline_signer(world):
     lose(world, "b")
     world.net.lose("request", source="b", path="/v1/etcd", count=1, skip=1)
     with pytest.raises(PeerError):
         recover(world, "b")
     off(world, "a")
     (waiting,) = world.tend_step("b", "replacement").waiting
-    assert waiting.what == "a new place in the cluster"
+    assert waiting.what == "the replacement of this member"
     assert waiting.waiting_for == "a"
 
 
-# --- refusals: each by its own reason, and nothing is changed
+# --- refusals, which change nothing
 
 
 def test_a_member_that_serves_is_refused(world):
@@ -298,13 +302,13 @@ def test_a_member_that_serves_is_refused(world):
     assert refused(lambda: preview(world, "b")) == "replace-serves"
 
 
-def test_one_that_can_not_run_etcd_is_refused(world):
+def test_a_node_that_cannot_run_etcd_is_refused(world):
     world.net.nodes["b"].overlay_etcd_installed = False
     assert refused(lambda: recover(world, "b")) == "replace-not-capable"
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_while_a_change_to_the_network_waits_it_is_refused(world, at):
+def test_a_replacement_is_refused_during_a_pending_network_change(world, at):
     lose(world, "b")
     world.open_window(at, "c")
     before = own_id(world, "b")
@@ -313,7 +317,7 @@ def test_while_a_change_to_the_network_waits_it_is_refused(world, at):
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_under_a_wrong_clock_it_is_refused(world, at):
+def test_a_replacement_is_refused_with_a_wrong_clock(world, at):
     lose(world, "b")
     world.net.nodes[at].clock.wrong_by = timedelta(minutes=10)
     world.sync(at)
@@ -329,14 +333,14 @@ def test_under_a_wrong_clock_it_is_refused(world, at):
     assert own_id(world, "b") == before
 
 
-def test_without_a_quorum_of_the_others_it_is_refused(world):
+def test_a_replacement_is_refused_if_the_other_voters_are_no_quorum(world):
     lose(world, "b")
     off(world, "c")
     assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
     assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
 
 
-def test_while_another_is_brought_in_it_is_refused(world):
+def test_a_replacement_is_refused_while_another_node_is_a_learner(world):
     world.etcd.guards["d"] = lambda: False
     world.join("d", world.invite("a"))
     world.tend("a")
@@ -345,7 +349,7 @@ def test_while_another_is_brought_in_it_is_refused(world):
     assert len(the_cluster(world).voters()) == 3
 
 
-def test_one_that_the_signer_granted_nothing_is_refused(world):
+def test_a_node_without_a_certificate_is_refused(world):
     off(world, "a")
     world.join("d", world.invite("b"))
     world.boot("a")
@@ -356,7 +360,7 @@ def test_one_that_the_signer_granted_nothing_is_refused(world):
     assert refused(lambda: recover(world, "d")) == "replace-not-listed"
 
 
-def test_where_no_signer_is_known_it_is_refused(fresh):
+def test_a_replacement_is_refused_if_no_signer_is_known(fresh):
     fresh.node("a", mode="cloud")
     fresh.create("a")
     spec = fresh.net.nodes["a"].paths.spec
@@ -365,7 +369,7 @@ def test_where_no_signer_is_known_it_is_refused(fresh):
     assert refused(lambda: recover(fresh, "a")) == "replace-no-holder"
 
 
-def test_another_refusal_of_the_signers_is_told_as_it_is(world):
+def test_another_error_of_the_signer_is_not_reported_as_a_refusal(world):
     lose(world, "b")
     world.host("a").files.write(world.host("a").paths.learner_log, b"not json")
     with pytest.raises(KeelError) as caught:
@@ -373,8 +377,8 @@ def test_another_refusal_of_the_signers_is_told_as_it_is(world):
     assert not isinstance(caught.value, Refused)
 
 
-def test_the_signer_replaces_nobody_that_serves_whatever_its_member_thinks(world):
-    """Its data is there; it only looked for it in the wrong place."""
+def test_the_signer_refuses_to_replace_a_member_that_serves(world):
+    """The member's own check may be wrong, so the signer checks too."""
     asker, before = find(world.loaded("a").view, "b"), own_id(world, "b")
     run = partial(
         add_learners.replace_member, world.host("a"), world.loaded("a"), asker, dry_run=False
@@ -384,14 +388,14 @@ def test_the_signer_replaces_nobody_that_serves_whatever_its_member_thinks(world
 
 
 def ask_in_vain(world):
-    """b's data is lost, and so is the signer's answer."""
+    """b loses its data and requests a replacement. The signer's response is lost."""
     lose(world, "b")
     world.net.lose("reply", source="b", target="a", path="/v1/etcd", skip=1)
     with pytest.raises(PeerError):
         recover(world, "b")
 
 
-def test_a_place_that_was_taken_while_the_signer_looks_is_not_given_away_again(world):
+def test_a_member_that_is_replaced_during_a_pass_of_the_signer_keeps_its_new_id(world):
     ask_in_vain(world)
     effects = world.net.nodes["a"].effects
     b = f"answer {world.loaded('b').address}"
@@ -399,7 +403,7 @@ def test_a_place_that_was_taken_while_the_signer_looks_is_not_given_away_again(w
 
     def takes_its_place(effect):
         if effect.startswith(b) and not met:
-            met.append(effect)  # b's word that it wants a new place is on its way
+            met.append(effect)  # b's response, which still requests a replacement, is in transit.
             recover(world, "b")
             world.tend("b")
         return False
@@ -413,7 +417,7 @@ def test_a_place_that_was_taken_while_the_signer_looks_is_not_given_away_again(w
     assert own_id(world, "b") == place
 
 
-def test_a_refusal_leaves_the_wish_that_is_on_disk_and_the_tend_goes_on(world):
+def test_a_later_refusal_keeps_the_saved_request_for_the_tend(world):
     ask_in_vain(world)
     off(world, "c")
     assert refused(lambda: recover(world, "b")) == "replace-no-quorum"
@@ -423,8 +427,8 @@ def test_a_refusal_leaves_the_wish_that_is_on_disk_and_the_tend_goes_on(world):
     whole_again(world, "b")
 
 
-def test_who_asks_for_its_place_is_not_sent_it(world):
-    """Its etcd would start there while its wish still stands, and a second place were given."""
+def test_a_member_with_an_open_request_is_not_sent_its_record(world):
+    """Otherwise etcd would start while the request remains, and b would be replaced twice."""
     ask_in_vain(world)
     before = files.load_cluster(world.host("b"))
     assert learners(world) == ["b"]
@@ -438,8 +442,8 @@ def test_who_asks_for_its_place_is_not_sent_it(world):
     assert own_id(world, "b") == place
 
 
-def test_a_learner_that_lost_its_data_before_it_heard_of_a_leader_is_told_the_cure(world):
-    """It published itself once; over an empty directory etcd would panic, again and again."""
+def test_a_learner_that_lost_its_data_before_its_first_leader_gets_a_hint(world):
+    """etcd lists the learner as started, so every start with an empty directory would panic."""
     world.etcd.catch_up_seconds = 10**6
     world.admit("d")
     d = world.net.nodes["d"]
@@ -482,7 +486,7 @@ def test_a_replaced_learner_has_a_new_hour_to_start(world):
     assert own_id(world, "d") == second != first
 
 
-def test_a_pass_of_the_signer_just_before_the_old_id_goes_loses_no_replacement(world):
+def test_a_pass_of_the_signer_just_before_the_removal_does_not_stop_a_replacement(world):
     lose(world, "b")
     effects = world.net.nodes["a"].effects
 

@@ -1,5 +1,4 @@
-"""Nothing that keel advises, and nothing that it does without the strongest word, ends a cluster
-whose disks are healthy."""
+"""No hint, and no command without --end-cluster, ends a cluster whose disks are healthy."""
 
 import re
 from functools import partial
@@ -19,11 +18,12 @@ from tests.flow.lifecycle.join_refusals_kit import disk
 from tests.raises import raises
 
 COMMAND = re.compile("`keel ([^`]+)`")
+TOO_FEW = "The quorum is 3 of 4 voters, and only a, b would remain"
 
 
 @pytest.fixture
 def two_off(tmp_path):
-    """Of four voters; `early` was written before."""
+    """c and d, two of four voters, are offline. The cluster has the key `early`."""
     world = four_voters(tmp_path)
     for name in "cd":
         off(world, name)
@@ -31,7 +31,7 @@ def two_off(tmp_path):
 
 
 def serves(world, *names):
-    """Whether each has what was written before, and takes a write."""
+    """Assert that each member has the key `early`, and accepts a write."""
     for name in names:
         etcd = world.host(name).etcd_at(LOCALHOST)
         assert etcd.get(b"early") == b"kept"
@@ -48,19 +48,19 @@ def on_again(world, *names):
 
 
 def go(world, name, consent):
-    """As an operator who consents, and confirms the window when that is his to do."""
+    """Remove the member on a with the override, and confirm the network change if keel asks."""
     if isinstance(world.remove("a", name, typed=name, consent=consent), Incomplete):
         world.confirm("a")
     world.settle()
 
 
 @pytest.mark.lives
-def test_who_does_as_keel_says_has_the_whole_cluster_back(two_off):
+def test_following_the_hint_of_a_refused_removal_keeps_the_whole_cluster(two_off):
     before = disk(two_off.net.nodes["a"])
     for name in "cd":
         status, _, err = typed(two_off, "a", f"mesh remove {name}")
         assert status == 3
-        assert "bring the voters back" in err[-1]
+        assert "start the voters that are down" in err[-1]
         for advised in COMMAND.findall(err[-1]):
             assert typed(two_off, "a", advised)[0] == 0
     assert disk(two_off.net.nodes["a"]) == before
@@ -70,22 +70,25 @@ def test_who_does_as_keel_says_has_the_whole_cluster_back(two_off):
 
 
 @pytest.mark.lives
-def test_of_four_with_two_off_only_one_goes_without_a_quorum(two_off):
+def test_with_two_of_four_voters_offline_only_one_can_be_removed(two_off):
     go(two_off, "c", Override(without_quorum=True))
     lines = two_off.net.nodes["a"].console.said
-    assert "etcd serves again, and takes it out, once 3 of these are up: a, b, d" in lines
+    assert (
+        "warning: without c, etcd has no quorum and cannot change its member list until 3 of these"
+        " voters are running: a, b, d"
+    ) in lines
     for consent in (None, Override(without_quorum=True), Override(one_voter=True)):
         with raises(Refused, "removal-ends-cluster") as refused:
             two_off.remove("a", "d", typed="d", consent=consent)
-        assert "a, b would be left of 4 voters, and 3 have to agree" in refused.value.summary()
+        assert TOO_FEW in refused.value.summary()
     on_again(two_off, *"cd")
     assert set(voters(two_off)) == {"a", "b", "d"}
     assert serves(two_off, "a", "b", "d")
 
 
 @pytest.mark.lives
-def test_two_that_cannot_hear_each_other_do_not_end_it_together(tmp_path):
-    """Of four voters each could remove one by right, and no two may go."""
+def test_removals_on_both_sides_of_a_partition_do_not_end_the_cluster(tmp_path):
+    """a and b may each remove one of the four voters, but the cluster cannot lose two."""
     world = three_voters(tmp_path)
     world.join("d", world.invite("b"))
     grow(world, *"abcd")
@@ -98,7 +101,7 @@ def test_two_that_cannot_hear_each_other_do_not_end_it_together(tmp_path):
     world.net.clock.sleep(60)
     with raises(Refused, "removal-beside-another") as refused:
         plan(consent=Override(without_quorum=True))
-    assert "a cannot be asked, and may remove" in refused.value.summary()
+    assert "a is unreachable, and could remove" in refused.value.summary()
     assert plan(consent=Override(without_quorum=True, end_cluster=True))
     go(world, "c", Override(without_quorum=True))
     world.net.heal()
@@ -107,22 +110,26 @@ def test_two_that_cannot_hear_each_other_do_not_end_it_together(tmp_path):
     assert serves(world, *"abd")
 
 
-def test_survivors_that_were_started_again_judge_by_the_record(two_off):
-    """Without a leader such an etcd answers nothing, and the record of a cluster that grew does not
-    tell a learner from a voter."""
+def test_survivors_without_a_running_etcd_check_the_quorum_by_the_cluster_record(two_off):
+    """An etcd that starts without a leader does not respond, so only the cluster record is known.
+
+    The record of a cluster that has grown does not distinguish a learner from a voter.
+    """
     for name in "ab":
         two_off.net.nodes[name].units.stop(UNIT)
     go(two_off, "c", Override(without_quorum=True))
     with raises(Refused, "removal-ends-cluster") as refused:
         two_off.remove("a", "d", typed="d", consent=Override(without_quorum=True))
-    assert "a, b would be left of 4 voters, and 3 have to agree" in refused.value.summary()
+    assert TOO_FEW in refused.value.summary()
     go(two_off, "d", Override(end_cluster=True))
-    (told,) = [one for one in two_off.net.nodes["a"].console.said if "this ends" in one]
-    assert told.startswith("this ends the etcd cluster of a, b, c, d: it never")
+    (told,) = [one for one in two_off.net.nodes["a"].console.said if "ends the etcd" in one]
+    assert told.startswith(
+        "warning: removing d ends the etcd cluster of a, b, c, d, which can never"
+    )
 
 
-def test_a_voter_does_not_leave_two_others_that_are_no_quorum(two_off):
-    """b may go while d can come back; a then is alone with it."""
+def test_a_voter_cannot_leave_if_the_remaining_voters_are_no_quorum(two_off):
+    """After c is removed, etcd still lists four voters. Without b, only a and d would remain."""
     go(two_off, "c", Override(without_quorum=True))
     host, spec = two_off.host("b"), two_off.spec("b")
     for consent in (None, Override(without_quorum=True)):
@@ -131,7 +138,7 @@ def test_a_voter_does_not_leave_two_others_that_are_no_quorum(two_off):
     leave.leave(host, spec, typed="b", consent=Override(end_cluster=True))
 
 
-def test_a_voter_whose_mode_was_taken_back_passes_the_gates_as_well(tmp_path):
+def test_the_quorum_is_also_checked_for_a_voter_whose_mode_was_changed(tmp_path):
     world = three_voters(tmp_path)
     path = world.net.nodes["b"].paths.spec
     path.write_text(path.read_text().replace("cloud_advanced", "cloud"))

@@ -1,5 +1,4 @@
-"""`keel mesh etcd reset`: most voters are gone for good, and a survivor rebuilds the cluster, by
-whole nodes."""
+"""`keel mesh etcd reset`: a survivor rebuilds the cluster after most voters are lost."""
 
 from pathlib import Path
 
@@ -33,7 +32,7 @@ from tests.fakes.etcd import UNIT
 from tests.fakes.raftlog import ENTRY, file_of, message
 from tests.flow.commands import typed
 from tests.flow.etcd.cluster.member_replacement_kit import refused
-from tests.flow.etcd.cluster.reset_kit import reset
+from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
 from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.faults.stories_reset import die, led, two_left
 from tests.flow.growing import three_voters
@@ -55,7 +54,7 @@ def cluster(world, name="a"):
 
 
 def voters(world):
-    """By the list of the cluster that a is in."""
+    """Return the names of the voters of the cluster that a is in."""
     names = {world.loaded(name).address.packed.hex(): name for name in "abc"}
     return "".join(sorted(names[one.name[5:]] for one in cluster(world).voters()))
 
@@ -63,7 +62,7 @@ def voters(world):
 def test_the_survivor_serves_all_keys_alone(world):
     old = cluster(world)
     die(world, *"bc")
-    assert reset(world, "b", "c") == "etcd serves again, with 1 keys and this member alone"
+    assert reset(world, "b", "c") == RESET_DONE
     new = cluster(world)
     assert new.id != old.id
     assert (new.data, voters(world)) == (old.data, "a")
@@ -76,7 +75,7 @@ def test_the_survivor_serves_all_keys_alone(world):
 
 
 @pytest.mark.lives
-def test_who_returns_from_the_old_cluster_comes_into_the_new_one(world):
+def test_returning_members_of_the_old_cluster_join_the_new_cluster(world):
     die(world, *"bc")
     reset(world, "b", "c")
     for name in "bc":
@@ -91,7 +90,7 @@ def test_who_returns_from_the_old_cluster_comes_into_the_new_one(world):
     assert world.host("b").etcd_at(LOCALHOST).get(b"early") == b"kept"
 
 
-def test_old_members_hear_of_it_from_whoever_is_on_before_their_etcd_starts(world):
+def test_old_members_learn_of_a_reset_from_any_member_before_their_etcd_starts(world):
     world.node("f", mode="cloud")
     world.join("f", world.invite("a"))
     world.timers(*"abcf")
@@ -106,8 +105,8 @@ def test_old_members_hear_of_it_from_whoever_is_on_before_their_etcd_starts(worl
 
 
 @pytest.mark.lives
-def test_an_old_cluster_that_lives_on_apart_ends_once_it_is_heard(world):
-    """Two were called dead that were only cut off: they have a leader until they hear of it."""
+def test_a_partitioned_old_cluster_is_abandoned_when_the_partition_heals(world):
+    """b and c are declared dead, but are only cut off. They have a leader until the link heals."""
     world.net.partition("a", "bc")
     world.net.clock.sleep(20)
     reset(world, "b", "c")
@@ -118,7 +117,7 @@ def test_an_old_cluster_that_lives_on_apart_ends_once_it_is_heard(world):
     assert cluster(world, "b") is cluster(world)
 
 
-def test_the_dry_run_compares_and_changes_nothing(tmp_path):
+def test_the_dry_run_compares_the_logs_and_changes_nothing(tmp_path):
     world = two_left(tmp_path)
     report = cli_reset.reset.run(world.host("b"), dead=("c", "d"), dry_run=True)
     assert isinstance(report.document, dict)
@@ -139,14 +138,14 @@ def test_the_dry_run_compares_and_changes_nothing(tmp_path):
     assert f"stop {UNIT}" not in world.net.nodes["b"].effects.done
     other = cli_reset.reset.run(world.host("a"), dead=("c", "d"), dry_run=True)
     assert other.exit is Exit.REFUSED
-    assert "type this on b" in "".join(other.notes)
+    assert "hint: run this command on b" in other.notes
 
 
-def test_only_where_it_is_needed(world):
+def test_a_reset_is_refused_unless_most_voters_are_lost_and_declared_dead(world):
     assert refused(lambda: reset(world)) == "reset-has-leader"
     assert refused(lambda: reset(world, at="d")) == "not-in-mesh"
     die(world, "c")
-    world.etcd.shut.add("b")  # a firewall shuts raft's port: two of three are there
+    world.etcd.shut.add("b")  # A firewall blocks etcd's peer port. Two of three voters survive.
     assert refused(lambda: reset(world, "c")) == "reset-has-quorum"
     assert refused(lambda: reset(world, "b", "c")) == "reset-not-dead"
     die(world, "b")
@@ -158,37 +157,40 @@ def test_only_where_it_is_needed(world):
     assert refused(lambda: reset(world, "b", "c")) == "window-open"
 
 
-def test_a_member_with_an_older_log_sends_to_the_newer_one(tmp_path):
+def test_a_member_with_an_older_log_is_refused(tmp_path):
     world = two_left(tmp_path)
     assert refused(lambda: reset(world, "c", "d")) == "reset-not-newest"
 
 
-def test_a_member_that_does_not_say_what_it_holds_may_have_the_newest(tmp_path):
+def test_a_reset_is_refused_while_the_log_of_a_survivor_cannot_be_read(tmp_path):
     world = two_left(tmp_path)
     node = world.net.nodes["a"]
     node.proc.answers["cp",] = Completed(returncode=1, stdout=b"", stderr=b"cp: no space left")
     assert refused(lambda: reset(world, "c", "d", at="b")) == "reset-unread"
     assert refused(lambda: reset(world, "a", "c", "d", at="b")) == "reset-not-dead"
     node.files.remove(node.paths.etcd_data)
-    assert reset(world, "c", "d", at="b").startswith("etcd serves again")
+    assert reset(world, "c", "d", at="b") == RESET_DONE
 
 
 def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
-    """b holds what a says of itself with the last release."""
+    """b has a self record of a that does not announce resets."""
     world = two_left(tmp_path)
     age(world, "a", "reset.v1", told="b")
-    with pytest.raises(Refused, match="the keel on a is too old") as caught:
+    with pytest.raises(Refused, match="keel on a is too old") as caught:
         reset(world, "c", "d", at="b")
     assert caught.value.rule == "reset-too-old"
 
 
-def test_without_the_signer_all_is_saved_for_a_new_mesh(world):
+def test_without_the_signer_the_data_can_only_be_saved_as_a_snapshot(world):
     die(world, *"ac")
     assert refused(lambda: reset(world, "a", "c", at="b")) == "reset-no-signer"
     node, held = world.net.nodes["b"], cluster(world, "b").data
     assert node.units.unit(UNIT).active
     plan = typed(world, "b", "mesh etcd reset --only-snapshot --dry-run")[1]
-    assert [line.split()[0] for line in plan.splitlines()] == ["stop-etcd", "take-snapshot"]
+    assert plan.splitlines()[1:] == [
+        "  - stop etcd on this node",
+        "  - save this member's data as a snapshot",
+    ]
     saved = cli_reset.reset.run(node.host, only_snapshot=True, dry_run=False)
     with node.host.open_snapshot(Path(saved.text), Path(saved.text)) as keys:
         assert len(keys) == len(held) == 1
@@ -197,7 +199,7 @@ def test_without_the_signer_all_is_saved_for_a_new_mesh(world):
     assert str(snapshots.path(node.host, newest.taken)) == saved.text
 
 
-def test_a_learner_has_only_what_its_leader_sent(world):
+def test_the_snapshot_of_a_learner_has_no_key_count(world):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))
     world.timers(*"abcd", seconds=5.0)
@@ -208,7 +210,7 @@ def test_a_learner_has_only_what_its_leader_sent(world):
     assert (Path(saved.text).exists(), note.keys) == (True, None)
 
 
-def test_a_cluster_that_lives_has_better_ways(world):
+def test_only_snapshot_is_refused_with_a_leader_or_with_dead_members(world):
     assert (
         refused(lambda: cli_reset.reset.run(world.host("a"), only_snapshot=True, dry_run=False))
         == "reset-has-leader"
@@ -217,7 +219,7 @@ def test_a_cluster_that_lives_has_better_ways(world):
         cli_reset.reset.run(world.host("a"), dead=["b"], only_snapshot=True, dry_run=False)
 
 
-def test_what_fails_on_the_way_leaves_the_member_as_it_was(world):
+def test_a_failed_reset_leaves_the_member_unchanged(world):
     die(world, *"bc")
     node = world.net.nodes["a"]
     before = files.load_cluster(node.host)
@@ -232,23 +234,23 @@ def test_what_fails_on_the_way_leaves_the_member_as_it_was(world):
     for _ in range(3):
         with pytest.raises(ProcFailed):
             reset(world, "b", "c")
-        assert len(snapshots.stored(node.host)) == had + 1  # of the same data one is enough
+        assert len(snapshots.stored(node.host)) == had + 1  # The same data is saved only once.
     node.proc.answers["etcdutl", "snapshot", "restore"] = restore
     assert files.load_cluster(node.host) == before
     assert node.units.unit(UNIT).active
-    assert len(reset(world, "b", "c")) > 0
+    assert reset(world, "b", "c") == RESET_DONE
 
 
-def test_a_log_that_is_damaged_in_its_middle_is_an_error(world):
+def test_a_log_with_a_damaged_record_is_an_error(world):
     die(world, *"bc")
     change = message([(1, 1), (2, 1), (3, 2), (4, b"\xff")])
     log = file_of([(ENTRY, change)])[0]
     (world.net.nodes["a"].paths.etcd_log / "1.wal").write_bytes(log)
-    with pytest.raises(StateCorrupt, match="damaged in its middle"):
+    with pytest.raises(StateCorrupt, match="write-ahead log has a damaged record"):
         reset(world, "b", "c")
 
 
-def test_a_member_without_data_sends_to_one_that_has_some(world):
+def test_a_member_without_data_or_without_a_record_is_refused(world):
     die(world, *"bc")
     node = world.net.nodes["a"]
     node.files.remove(node.paths.etcd_data)
@@ -257,7 +259,7 @@ def test_a_member_without_data_sends_to_one_that_has_some(world):
     assert refused(lambda: reset(world, "b", "c")) == "reset-no-cluster"
 
 
-def test_keys_that_are_missing_afterwards_are_told(world):
+def test_missing_keys_in_the_new_cluster_are_reported(world):
     die(world, *"bc")
     node = world.net.nodes["a"]
     begun = []
@@ -272,7 +274,7 @@ def test_keys_that_are_missing_afterwards_are_told(world):
     assert refused(lambda: reset(world, "b", "c")) == "reset-keys-missing"
 
 
-def test_with_etcds_users_enabled_it_waits_for_them_to_be_disabled(world):
+def test_a_reset_waits_until_user_authentication_is_disabled(world):
     die(world, *"bc")
     world.etcd.users = True
     with pytest.raises(DeadlinePassed, match="auth disable"):
@@ -281,11 +283,13 @@ def test_with_etcds_users_enabled_it_waits_for_them_to_be_disabled(world):
     assert isinstance(rest.document, dict)
     assert [one["action"] for one in rest.document["steps"]] == ["set-data-aside", "start-etcd"]
     world.etcd.users = False
-    assert reset(world, "b", "c") == "etcd serves again, with all keys and this member alone"
+    assert reset(world, "b", "c") == (
+        "Reset the cluster. etcd is serving again, and this node is its only member."
+    )
 
 
 @pytest.mark.lives
-def test_a_signer_that_was_put_back_learns_of_it(tmp_path):
+def test_a_restored_signer_learns_of_the_reset(tmp_path):
     world = two_left(tmp_path)
     host = world.host("a")
     before = files.load_bootstrap_log(host)
@@ -316,7 +320,7 @@ def test_a_survivor_without_a_certificate_gets_no_record(tmp_path):
         f"start {UNIT}",
     ],
 )
-def test_once_the_signer_has_signed_the_timer_goes_on(world, point):
+def test_the_timer_completes_a_reset_that_the_signer_has_signed(world, point):
     die(world, *"bc")
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda text: text.startswith(point) and node.paths.etcd_reset.exists()
@@ -327,7 +331,7 @@ def test_once_the_signer_has_signed_the_timer_goes_on(world, point):
     assert node.host.load(Reset, node.host.paths.etcd_reset) is None
 
 
-def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
+def test_a_reset_completes_after_its_first_revision_was_compacted(world):
     die(world, *"bc")
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda text: (
@@ -343,7 +347,7 @@ def test_it_ends_though_etcd_has_forgotten_the_revision_to_count_at(world):
     assert node.host.load(Reset, node.host.paths.etcd_reset) is None
 
 
-def test_the_signer_looks_for_itself_and_signs_the_same_again(world):
+def test_the_signer_checks_for_a_leader_and_signs_the_same_cluster_twice(world):
     host, node = world.host("a"), world.loaded("a")
     me, formation = node.view.by_key(node.key), FormationId("0123456789abcdef")
     assert me is not None
@@ -358,7 +362,7 @@ def test_the_signer_looks_for_itself_and_signs_the_same_again(world):
     assert len(told) == 1
 
 
-def test_nobody_gives_a_cluster_up_by_a_word_that_the_root_did_not_sign(world):
+def test_a_reset_record_without_the_signature_of_the_root_is_ignored(world):
     host, node = world.host("b"), world.loaded("b")
     body = ResetRecord(
         mesh=node.mesh, ed25519=node.key, formation=FormationId("0" * 16), epoch=1 << 40
@@ -371,7 +375,7 @@ def test_nobody_gives_a_cluster_up_by_a_word_that_the_root_did_not_sign(world):
     assert files.load_cluster(host).stage is Stage.FORMED
 
 
-def test_nobody_has_to_read_its_log_while_the_cluster_lives(world):
+def test_a_member_with_a_leader_refuses_to_read_its_log(world):
     host, node = world.host("a"), world.loaded("a")
     other = next(one for one in node.view.members if one.display == "b")
     with raises(PeerError, "reset-has-leader"):
@@ -379,7 +383,7 @@ def test_nobody_has_to_read_its_log_while_the_cluster_lives(world):
 
 
 def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
-    """The word of the reset that made it is still on its way here."""
+    """The record of the reset that created the newer cluster has not arrived yet."""
     die(world, *"bc")
     reset(world, "b", "c")
     host = world.host("a")
@@ -390,7 +394,7 @@ def test_a_cluster_that_is_newer_than_the_last_reset_is_kept(world):
 
 
 @pytest.mark.lives
-def test_a_reset_that_was_cut_off_is_over_once_another_member_made_one(tmp_path):
+def test_an_interrupted_reset_is_abandoned_after_a_reset_on_another_member(tmp_path):
     world = two_left(tmp_path)
     node = world.net.nodes["b"]
     node.effects.crash_on = lambda text: text == f"start {UNIT}" and node.paths.etcd_reset.exists()
@@ -407,8 +411,8 @@ def test_a_reset_that_was_cut_off_is_over_once_another_member_made_one(tmp_path)
     assert node.host.load(Reset, node.host.paths.etcd_reset) is None
 
 
-def test_of_two_survivors_one_begins_again(tmp_path):
-    """The command is typed on a while b has the signer's word, and has not started yet."""
+def test_only_the_first_of_two_concurrent_resets_succeeds(tmp_path):
+    """The command runs on a while b has the signer's record, but has not started etcd yet."""
     world = two_left(tmp_path)
     node, rules = world.net.nodes["b"], []
 
@@ -419,6 +423,6 @@ def test_of_two_survivors_one_begins_again(tmp_path):
         return False
 
     node.effects.crash_on = meanwhile
-    assert reset(world, "c", "d", at="b").startswith("etcd serves again")
+    assert reset(world, "c", "d", at="b") == RESET_DONE
     assert rules == ["reset-begun"]
     assert len({one.cluster.id for one in led(world)}) == 1

@@ -1,4 +1,4 @@
-"""One voter of etcd restarts at a time: who is asked, who says no, and who need not ask."""
+"""A voter restarts its etcd only with the consent of the other voters."""
 
 from functools import partial
 
@@ -33,7 +33,7 @@ def ask(world, name):
 
 
 def refused(world, name):
-    """Why it may not restart now; it did not."""
+    """Assert that the member's etcd is not restarted, and return the reason."""
     before = starts(world, name)
     left = ask(world, name)
     assert starts(world, name) == before
@@ -47,15 +47,15 @@ def test_a_voter_restarts_once_the_others_agree(world):
     assert starts(world, "b") == before
     assert ask(world, "b") is None
     assert starts(world, "b") == before + 1
-    assert ask(world, "c") is None  # b says yes again as soon as it serves
+    assert ask(world, "c") is None  # b consents again as soon as its etcd serves.
 
 
-def test_it_waits_as_long_as_the_guard_asks_members_that_are_gone(world):
-    """As after a reset, whose survivor is the only voter."""
+def test_a_restart_waits_for_a_slow_start_guard(world):
+    """The guard takes that long after a reset, when no other member responds."""
     began = world.net.clock.monotonic()
     world.etcd.guards["b"] = lambda: world.net.clock.monotonic() > began + 70
     assert ask(world, "b") is None
-    assert "where no other member answers" in world.net.nodes["b"].console.waited[-1]
+    assert "if no other member responds" in world.net.nodes["b"].console.waited[-1]
 
 
 def off(world):
@@ -69,12 +69,12 @@ def down(world):
 @pytest.mark.parametrize(
     ("happens", "why"),
     [
-        (off, "b"),
-        (down, "b: its own etcd does not serve"),
-        (asks, "b: it restarts its own etcd"),
+        (off, "b: "),
+        (down, "b: that member's etcd is not serving"),
+        (asks, "b: that member has its own etcd maintenance in progress"),
     ],
 )
-def test_nobody_restarts_while_another_voter_may_be_down(world, happens, why):
+def test_no_voter_restarts_while_another_voter_may_be_down(world, happens, why):
     happens(world)
     text = refused(world, "a")
     assert text.startswith(why)
@@ -82,8 +82,8 @@ def test_nobody_restarts_while_another_voter_may_be_down(world, happens, why):
     assert restart.preview(world.host("a"), world.loaded("a")).waiting
 
 
-def test_nobody_restarts_while_a_leader_is_elected(world):
-    """a leads and restarts: for some seconds the others hear no leader."""
+def test_no_voter_restarts_during_an_election(world):
+    """The leader a restarts, so the other members have no leader for a few seconds."""
     world.etcd.lead("a")
     world.etcd.election_seconds = 8.0
     host = world.host("a")
@@ -91,15 +91,15 @@ def test_nobody_restarts_while_a_leader_is_elected(world):
         host, host.paths.restart, codec.dumps(restart.RestartRequest(since=host.clock.monotonic()))
     )
     world.net.nodes["a"].units.stop(ETCD_UNIT)
-    assert refused(world, "b") == "a: it restarts its own etcd"
+    assert refused(world, "b") == "a: that member has its own etcd maintenance in progress"
 
 
-def test_of_two_who_ask_at_once_one_tries_again(world):
+def test_a_voter_asks_again_after_another_voter_has_objected(world):
     asks(world, seconds_ago=restart.REQUEST_SECONDS - 0.01)
     assert ask(world, "a") is None
 
 
-def test_a_yes_that_comes_late_is_none(world):
+def test_a_late_consent_does_not_count(world):
     node = world.net.nodes["b"]
     answer = node.handler
 
@@ -108,10 +108,10 @@ def test_a_yes_that_comes_late_is_none(world):
         return answer(path, source, body)
 
     node.handler = late
-    assert refused(world, "a") == "the other voters: they answer too slowly"
+    assert refused(world, "a") == "the other voters: the responses came too late"
 
 
-def test_one_that_does_not_serve_restarts_without_a_question(world):
+def test_a_member_without_a_leader_restarts_without_consent(world):
     off(world)
     down(world)
     before = starts(world, "a")
@@ -121,16 +121,16 @@ def test_one_that_does_not_serve_restarts_without_a_question(world):
     assert starts(world, "a") == before + 1
 
 
-def test_what_would_not_start_again_is_not_stopped(world):
+def test_etcd_is_not_stopped_if_the_guard_would_refuse_the_start(world):
     before = starts(world, "b")
     world.host("b").paths.etcd_marker.unlink()
-    with pytest.raises(Refused, match="keel did not begin"):
+    with pytest.raises(Refused, match="has data but no marker.json"):
         ask(world, "b")
     assert starts(world, "b") == before
 
 
-def test_a_voter_of_the_last_release_has_to_serve(world):
-    """a holds what such a one says of itself."""
+def test_a_voter_with_an_older_keel_must_be_serving(world):
+    """a has a self record of b that does not announce the message `restart`."""
     age(world, "b", RESTART)
     host, node = world.host("a"), world.loaded("a")
     assert restart.restart(host, node) is None
@@ -139,31 +139,31 @@ def test_a_voter_of_the_last_release_has_to_serve(world):
     assert left.why == restart.NOT_SERVING
 
 
-def test_a_voter_that_the_mesh_does_not_know_stands_in_the_way(world):
+def test_a_voter_that_is_not_a_peer_prevents_a_restart(world):
     host, node = world.host("a"), world.loaded("a")
     blocked = replace(node, suspended=frozenset({world.loaded("b").key}))
     left = restart.restart(host, blocked)
-    assert left.why == "etcd lists it, and the mesh does not"
+    assert left.why == "that voter is not a reachable member of the mesh"
 
 
 class Slow(FakeGateway):
-    """An etcd whose list does not come in time."""
+    """An etcd that does not list its members in time."""
 
     def members(self, *, timeout_seconds=20.0):
         raise EtcdError(GrpcCode.DEADLINE, "context deadline exceeded")
 
 
-def test_who_the_voters_are_has_to_be_known(world):
+def test_a_restart_waits_if_etcd_does_not_list_the_voters(world):
     world.net.nodes["a"].etcd_at = partial(Slow, world.etcd, world.net.nodes["a"])
-    assert "who they are" in refused(world, "a")
+    assert refused(world, "a") == "the other voters: etcd did not list its voters in time"
 
 
-def test_apply_restarts_what_runs_with_older_settings(world):
+def test_apply_restarts_an_etcd_with_outdated_settings(world):
     node = world.net.nodes["b"]
     node.paths.etcd_condition.parent.mkdir(parents=True, exist_ok=True)
     node.paths.etcd_condition.write_text("# an upgrade changed it\n")
     assert start_guard.restart_due(world.host("b"))
-    assert "restart etcd.service: " in typed(world, "b", "spec apply --dry-run")[1]
+    assert "restart etcd with the new settings" in typed(world, "b", "spec apply --dry-run")[1]
     world.net.nodes["a"].units.stop(ETCD_UNIT)
     found = apply.apply(world.host("b"))
     assert found.value.restart_due
@@ -171,14 +171,19 @@ def test_apply_restarts_what_runs_with_older_settings(world):
     world.net.nodes["a"].units.start(ETCD_UNIT)
     found = apply.apply(world.host("b"))
     assert not found.value.restart_due
-    assert "restart etcd.service: it ran with older settings" in found.changed
+    assert "restart etcd with the new settings" in found.changed
 
 
-def test_apply_says_before_that_a_new_setting_restarts_etcd(world):
+def test_the_dry_run_of_apply_announces_the_restart_for_a_new_setting(world):
     spec = world.host("b").paths.spec
     spec.write_text(spec.read_text() + "etcd: {quota_mb: 300}\n")
-    steps = typed(world, "b", "spec apply --dry-run")[1].splitlines()
-    assert [step.split()[0] for step in steps] == ["write-drop-in", "restart"]
-    done = typed(world, "b", "spec apply")[1].splitlines()
-    assert [step.split()[0] for step in done] == ["write-drop-in", "restart"]
-    assert typed(world, "b", "spec apply --dry-run")[1] == "nothing to do"
+    assert typed(world, "b", "spec apply --dry-run")[1].splitlines()[1:] == [
+        "  - write keel's drop-in for etcd.service",
+        "  - restart etcd with the new settings if no other voter objects",
+    ]
+    assert typed(world, "b", "spec apply")[1].splitlines() == [
+        "Applied the spec. Completed steps:",
+        "  - write keel's drop-in for etcd.service",
+        "  - restart etcd with the new settings",
+    ]
+    assert typed(world, "b", "spec apply --dry-run")[1].endswith("There is nothing to do.")

@@ -1,5 +1,4 @@
-"""Unusual bootstraps: a signer that died half way, earlier ones that come first,
-a formation without a quorum, a stray beside it."""
+"""Unusual bootstraps: a killed signer, an attempt without a quorum, and stray etcd data."""
 
 import pytest
 
@@ -15,7 +14,6 @@ from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
 from keel.mesh.node.store import others
-from keel.outcome import Result
 from keel.types import FormationId, Nonce
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
@@ -29,9 +27,11 @@ from tests.records import replace
 world = given(two_and_one_invited)
 
 
-def test_a_signer_that_died_between_the_record_and_its_note_gives_the_same_bootstrap(world):
-    """The reservation is on disk, the invite does not know of it yet: its record comes to the
-    joiner once the same command has confirmed it."""
+def test_a_signer_that_was_killed_during_a_join_continues_the_same_attempt(world):
+    """The signer is killed after it has logged the attempt, and before it updates the invite.
+
+    The joiner gets the record of that attempt once a repeated join has confirmed the attempt.
+    """
     signer = world.net.nodes["a"]
     reserved = False
 
@@ -51,8 +51,8 @@ def test_a_signer_that_died_between_the_record_and_its_note_gives_the_same_boots
     assert files.load_cluster(world.host("c")).formation == formation.formation
 
 
-def test_a_token_says_what_the_join_will_come_to(fresh):
-    """That it forms the cluster only where exactly one other is ready, and only the signer's."""
+def test_a_token_announces_what_the_join_means_for_etcd(fresh):
+    """Only the signer's token announces a bootstrap, and only if one other member is ready."""
     for name in "abcd":
         fresh.node(name, mode="cloud" if name == "d" else "cloud_advanced")
     fresh.create("a")
@@ -60,7 +60,7 @@ def test_a_token_says_what_the_join_will_come_to(fresh):
     fresh.join("b", fresh.invite("a"))
     fresh.admit("d")
     fresh.make_capable("d")
-    fresh.sync("d")  # it says so, and has no certificate yet
+    fresh.sync("d")  # d announces that it can run etcd, but has no certificate yet.
     third = fresh.invite("a")
     (root,) = files.load_roots(fresh.host("a"))
     assert (third.etcd, third.holder, third.root) == (
@@ -75,21 +75,21 @@ def test_a_token_says_what_the_join_will_come_to(fresh):
     assert fresh.invite("a").etcd is EtcdHint.RUNNING
 
 
-def test_those_who_were_granted_earlier_form_first(world):
-    """b slept while c came, so nobody formed; d finds both awake, and waits for its turn."""
+def test_the_members_with_the_earliest_certificates_bootstrap_the_cluster(world):
+    """b was offline when c joined, so no cluster started. Both are online when d joins."""
     world.net.nodes["b"].alive = False
     world.admit("c")
     world.net.nodes["b"].alive = True
     world.node("d")
     joined = world.join("d", world.invite("a"))
     assert joined.etcd.state is EtcdHint.WAITING
-    assert joined.etcd.note == "others were granted earlier and form first"
+    assert joined.etcd.note == "three earlier members start the etcd cluster first"
     world.rest(*"abc")
     assert voters(world) == "abc"
 
 
 @pytest.mark.lives
-def test_who_joins_while_a_formation_without_a_quorum_stands_waits_until_it_is_given_up(world):
+def test_new_members_wait_until_an_attempt_without_a_quorum_is_abandoned(world):
     for name in "bc":
         world.etcd.guards[name] = lambda: False
     world.join("c", world.tokens["c"])
@@ -104,14 +104,14 @@ def test_who_joins_while_a_formation_without_a_quorum_stands_waits_until_it_is_g
         world.node(name)
         notes.append(world.join(name, world.invite("a")).etcd.note)
         world.kicks.clear()
-    assert "an earlier formation has to be given up first" in notes
+    assert "the signer must first abandon an earlier bootstrap" in notes
     world.rest(*"ade")
     (cluster,) = world.etcd.births()
     assert len(cluster.voters()) == 3
     assert files.load_cluster(world.host("a")).formation != lost
 
 
-def test_a_stray_that_holds_nothing_goes_before_keels_own_starts(world):
+def test_the_empty_data_of_the_debian_package_is_deleted_before_etcd_starts(world):
     paths = world.net.nodes["c"].paths
     paths.stray_data.mkdir(parents=True)
     (paths.stray_data / "snap").write_bytes(b"")
@@ -123,7 +123,7 @@ def test_a_stray_that_holds_nothing_goes_before_keels_own_starts(world):
     assert not paths.stray_data.exists()
 
 
-def test_no_leaf_is_signed_before_the_signer_granted(fresh):
+def test_no_member_certificate_is_issued_without_an_intermediate(fresh):
     for name in "ab":
         fresh.node(name, mode="cloud")
     fresh.create("a")
@@ -131,7 +131,7 @@ def test_no_leaf_is_signed_before_the_signer_granted(fresh):
         local_etcd.issue_leaves(fresh.host("a"), fresh.loaded("a"))
 
 
-def test_the_others_give_a_formation_up_by_their_signed_words(world):
+def test_a_member_abandons_an_attempt_with_a_signed_statement(world):
     formation, node = FormationId("0" * 16), world.loaded("a")
     question = dict.fromkeys(others(node), GiveUp(formation=formation))
     (answer,) = rpc.call_all(
@@ -144,18 +144,23 @@ def test_the_others_give_a_formation_up_by_their_signed_words(world):
 
 
 @pytest.mark.lives
-def test_the_pass_in_which_a_bootstrap_ends_is_followed_by_another_one_soon(world):
-    """Only that one knows of the cluster from its start, and sees to who waits for a place."""
+def test_the_pass_that_completes_a_bootstrap_is_soon_followed_by_another_pass(world):
+    """Only the next pass knows of the cluster in all its steps, and adds waiting nodes."""
     world.join("c", world.tokens["c"])
-    passes = [[step for step in world.tend(name) if step.name == "etcd"] for name in "bcabcabc"]
-    changed = [step for (step,) in passes if step.result is Result.DONE]
-    assert changed
-    assert all(step.open for step in changed)
-    assert not any(step.open for step in passes[-1])
+    open_steps = {}
+    for name in "bcabcabc":
+        was_formed = files.load_cluster(world.host(name)).stage is Stage.FORMED
+        steps = {step.name: step for step in world.tend(name)}
+        if not was_formed and files.load_cluster(world.host(name)).stage is Stage.FORMED:
+            open_steps[name] = {step.name for step in steps.values() if step.open}
+    assert "birth" in open_steps["a"]  # The signer starts its etcd in the step of the bootstrap.
+    assert "etcd" in open_steps["b"]
+    assert "etcd" in open_steps["c"]
+    assert not steps["etcd"].open
 
 
 @pytest.mark.lives
-def test_a_leader_that_was_seen_without_a_record_to_go_by_makes_no_note_and_no_bootstrap(tmp_path):
+def test_a_signer_without_record_and_log_starts_no_bootstrap_beside_a_leader(tmp_path):
     world = three_formed(tmp_path)
     host = world.host("a")
     host.files.remove(host.paths.etcd_record)
@@ -165,7 +170,7 @@ def test_a_leader_that_was_seen_without_a_record_to_go_by_makes_no_note_and_no_b
 
 
 def remove(world, name):
-    """Its own removal, as `leave` signs it, on the signer's disk."""
+    """Store the member's own removal on the signer, signed as `keel mesh leave` signs it."""
     there = world.loaded(name)
     removal = record_builder.new_removal(
         there.roster,
@@ -179,7 +184,7 @@ def remove(world, name):
     world.net.nodes[name].power_off()
 
 
-def runs_since_a_moment(world):
+def has_just_started(world):
     world.etcd.undecided.add("b")
     world.etcd.processes["b"].had_leader = False
 
@@ -197,18 +202,18 @@ def is_cut_off(world):
 @cases(
     "stage, etcd",
     {
-        "noted": (Stage.FORMED, is_off),
-        "seen now, not yet noted": (Stage.STARTING, runs_since_a_moment),
-        "seen once, not yet noted": (Stage.STARTING, is_cut_off),
+        "recorded": (Stage.FORMED, is_off),
+        "has a leader, not yet recorded": (Stage.STARTING, has_just_started),
+        "had a leader, not yet recorded": (Stage.STARTING, is_cut_off),
     },
 )
-def test_a_formation_with_a_leader_is_not_given_up(tmp_path, stage, etcd):
+def test_an_attempt_that_has_had_a_leader_is_not_abandoned(tmp_path, stage, etcd):
     world = three_formed(tmp_path)
     host = world.host("b")
     cluster = replace(files.load_cluster(host), stage=stage)
     host.save(host.paths.etcd_cluster, cluster)
     etcd(world)
-    assert local_status.sees_leader(host) is (etcd is runs_since_a_moment)
+    assert local_status.sees_leader(host) is (etcd is has_just_started)
     assert cluster.formation is not None
     with raises(Refused, "formation-alive"):
         savereceived.give_up(host, world.loaded("b"), cluster.formation)

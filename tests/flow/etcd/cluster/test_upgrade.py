@@ -1,4 +1,4 @@
-"""`keel mesh etcd upgrade`: a newer etcd on one member after the other, in an order that works."""
+"""`keel mesh etcd upgrade` installs a newer etcd on one member at a time, the leader last."""
 
 from functools import partial
 
@@ -13,6 +13,12 @@ from tests.flow.growing import three_voters
 NEWEST = "3.5.30"
 SECURITY = "4+deb13u1"
 FIXED = f"3.5.16-{SECURITY}"
+LEADER_LAST = (
+    3,
+    "keel: error: this member is the leader of etcd, and must be upgraded last",
+    "keel: hint: run this command on b, c first, or transfer the leadership with"
+    " `keel mesh etcd leader b`",
+)
 
 
 @pytest.fixture
@@ -24,7 +30,7 @@ def world(tmp_path):
 
 
 def offer(world, version, revision="2"):
-    """What apt has, on every member."""
+    """Make apt offer this version on every member."""
     version = f"{version}-{revision}"
     for name in "abc":
         world.net.nodes[name].machine.candidate = version
@@ -50,9 +56,15 @@ def install(world, name, version, call):
 
 
 def upgrade(world, name, *more):
-    """Exit status, and the last line or the error."""
+    """Run the command. Return the exit status, followed by the lines of stdout and stderr."""
     status, out, err = typed(world, name, " ".join(("mesh etcd upgrade", *more)))
-    return status, out.splitlines()[-1] if out else err[0]
+    return (status, *out.splitlines(), *err)
+
+
+def upgraded(version, remaining=""):
+    """Return what `upgrade` returns for a success."""
+    hints = [f"keel: hint: run the same command on {remaining}"] if remaining else []
+    return (0, f"Upgraded etcd on this member to {version}.", *hints)
 
 
 def runs(world):
@@ -63,19 +75,18 @@ def starts(world):
     return [world.net.nodes[name].units.unit(UNIT).starts for name in "abc"]
 
 
-def test_the_leader_is_the_last_and_hands_over(world):
+def test_the_leader_is_upgraded_last_and_transfers_the_leadership(world):
     had = len(snapshots.stored(world.host("a")))
-    status, text = upgrade(world, "a")
-    assert (status, text) == (3, "keel: error: etcd here leads, and is the last: b, c first")
-    assert upgrade(world, "b") == (0, "this member runs etcd 3.5.30-2; next: c, a")
-    assert upgrade(world, "c") == (0, "this member runs etcd 3.5.30-2; next: a")
-    assert upgrade(world, "a") == (0, "this member runs etcd 3.5.30-2")
+    assert upgrade(world, "a") == LEADER_LAST
+    assert upgrade(world, "b") == upgraded("3.5.30-2", "c, then on a")
+    assert upgrade(world, "c") == upgraded("3.5.30-2", "a")
+    assert upgrade(world, "a") == upgraded("3.5.30-2")
     assert runs(world) == [NEWEST] * 3
     assert world.etcd.processes["b"].cluster.leader == world.etcd.processes["b"].member
     assert [len(snapshots.stored(world.host(name))) for name in "abc"] == [had + 1] * 3
 
 
-def test_the_dry_run_says_what_runs_where_and_changes_nothing(world):
+def test_the_dry_run_shows_the_version_of_each_member_and_changes_nothing(world):
     upgrade(world, "b")
     before = starts(world)
     out = typed(world, "c", "mesh etcd upgrade --dry-run")[1].splitlines()
@@ -85,7 +96,11 @@ def test_the_dry_run_says_what_runs_where_and_changes_nothing(world):
         ["c", "3.5.16-4", "3.5.16-4", "no"],
         ["a", "3.5.16-4", "3.5.16-4", "yes"],
     ]
-    assert [line.split()[0] for line in out[5:]] == ["take-snapshot", "install", "restart"]
+    assert out[6:] == [
+        "  - take a snapshot of etcd's data",
+        "  - install etcd 3.5.30-2",
+        "  - restart etcd on this node",
+    ]
     found = document(world, "c", "mesh etcd upgrade --dry-run")[1]
     assert found["members"][0] == {
         **{"name": "b", "runs": NEWEST, "installed": NEWEST, "leads": False},
@@ -96,50 +111,63 @@ def test_the_dry_run_says_what_runs_where_and_changes_nothing(world):
 
 
 @pytest.mark.lives
-def test_the_next_series_wants_the_newest_of_this_one_everywhere(world):
+def test_the_next_series_requires_a_recent_release_on_every_member(world):
     upgrade(world, "b")
     offer(world, "3.6.14")
-    status, text = upgrade(world, "b")
+    status, text, _ = upgrade(world, "b")
     assert status == 3
-    assert text.endswith("etcd 3.6 wants 3.5.26 or later on every member first; older: c, a")
+    assert text.endswith(
+        "etcd 3.6 requires 3.5.26 or later on every member first. These members run an older"
+        " version: c, a"
+    )
     offer(world, NEWEST)
     upgrade(world, "c")
     upgrade(world, "a")
     offer(world, "3.6.14")
     grep = world.net.nodes["c"].proc.answers
     grep["grep",] = b"2\n"
-    assert "calls a voter a learner" in upgrade(world, "c")[1]
+    assert "marks a voter as a learner" in upgrade(world, "c")[1]
     grep["grep",] = b"0\n"
     for name in "cab":
         assert upgrade(world, name)[0] == 0
     assert runs(world) == ["3.6.14"] * 3
     offer(world, "3.7.1")
-    assert upgrade(world, "a") == (3, "keel: error: this keel does not know etcd 3.7")
+    assert upgrade(world, "a") == (
+        3,
+        "keel: error: this version of keel does not support etcd 3.7",
+        "keel: hint: upgrade keel first",
+    )
 
 
-def test_what_is_installed_already_is_started(world):
+def test_a_version_that_is_already_installed_is_only_started(world):
     world.net.nodes["b"].units.stop(UNIT)
-    status, text = upgrade(world, "c")
-    assert (status, text) == (3, "keel: error: the etcd of b does not serve")
+    status, text, _ = upgrade(world, "c")
+    assert status == 3
+    assert text == "keel: error: every member of etcd must be healthy, but etcd on b is not serving"
     world.net.nodes["b"].units.start(UNIT)
     world.net.nodes["c"].machine.etcd, world.net.nodes["c"].machine.revision = NEWEST, "2"
     world.net.nodes["c"].proc.calls.clear()
     assert upgrade(world, "c")[0] == 0
     assert not [call for call in world.net.nodes["c"].proc.calls if call.argv[0] == "env"]
-    assert upgrade(world, "c") == (0, "this member runs etcd 3.5.30-2; next: b, a")
-    assert typed(world, "c", "mesh etcd upgrade --dry-run")[1].endswith("nothing to do")
+    status, text, *hints = upgrade(world, "c")
+    assert (status, text) == (0, "Nothing to do: this member already runs etcd 3.5.30-2.")
+    assert hints[-1] == "keel: hint: run the same command on b, then on a"
+    assert typed(world, "c", "mesh etcd upgrade --dry-run")[1].endswith("There is nothing to do.")
 
 
 @pytest.mark.lives
-def test_one_that_may_not_restart_after_all_is_restarted_by_the_next_run(world):
+def test_the_next_run_makes_a_restart_that_had_to_wait(world):
     def and_b_is_down(call):
         world.net.nodes["b"].units.stop(UNIT)
         return install(world, "c", f"{NEWEST}-2", call)
 
     world.net.nodes["c"].proc.answers["env",] = and_b_is_down
-    status, text = upgrade(world, "c")
+    status, text, _ = upgrade(world, "c")
     assert status == 4
-    assert text.startswith("etcd 3.5.30-2 is installed, and not started yet: the restart of etcd")
+    assert text.startswith(
+        "etcd 3.5.30-2 is installed, but the upgrade is not complete: the restart of this node's"
+        " etcd is waiting for b"
+    )
     assert world.etcd.processes["c"].version == "3.5.16"
     world.net.nodes["b"].units.start(UNIT)
     assert upgrade(world, "c")[0] == 0
@@ -148,16 +176,18 @@ def test_one_that_may_not_restart_after_all_is_restarted_by_the_next_run(world):
 
 def test_nothing_is_installed_while_another_voter_objects(world):
     asks(world)
-    status, text = upgrade(world, "c")
+    status, text, _ = upgrade(world, "c")
     assert status == 3
-    assert text.endswith("waits for b: it restarts its own etcd")
+    assert text.endswith("is waiting for b: that member has its own etcd maintenance in progress")
     assert world.net.nodes["c"].machine.etcd == "3.5.16"
 
 
-def test_a_node_without_a_member_has_none_to_upgrade(world):
+def test_a_node_without_etcd_is_refused(world):
     world.node("f", mode="cloud")
     world.join("f", world.invite("a"))
-    assert upgrade(world, "f") == (3, "keel: error: no etcd of the cluster runs on this node")
+    status, error = document(world, "f", "mesh etcd upgrade")
+    assert (status, error["rule"]) == (3, "upgrade-no-member")
+    assert error["summary"].startswith("this node cannot run etcd")
 
 
 def update_warnings(world, name):
@@ -168,9 +198,9 @@ def update_warnings(world, name):
 def test_a_security_revision_is_installed_on_one_member_after_the_other(world):
     offer(world, "3.5.16", SECURITY)
     before = starts(world)
-    assert upgrade(world, "a") == (3, "keel: error: etcd here leads, and is the last: b, c first")
-    assert upgrade(world, "b") == (0, f"this member runs etcd {FIXED}; next: c, a")
-    assert upgrade(world, "c") == (0, f"this member runs etcd {FIXED}; next: a")
+    assert upgrade(world, "a") == LEADER_LAST
+    assert upgrade(world, "b") == upgraded(FIXED, "c, then on a")
+    assert upgrade(world, "c") == upgraded(FIXED, "a")
     found = document(world, "a", "mesh etcd upgrade")[1]
     assert (found["runs"], found["runs_package"], found["next"]) == ("3.5.16", FIXED, [])
     status, _, notes = typed(world, "a", "mesh etcd upgrade")
@@ -199,7 +229,7 @@ def test_status_reports_what_the_last_pass_found_and_never_asks_apt(world):
     assert update_warnings(world, "b") == []
 
 
-def test_an_upgrade_by_apt_alone_ends_the_warning_at_once(world):
+def test_an_upgrade_with_apt_alone_clears_the_warning_at_once(world):
     offer(world, "3.5.16", SECURITY)
     world.tend("b")
     world.net.nodes["b"].machine.revision = SECURITY
@@ -226,7 +256,7 @@ def test_a_failing_apt_fails_no_pass_and_is_asked_again(world):
 
 
 @pytest.mark.lives
-def test_a_revision_that_is_installed_and_does_not_run_is_started_by_the_next_run(world):
+def test_the_next_run_starts_a_revision_that_is_only_installed(world):
     def and_b_is_down(call):
         world.net.nodes["b"].units.stop(UNIT)
         return install(world, "c", FIXED, call)
@@ -245,19 +275,21 @@ def test_a_revision_that_is_installed_and_does_not_run_is_started_by_the_next_ru
     assert update_warnings(world, "c") == []
 
 
-def test_a_member_that_does_not_tell_its_revision_does_not_hold_the_leader_back(world):
+def test_a_member_that_reports_no_revision_does_not_delay_the_leader(world):
     offer(world, "3.5.16", SECURITY)
     for name in "bc":
         world.host(name).paths.etcd_package.unlink()
-    assert upgrade(world, "a") == (0, f"this member runs etcd {FIXED}")
+    assert upgrade(world, "a") == upgraded(FIXED)
 
 
-def test_an_etcd_that_still_runs_the_old_version_is_no_success(world):
+def test_an_upgrade_fails_if_the_old_version_still_runs(world):
     world.net.nodes["b"].proc.answers["env",] = b""  # apt leaves the old program in place
-    status, text = upgrade(world, "b")
-    assert (status, text.endswith("but reports version 3.5.16")) == (3, True)
+    status, text, _ = upgrade(world, "b")
+    assert status == 3
+    assert text.endswith("but the restarted etcd reports version 3.5.16")
 
 
 def test_a_missing_package_file_is_refused(world, tmp_path):
     file = tmp_path / "etcd-server.deb"
-    assert upgrade(world, "b", str(file)) == (3, f"keel: error: there is no file {file}")
+    status, text, _ = upgrade(world, "b", str(file))
+    assert (status, text) == (3, f"keel: error: cannot find the package file {file}")

@@ -1,4 +1,4 @@
-"""Helpers that test_form.py shares with other tests."""
+"""A mesh whose members can run etcd, but which has no root certificate."""
 
 from tests.flow.arranged import arranged
 from tests.flow.world import World
@@ -12,7 +12,7 @@ def without_root(scratch, names="abc"):
 
 
 def mesh_without_root(world, names):
-    """A mesh that was made on nodes that could not run etcd, and can now; a invited everybody."""
+    """The first node creates the mesh and invites the others. Only then can the nodes run etcd."""
     for name in names:
         world.node(name, mode="cloud")
     world.create(names[0])

@@ -1,4 +1,4 @@
-"""`keel mesh etcd form --dry-run` on whole nodes: plan or refusal, and every number."""
+"""`keel mesh etcd form --dry-run` shows the plan or the refusal, and every measurement."""
 
 import json
 import os
@@ -32,7 +32,7 @@ def bad(document):
 
 
 def golden(name, document, text):
-    """The document with a line for each check and step, then the text."""
+    """Compare the JSON, with one line for each check and step, and the text with a golden file."""
     rows = [
         f"{key}: {json.dumps(row, sort_keys=True)}"
         for key, value in sorted(document.items())
@@ -45,7 +45,7 @@ def golden(name, document, text):
     assert wanted == path.read_text()
 
 
-def test_fit_members_and_the_plan(tmp_path):
+def test_the_dry_run_shows_the_checks_and_the_plan(tmp_path):
     world = without_root(tmp_path)
     world.trust("b", "a")
     code, document, text = dry_run(world, "a")
@@ -53,10 +53,10 @@ def test_fit_members_and_the_plan(tmp_path):
     assert document["go"] is True
     assert bad(document) == []
     golden("form-dry-run", document, text)
-    assert any(text.startswith("measuring") for text in world.net.nodes["a"].console.waited)
+    assert any(text.startswith("Measuring") for text in world.net.nodes["a"].console.waited)
 
 
-def test_a_refusal_is_shown_beside_the_numbers(tmp_path):
+def test_a_refusal_is_shown_with_the_measurements(tmp_path):
     world = without_root(tmp_path)
     world.net.nodes["c"].power_off()
     code, document, text = dry_run(world, "a")
@@ -68,7 +68,7 @@ def test_a_refusal_is_shown_beside_the_numbers(tmp_path):
     golden("form-dry-run-refused", document, text)
 
 
-def test_every_member_s_own_numbers_come_by_the_channel(tmp_path):
+def test_each_member_reports_its_own_measurements(tmp_path):
     world = without_root(tmp_path)
     addresses = {name: world.loaded(name).address for name in "abc"}
     b, c = world.net.nodes["b"], world.net.nodes["c"]
@@ -101,7 +101,7 @@ def test_every_member_s_own_numbers_come_by_the_channel(tmp_path):
         "runs": ("runs", ForeignEtcd.RUNNING),
     },
 )
-def test_an_etcd_that_is_not_keel_s_is_named(arrange, found, tmp_path):
+def test_an_etcd_that_keel_does_not_manage_is_detected(arrange, found, tmp_path):
     world = without_root(tmp_path)
     node = world.net.nodes["a"]
     if arrange == "stray":
@@ -114,7 +114,7 @@ def test_an_etcd_that_is_not_keel_s_is_named(arrange, found, tmp_path):
 
 
 def test_paths_are_measured_for_a_trust_root_only(tmp_path):
-    """c's root is a; b asks, too."""
+    """a is a trust root of c, and b is not."""
     world = without_root(tmp_path)
 
     def links(asker):

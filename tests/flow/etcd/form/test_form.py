@@ -1,4 +1,4 @@
-"""`keel mesh etcd form` on whole nodes: formed by hand, each refusal, two at once."""
+"""`keel mesh etcd form`: success, refusals, concurrent runs and interruptions."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -49,7 +49,7 @@ def one_cluster(world, names):
 
 
 def disk_files(world, name):
-    """The whole disk of a node, but for what every message that comes leaves behind."""
+    """Return the node's files, except those in /run, which every received message changes."""
     root = world.net.nodes[name].root
     return {
         str(path.relative_to(root)): path.read_bytes()
@@ -59,7 +59,7 @@ def disk_files(world, name):
 
 
 def refuses(world, name, *without):
-    """Both the dry run and the real one, with the same words, and no file is another anywhere."""
+    """Assert that the dry run and the real run give the same refusal, and change no file."""
     before = {each: disk_files(world, each) for each in world.net.nodes}
     with pytest.raises(Refused) as planned:
         world.plan_form(name, *without)
@@ -74,7 +74,7 @@ def refuses(world, name, *without):
 # --- forming
 
 
-def test_a_mesh_without_a_root_gets_none_by_itself(tmp_path):
+def test_a_mesh_without_a_root_gets_no_root_automatically(tmp_path):
     world = without_root(tmp_path)
     world.create("a")
     world.timers()
@@ -83,7 +83,7 @@ def test_a_mesh_without_a_root_gets_none_by_itself(tmp_path):
         assert signer_of(State(world.host(name), world.loaded(name))) is None
 
 
-def test_it_forms_on_a_mesh_without_a_root(tmp_path):
+def test_form_creates_the_root_and_the_cluster(tmp_path):
     world = without_root(tmp_path)
     outcome = world.form("a")
     assert isinstance(outcome, Done)
@@ -92,14 +92,14 @@ def test_it_forms_on_a_mesh_without_a_root(tmp_path):
     one_cluster(world, "abc")
     for name in "abc":
         assert reservationfile.load(world.host(name)) is None
-    world.tends("abc")  # the client ports' certificates
+    world.tends("abc")  # These passes install the client ports' certificates.
     again = world.form("a")
     assert isinstance(again, Done)
     assert again.changed == ()
 
 
-def test_whoever_became_capable_later_is_enrolled_by_the_signer(world):
-    """A root since the beginning; the members could not run etcd when they joined."""
+def test_the_signer_enrols_members_that_could_not_run_etcd_when_they_joined(world):
+    """The mesh has had a root from the start, but b and c could not run etcd when they joined."""
     world.node("a")
     world.create("a")
     for name in "bc":
@@ -113,18 +113,19 @@ def test_whoever_became_capable_later_is_enrolled_by_the_signer(world):
 
 
 def _last_of(world, names):
-    """Whom the order of address leaves over for the line."""
+    """Return the node with the highest address, which `form` handles last."""
     return max(names, key=lambda name: world.loaded(name).address)
 
 
-def test_a_silent_one_is_left_out_by_name_and_comes_later(tmp_path):
+def test_an_offline_member_is_left_out_and_gets_its_certificate_later(tmp_path):
     world = without_root(tmp_path, "abcd")
     world.net.nodes["d"].power_off()
     assert refuses(world, "a").rule == "form-silent"
     world.net.nodes["a"].console.waited.clear()
     assert isinstance(world.form("a", "d"), Done)
-    asked = [one for one in world.net.nodes["a"].console.waited if one.startswith("asking")]
-    assert asked == ["asking b, c, d"]  # each silence costs its full time
+    # The members are queried only once, because each query of d takes the full timeout.
+    asked = [one for one in world.net.nodes["a"].console.waited if one.startswith("Checking")]
+    assert asked == ["Checking members: waiting for b, c, d"]
     world.rest("a", "b", "c")
     one_cluster(world, "abc")
     world.boot("d")
@@ -134,26 +135,26 @@ def test_a_silent_one_is_left_out_by_name_and_comes_later(tmp_path):
     assert files.load_intermediate(world.host("d")) is not None
 
 
-def test_formed_again_before_a_pass_noted_the_leader_it_waits_for_nobody_who_is_silent(tmp_path):
-    """As after the bootstrap: it was formed without d, and is a cluster now."""
+def test_a_second_run_does_not_wait_for_an_offline_member_once_etcd_has_a_leader(tmp_path):
+    """The cluster was formed without d and has a leader, but no pass has recorded that yet."""
     world = without_root(tmp_path, "abcd")
     world.net.nodes["d"].power_off()
     world.form("a", "d")
     world.rest("a", "b", "c")
-    world.tends("abc")  # the client ports' certificates
+    world.tends("abc")  # These passes install the client ports' certificates.
     host = world.host("a")
     starting = replace(files.load_cluster(host), stage=Stage.STARTING)
     host.save(host.paths.etcd_cluster, starting)
-    noted = "etcd runs here as a member of the cluster"
+    noted = "etcd is running as a member of the cluster"
     assert world.form("a") == Done(value=Plan(), changed=(noted,))
     assert world.form("a") == Done(value=Plan(), changed=())
 
 
-# --- refusals, each by its own reason
+# --- refusals
 
 
 def not_trusted(world):
-    """b is no trust root of a and c: a invited them."""
+    """c has only its inviter a as a trust root, and not b."""
     return "b"
 
 
@@ -186,28 +187,28 @@ STATES: dict[str, tuple[Callable[[World], str], str]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_it_refuses_by_its_own_reason_and_changes_nothing(state, tmp_path):
+def test_each_refusal_has_its_own_rule_and_changes_nothing(state, tmp_path):
     arrange, rule = STATES[state]
     world = without_root(tmp_path)
     name = arrange(world)
     assert refuses(world, name).rule == rule
 
 
-def test_a_refused_reservation_releases_all_and_names_who_refused(tmp_path):
+def test_a_refused_reservation_releases_all_members_and_names_the_member(tmp_path):
     world = without_root(tmp_path)
     name = reserved_for_b(world, "c")
     with raises(Refused, "reserve-taken") as refused:
         world.form(name)
-    assert refused.value.text.startswith("c: it is reserved for b")
+    assert refused.value.text.startswith("cannot reserve c: b is already forming the cluster")
     assert reservationfile.load(world.host("a")) is None
     assert reservationfile.load(world.host("b")) is None
     assert State(world.host("a")).authority is None
 
 
-def test_one_that_falls_silent_while_it_reserves_refuses_by_name(tmp_path):
+def test_a_member_that_stops_responding_during_the_reservations_is_named(tmp_path):
     world = without_root(tmp_path)
     last = _last_of(world, "bc")
-    world.net.lose("reply", source="a", target=last, path=ETCD_PATH, skip=1)  # not the probe's
+    world.net.lose("reply", source="a", target=last, path=ETCD_PATH, skip=1)  # Skip the probe.
     with raises(Refused, "form-silent") as refused:
         world.form("a")
     assert f"--without {last}" in refused.value.remedy()
@@ -215,11 +216,11 @@ def test_one_that_falls_silent_while_it_reserves_refuses_by_name(tmp_path):
         assert reservationfile.load(world.host(each)) is None
 
 
-# --- two at once
+# --- concurrent runs
 
 
-def test_of_two_at_once_one_wins_and_the_other_leaves_nothing(tmp_path):
-    """b begins while a has just reserved itself and the first of the others."""
+def test_only_one_of_two_concurrent_runs_forms_the_cluster(tmp_path):
+    """b runs the command after a has made its plan, and before a's first reservation."""
     world = without_root(tmp_path)
     all_trust(world, "abc")
     world.timers()
@@ -230,7 +231,7 @@ def test_of_two_at_once_one_wins_and_the_other_leaves_nothing(tmp_path):
 
     def b_forms(text):
         lines(text)
-        if text.startswith("reserving") and meets["on"]:
+        if text.startswith("Reserving") and meets["on"]:
             meets["on"] = False
             try:
                 world.form("b")
@@ -249,8 +250,8 @@ def test_of_two_at_once_one_wins_and_the_other_leaves_nothing(tmp_path):
     assert len(signers) == 1
 
 
-def test_a_root_that_nobody_took_yields_to_the_one_that_won(tmp_path):
-    """a was cut off with its root made and not told; b, left alone with c and d, formed."""
+def test_an_unused_root_is_moved_aside_after_another_node_has_formed_the_cluster(tmp_path):
+    """a goes offline right after it has created its root. b forms the cluster with c and d."""
     world = without_root(tmp_path, "abcd")
     all_trust(world, "abcd")
     world.timers()
@@ -280,12 +281,12 @@ def test_a_root_that_nobody_took_yields_to_the_one_that_won(tmp_path):
 @cases(
     "answers, failing",
     {
-        "asked for its request": (2, "c"),
-        "given its grant": (3, "c"),
-        "every one given its grant": (3, "bc"),
+        "at the certificate request": (2, "c"),
+        "at the grant": (3, "c"),
+        "at every grant": (3, "bc"),
     },
 )
-def test_an_enrolment_that_fails_is_named_and_no_record_leaves(answers, failing, tmp_path):
+def test_a_failed_enrolment_names_the_member_and_starts_no_bootstrap(answers, failing, tmp_path):
     world = without_root(tmp_path)
     originals = {name: world.net.nodes[name].handler for name in failing}
     for name in failing:
@@ -304,7 +305,7 @@ def test_an_enrolment_that_fails_is_named_and_no_record_leaves(answers, failing,
 
 
 def silent_after(answers, original):
-    """A node that answers so many messages of the etcd cluster's, and then no more."""
+    """Return a handler that responds to only the first `answers` messages about etcd."""
     answered = 0
 
     def handler(path, source, body):
@@ -318,7 +319,7 @@ def silent_after(answers, original):
 
 
 class Busy:
-    """The locks of a node on which another pass takes the tend's lock right after the form."""
+    """The locks of a node on which a pass takes the tend's lock as soon as `form` releases it."""
 
     def __init__(self, locks):
         self._locks = locks
@@ -331,7 +332,7 @@ class Busy:
         return self._locks.hold(path, what=what, wait_seconds=wait_seconds)
 
 
-def test_a_pass_of_the_tend_that_runs_already_gives_the_bootstrap(tmp_path):
+def test_a_concurrent_pass_of_the_tend_makes_the_bootstrap(tmp_path):
     world = without_root(tmp_path)
     node = world.net.nodes["a"]
     locks = node.locks
@@ -343,7 +344,7 @@ def test_a_pass_of_the_tend_that_runs_already_gives_the_bootstrap(tmp_path):
     one_cluster(world, "abc")
 
 
-def test_on_a_formed_cluster_the_ready_get_in_line_while_a_voter_is_down(tmp_path):
+def test_form_queues_ready_members_for_an_existing_cluster_while_a_voter_is_down(tmp_path):
     world = without_root(tmp_path, "abcd")
     later = _last_of(world, "bcd")
     founders = "".join(name for name in "abcd" if name != later)
@@ -369,11 +370,11 @@ def test_on_a_formed_cluster_the_ready_get_in_line_while_a_voter_is_down(tmp_pat
     line = [q.subject for q in files.load_queue(host).entries if q.what is Wanted.LEARNER]
     assert line == [world.loaded(later).key]
     world.net.nodes["a"].units.stop("etcd.service")
-    planned = world.plan_form("a")  # etcd is silent: the record says who is in it
-    assert [one.what for one in planned.waiting] == [f"the place of {later}"]
+    planned = world.plan_form("a")  # etcd is down, so the cluster record gives the members.
+    assert [one.what for one in planned.waiting] == [f"the addition of {later} to etcd"]
 
 
-def test_the_timers_go_on_with_a_form_that_was_cut_off_once_its_root_was_told(tmp_path):
+def test_the_timers_complete_a_form_that_was_killed_after_publishing_its_root(tmp_path):
     world = without_root(tmp_path)
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda text: text.startswith("start keel-mesh-sync")
@@ -388,14 +389,14 @@ def test_the_timers_go_on_with_a_form_that_was_cut_off_once_its_root_was_told(tm
 
 
 def ask(world, kind, body, answer):
-    """b asks c, of which it is no trust root."""
+    """Send a request from b to c. At first, b is not a trust root of c."""
     node = world.loaded("b")
     member = node.view.by_key(world.loaded("c").key)
     assert member is not None
     return rpc.call(world.host("b"), node, member, kind, body, answer).body
 
 
-def test_no_member_is_enrolled_by_a_node_that_is_no_trust_root_or_has_not_reserved_it(tmp_path):
+def test_only_a_trust_root_that_has_reserved_a_member_can_enrol_that_member(tmp_path):
     world = without_root(tmp_path)
 
     def refused(kind, body, answer):
@@ -429,10 +430,10 @@ def test_no_member_is_enrolled_by_a_node_that_is_no_trust_root_or_has_not_reserv
     {
         "no CRL": "etcd/.crl.der",
         "no statement": "etcd/.holder",
-        "not told": "mesh/roster/.",
+        "not published": "mesh/roster/.",
     },
 )
-def test_a_root_that_was_cut_off_before_it_was_told_waits_for_the_command(tmp_path, at):
+def test_an_unpublished_root_is_not_used_until_the_command_runs_again(tmp_path, at):
     world = without_root(tmp_path)
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda text: text.startswith(f"disk create var/lib/keel/{at}")
@@ -446,7 +447,7 @@ def test_a_root_that_was_cut_off_before_it_was_told_waits_for_the_command(tmp_pa
     world.timers("a")
     world.settle()
     (step,) = [one for one in world.tend("a") if one.name == "credentials"]
-    assert "`keel mesh etcd form` was cut off" in step.text
+    assert "`keel mesh etcd form` has not finished" in step.text
     assert host.files.read(host.paths.etcd_crl) == signed
     assert files.load_intermediate(host) is None
     assert isinstance(world.form("a"), Done)
@@ -455,7 +456,7 @@ def test_a_root_that_was_cut_off_before_it_was_told_waits_for_the_command(tmp_pa
 
 
 def one_came_back(scratch):
-    """c booted, and its first sync has not run."""
+    """c has booted, and its first sync has not run yet."""
     world = without_root(scratch)
     all_trust(world, "abc")
     world.timers()
@@ -465,11 +466,13 @@ def one_came_back(scratch):
     return world
 
 
-def test_a_member_that_came_back_just_now_has_to_hear_the_others_first(tmp_path):
+def test_form_is_refused_until_a_rebooted_member_has_synchronized(tmp_path):
     world = one_came_back(tmp_path)
     with raises(Refused, "form-silent") as refused:
         world.form("a")
-    assert refused.value.summary().startswith("c: it was away and asks the others first")
+    assert refused.value.summary().startswith(
+        "cannot form the cluster without a response from c (the member has not synchronized"
+    )
     world.settle()
     world.sync("c")
     assert isinstance(world.form("a"), Done)

@@ -1,4 +1,4 @@
-"""What an operator did to etcd by hand: status tells it, and the tend does no harm."""
+"""The status reports an operator's manual changes to etcd, and the tend does no harm."""
 
 import errno
 
@@ -28,8 +28,12 @@ def warning_texts(world, name, code):
     return [f"{one['text']}; {one['remedy']}" for one in found if one["code"] == code]
 
 
+def status_text(world, name):
+    return status.status_text(status.collect_status(world.host(name)))
+
+
 def added(url, *, learner):
-    """`etcdctl member add` of something that keel knows nothing of."""
+    """Return an action like `etcdctl member add`, for a member that is not in the mesh."""
 
     def act(world):
         the_cluster(world).members[0x99] = Member(0x99, url, learner=learner)
@@ -43,36 +47,36 @@ def own(world, name):
 
 
 def moved(world):
-    """`etcdctl member update` of c."""
+    """Change c's peer URL, as `etcdctl member update` does."""
     own(world, "c").peer_url = "https://c.example:2380"
 
 
 STRANGERS = {
-    "a learner elsewhere": (added("http://10.1.2.3:2380", learner=True), "lists 99, "),
-    "a learner by name": (added("https://example.com:2380", learner=True), "lists 99, "),
-    "a learner without URLs": (added("", learner=True), "lists 99, "),
-    "a voter on another net": (added("https://[fd00::99]:2380", learner=False), "lists fd00::99, "),
-    "a member's new address": (moved, "lists keel-"),
+    "a learner elsewhere": (added("http://10.1.2.3:2380", learner=True), "99"),
+    "a learner by name": (added("https://example.com:2380", learner=True), "99"),
+    "a learner without URLs": (added("", learner=True), "99"),
+    "a voter on another net": (added("https://[fd00::99]:2380", learner=False), "fd00::99, "),
+    "a member's new address": (moved, "keel-"),
 }
 
 
 @pytest.mark.parametrize("how", STRANGERS)
-def test_a_member_that_keel_did_not_add_is_named_with_the_line_that_takes_it_out(world, how):
-    act, words = STRANGERS[how]
+def test_a_member_that_keel_did_not_add_is_named_with_the_command_that_removes_it(world, how):
+    act, shown_as = STRANGERS[how]
     assert warning_texts(world, "a", "etcd-stranger") == []
     act(world)
     world.timers(*FOUNDERS, seconds=10.0)
     for name in FOUNDERS:
         (text,) = warning_texts(world, name, "etcd-stranger")
-        assert words in text
+        assert f"not in the mesh: {shown_as}" in text
         assert "etcdctl member remove" in text
     assert len(world.etcd.births()) == 1
     assert set("ab") <= set(world.etcd.processes)
 
 
 @pytest.mark.lives
-def test_a_new_voter_is_no_stranger_to_a_member_whose_disk_is_full(world):
-    """It has room for what it appends, and none for new records."""
+def test_a_member_with_a_full_disk_does_not_advise_removing_a_new_voter(world):
+    """b can append to its files, but cannot store new roster records."""
     victim = world.net.nodes["b"]
 
     def is_full(step):
@@ -85,16 +89,16 @@ def test_a_new_voter_is_no_stranger_to_a_member_whose_disk_is_full(world):
     assert warning_texts(world, "b", "etcd-stranger") == []
     (told,) = warning_texts(world, "b", "etcd-unknown-here")
     assert "member remove" not in told
-    assert "; whether its etcd serves cannot be seen from here" in told
+    assert "This node cannot check whether etcd is serving on that member" in told
     with pytest.raises(DiskTrouble) as trouble:
         world.sync("b")
-    assert "make room" in trouble.value.remedy()
+    assert "free some disk space" in trouble.value.remedy()
     victim.disk.refuse = lambda _: None
     world.sync("b")
     assert warning_texts(world, "b", "etcd-unknown-here") == []
 
 
-def test_while_a_member_is_off_nobody_is_called_a_stranger(world):
+def test_no_stranger_is_reported_while_a_member_is_offline(world):
     added("https://[fd00::99]:2380", learner=False)(world)
     assert warning_texts(world, "a", "etcd-stranger")
     off(world, "c")
@@ -102,14 +106,14 @@ def test_while_a_member_is_off_nobody_is_called_a_stranger(world):
     assert warning_texts(world, "a", "etcd-unknown-here")
 
 
-def test_one_who_joins_just_now_is_no_stranger(world):
+def test_a_joining_learner_is_not_reported_as_a_stranger(world):
     world.join("d", world.invite("a"))
     world.tend("a")
     assert any(one.learner for one in the_cluster(world).members.values())
     assert [warning_texts(world, name, "etcd-stranger") for name in FOUNDERS] == [[], [], []]
 
 
-def test_a_voter_that_was_taken_out_by_hand_says_so_and_is_not_started_again(world):
+def test_a_voter_that_was_removed_manually_reports_that_and_is_not_started_again(world):
     members = the_cluster(world).members
     del members[own(world, "c").id]
     world.timers(*FOUNDERS, seconds=20.0, rounds=2)
@@ -119,7 +123,7 @@ def test_a_voter_that_was_taken_out_by_hand_says_so_and_is_not_started_again(wor
     assert "c" not in world.etcd.processes
 
 
-def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
+def test_user_authentication_is_reported_and_not_mistaken_for_an_outage(world):
     world.etcd.users = True
     world.timers(*FOUNDERS)
     for name in FOUNDERS:
@@ -127,7 +131,7 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
         (warning,) = as_rows(found["warnings"])
         assert warning["code"] == "etcd-auth"
         assert "auth disable" in warning["remedy"]
-        assert "election" not in status.status_text(status.collect_status(world.host(name)))
+        assert local_plan.A_LEADER not in status_text(world, name)
     (waiting,) = local_etcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
     assert waiting == local_plan.BARRED
     world.etcd.users = False
@@ -135,7 +139,7 @@ def test_etcd_s_users_are_told_and_not_taken_for_an_etcd_that_is_down(world):
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
-def test_a_removal_blames_nobody_for_etcd_s_users(world):
+def test_a_removal_reports_user_authentication_and_blames_no_voter(world):
     world.etcd.users = True
     with raises(Refused, "removal-etcd-auth") as refused:
         world.remove("a", "c")
@@ -161,8 +165,8 @@ def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world
     assert status_json(world.host("c"))["warnings"] == []
 
 
-@pytest.mark.parametrize("runtime", [False, True], ids=["for good", "until the next boot"])
-def test_an_etcd_that_was_masked_stays_down_and_says_what_starts_it(world, runtime):
+@pytest.mark.parametrize("runtime", [False, True], ids=["permanently", "until the next boot"])
+def test_a_masked_etcd_stays_down_and_the_hint_says_how_to_start_it(world, runtime):
     unit = world.net.nodes["c"].units.unit(UNIT)
     world.net.nodes["c"].units.stop(UNIT)
     unit.masked, unit.until_boot = True, runtime
@@ -178,19 +182,19 @@ def test_an_etcd_that_was_masked_stays_down_and_says_what_starts_it(world, runti
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
-def test_an_etcd_that_ends_whenever_it_is_started_is_not_reported_to_wait_for_a_leader(world):
+def test_a_crashing_etcd_is_not_reported_as_waiting_for_a_leader(world):
     world.net.nodes["c"].units.stop(UNIT)
     world.etcd.guards["c"] = lambda: False
     world.timers(*FOUNDERS)
     (text,) = warning_texts(world, "c", "etcd-down")
-    assert "it ends whenever it is started" in text
+    assert "it exits after every start" in text
     assert "journalctl -u etcd" in text
     assert "recover --replace" in text
-    assert "election" not in status.status_text(status.collect_status(world.host("c")))
+    assert local_plan.A_LEADER not in status_text(world, "c")
 
 
 def without_the_guard(world):
-    """`systemctl revert etcd`, and c's etcd starts as Debian's unit would have it."""
+    """Remove keel's drop-in on c, as `systemctl revert etcd` does, and restart etcd."""
     node = world.net.nodes["c"]
     node.paths.etcd_drop_in.unlink()
     guard = world.etcd.guards["c"]
@@ -199,10 +203,10 @@ def without_the_guard(world):
     return guard
 
 
-def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(world):
+def test_an_etcd_that_was_started_without_the_guard_is_reported_and_not_restarted(world):
     guard = without_the_guard(world)
     (text,) = warning_texts(world, "c", "etcd-unguarded")
-    assert "`keel mesh etcd tend`" in text  # first keel's settings have to be there
+    assert "`keel mesh etcd tend`" in text  # keel's drop-in must be restored first.
     starts = world.net.nodes["c"].units.unit(UNIT).starts
     world.timers(*FOUNDERS, rounds=2)
     assert world.net.nodes["c"].paths.etcd_drop_in.exists()
@@ -210,19 +214,19 @@ def test_an_etcd_that_was_started_without_the_guard_is_told_and_not_touched(worl
     (text,) = warning_texts(world, "c", "etcd-unguarded")
     assert text.endswith("`systemctl restart etcd`")
     step = world.tend_step("c", "etcd")
-    assert "without keel's guard" in step.text
+    assert "without keel's checks" in step.text
     world.etcd.guards["c"] = guard
     world.net.nodes["c"].units.restart(UNIT)
     world.timers(*FOUNDERS)
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
-def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
+def test_a_changed_unit_is_reported_and_not_started(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
     unit.runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")
     world.timers(*FOUNDERS)
     (text,) = warning_texts(world, "c", "etcd-unit-changed")
-    assert "another program, /opt/etcd" in text
+    assert "the program /opt/etcd instead of /usr/bin/etcd" in text
     assert "systemctl cat etcd" in text
     world.net.nodes["c"].units.stop(UNIT)
     starts = unit.starts
@@ -235,11 +239,11 @@ def test_a_unit_that_somebody_changed_is_told_and_starts_nothing(world):
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
-def test_a_setting_that_has_no_effect_is_told(world):
+def test_a_setting_that_has_no_effect_is_reported(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
     unit.runs = UnitRuns(environment="ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000")
     (text,) = warning_texts(world, "c", "etcd-setting-ignored")
-    assert text.startswith("ETCD_HEARTBEAT_INTERVAL=1000 in a drop-in")
+    assert text.startswith("the setting ETCD_HEARTBEAT_INTERVAL=1000 in etcd.service has no effect")
     assert len(as_rows(status_json(world.host("c"))["warnings"])) == 1
 
 
@@ -248,9 +252,9 @@ def as_rows(value):
     return value
 
 
-def test_a_mask_under_a_running_etcd_is_told_before_it_matters(world):
+def test_a_mask_is_reported_while_etcd_is_still_running(world):
     world.net.nodes["c"].units.unit(UNIT).masked = True
     world.timers(*FOUNDERS)
     assert "c" in world.etcd.processes
     (text,) = warning_texts(world, "c", "etcd-waits")
-    assert "the start of etcd waits for the operator" in text
+    assert "the start of etcd is waiting for the operator" in text

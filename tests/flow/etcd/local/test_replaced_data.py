@@ -1,5 +1,7 @@
-"""Somebody replaced etcd's data directory and left keel's marker beside it. The real
-`etcdutl snapshot restore` is in netns/scenarios/etcd_textbook.py."""
+"""An operator has replaced etcd's data directory, and has left keel's marker beside it.
+
+netns/scenarios/etcd_textbook.py does the same with the real `etcdutl snapshot restore`.
+"""
 
 import shutil
 
@@ -9,7 +11,7 @@ from tests.fakes import raftlog
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.etcd.cluster.member_replacement_kit import own_id, recover, refused, whole_again
-from tests.flow.etcd.cluster.reset_kit import reset
+from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
 from tests.flow.growing import FOUNDERS, the_cluster, three_voters
 from tests.flow.held import warned
 
@@ -56,21 +58,21 @@ def test_etcd_does_not_start_and_the_hint_replaces_the_member(world, ids, cause)
     whole_again(world, "b")
     world.etcd.write_logs()
     world.net.nodes["b"].units.restart(UNIT)
-    assert "b" in world.etcd.processes  # under its new ID
+    assert "b" in world.etcd.processes  # The guard accepts the new member ID.
 
 
-def test_a_marker_that_is_rebuilt_admits_no_other_member_s_data(world):
+def test_a_rebuilt_marker_does_not_admit_the_data_of_another_member(world):
     restore_by_hand(world, "b", member=own_id(world, "c"), term=5)
     world.host("b").paths.etcd_marker.write_bytes(b"{")
     assert "belongs to etcd member" in refusal_of_start(world, "b")
 
 
-def test_a_reset_prefers_the_cluster_s_own_data_to_any_replaced_data(world):
+def test_a_reset_prefers_the_original_data_to_replaced_data(world):
     world.etcd.write_logs()
     for name in "bc":
         restore_by_hand(world, name, cluster=0xABC, term=99)
     world.net.clock.sleep(20)
     assert refused(lambda: reset(world, at="b")) == "reset-not-newest"
-    assert reset(world) == "etcd serves again, with 1 keys and this member alone"
+    assert reset(world) == RESET_DONE
     world.timers(*FOUNDERS, seconds=10.0, rounds=12)
     assert world.formed(FOUNDERS)

@@ -1,4 +1,4 @@
-"""Before a start over data the peers are asked how long they saw this disk live."""
+"""The disk age: how a member counts it, and how the start guard asks other members for it."""
 
 from keel.mesh.channel import catch_up
 from keel.mesh.etcd.cluster import disk_age
@@ -23,7 +23,7 @@ def two_members(scratch):
 pair = given(two_members)
 
 
-def test_a_peer_remembers_the_highest_lived_that_it_was_told(pair):
+def test_another_member_remembers_the_highest_published_disk_age(pair):
     assert ask_remembered_age(pair.host("b")) == 0
     self_record.refresh(pair.host("b"), pair.spec("b"), pair.loaded("b"), lived=7)
     pair.sync("b")
@@ -31,14 +31,14 @@ def test_a_peer_remembers_the_highest_lived_that_it_was_told(pair):
     assert ask_remembered_age(pair.host("b")) == 7
 
 
-def test_peers_that_are_silent_are_asked_for_a_minute(pair):
+def test_unreachable_members_are_asked_for_a_minute(pair):
     pair.net.cut("a", "b")
     before = pair.net.clock.monotonic()
     assert ask_remembered_age(pair.host("b")) is None
     assert 60 <= pair.net.clock.monotonic() - before < 65
 
 
-def test_each_start_of_etcd_counts_within_the_hour_as_well(world):
+def test_each_start_of_etcd_raises_the_disk_age_once(world):
     formed(world)
     world.tend("b")
     before = files.load_disk_age(world.host("b")).counter
@@ -51,7 +51,7 @@ def test_each_start_of_etcd_counts_within_the_hour_as_well(world):
     assert files.load_disk_age(world.host("b")).counter == before + 1
 
 
-def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
+def test_a_start_during_the_count_is_counted_by_the_next_pass(world):
     formed(world)
     world.tend("b")
     world.net.clock.sleep(3600)
@@ -60,7 +60,7 @@ def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
     units = world.net.nodes["b"].units
 
     def and_restarts(address):
-        units.restart(UNIT)  # after the pass began, before it counts
+        units.restart(UNIT)  # The pass has begun, but has not counted yet.
         world.net.clock.sleep(20)
         return host.etcd_at(address)
 
@@ -71,7 +71,7 @@ def test_a_start_that_comes_while_one_is_counted_is_counted_as_well(world):
     assert files.load_disk_age(host).counter == before + 2
 
 
-def test_a_count_that_a_node_may_not_tell_yet_is_told_once_it_may(world):
+def test_the_disk_age_is_published_once_the_node_has_caught_up(world):
     formed(world)
     world.tend("b")
     world.net.nodes["b"].units.restart(UNIT)
@@ -88,7 +88,7 @@ def test_a_count_that_a_node_may_not_tell_yet_is_told_once_it_may(world):
     assert ask_remembered_age(host) == mine == files.load_disk_age(host).counter
 
 
-def test_an_hour_is_counted_once(world):
+def test_each_hour_raises_the_disk_age_once(world):
     formed(world)
     world.tend("b")
     before = files.load_disk_age(world.host("b")).counter
