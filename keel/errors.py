@@ -209,19 +209,24 @@ class PeerError(KeelError):
 
 
 class EtcdError(KeelError):
-    """etcd's gateway returned an error, or did not respond."""
+    """etcd's gateway returned an error, or did not respond.
+
+    The client knows only addresses. A caller that knows the member's name adds it as `member`.
+    """
 
     code = "etcd"
     exit = Exit.INCOMPLETE
     for_others = None
 
-    def __init__(self, grpc_code: int, message: str) -> None:
+    def __init__(self, grpc_code: int, message: str, *, member: str = "") -> None:
         self.grpc_code = grpc_code
         self.message = "".join(char if char.isprintable() else "?" for char in message)
+        request = f"etcd request to {member}" if member else "etcd request"
+        where = f" on {member}" if member else ""
         super().__init__(
-            f"etcd request failed: {self.message}",
-            "run `keel mesh etcd status` and `journalctl -u etcd` to find the cause, then try"
-            " again",
+            f"{request} failed: {self.message}",
+            f"run `keel mesh etcd status` and `journalctl -u etcd`{where} to find the cause, then"
+            " try again",
         )
 
 

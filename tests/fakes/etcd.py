@@ -803,18 +803,14 @@ class FakeGateway:
                     return process
                 break
         here = self._address == LOCALHOST or self._world.net.connected(self._caller, self._address)
-        self._fail(
-            GrpcCode.UNAVAILABLE,
-            f"no etcd answers at {self._address}",
-            0 if here else timeout_seconds,
-        )
+        self._fail(GrpcCode.UNAVAILABLE, "the connection failed", 0 if here else timeout_seconds)
         raise AssertionError
 
     def _serving(self, timeout_seconds: float = 20.0) -> Process:
         """The client port refuses connections until etcd has had its first leader."""
         process = self._reached(timeout_seconds)
         if not process.published:
-            self._fail(GrpcCode.UNAVAILABLE, f"no etcd answers at {self._address}", 0)
+            self._fail(GrpcCode.UNAVAILABLE, "the connection failed", 0)
         if self._world.users:
             raise EtcdError(GrpcCode.UNKNOWN, USERS_ENABLED)
         return process

@@ -162,7 +162,7 @@ def _version_obstacle(
         why = f"{error.summary()}. To fix this, {error.remedy()}"
         return Waiting(what=what, waiting_for="the operator", why=why)
     except (PeerError, EtcdError) as error:
-        why = f"the check of etcd's version failed ({member_list.with_names(host, error)})"
+        why = f"the check of etcd's version failed ({error.summary()})"
         return Waiting(what=what, waiting_for=member_list.NEXT_ATTEMPT, why=why)
     return None
 

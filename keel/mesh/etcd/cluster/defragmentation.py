@@ -76,8 +76,8 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
     # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
     if full:
         host.console.waiting("Compacting old revisions")
-        etcd = host.etcd_at(leader)
-        etcd.compact(etcd.count_keys().revision, timeout_seconds=120.0)
+        with member_list.etcd_of(host, leader) as etcd:
+            etcd.compact(etcd.count_keys().revision, timeout_seconds=120.0)
     for count, db in enumerate(before):
         host.console.waiting(f"Defragmenting {db.name}: {count} of {len(before)} members done")
         _defragment(host, db.address, leader, db.name)
@@ -92,8 +92,9 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
             "delete unused keys, or raise etcd.quota_mb in the spec of every member and run"
             " `keel spec apply` there. Then run this command again",
         )
-    for member in full:
-        host.etcd_at(leader).disarm(member, Alarm.FULL)
+    with member_list.etcd_of(host, leader) as etcd:
+        for member in full:
+            etcd.disarm(member, Alarm.FULL)
     return sum(db.size for db in before), sum(db.size for db in after)
 
 
@@ -186,7 +187,8 @@ def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:
 
 def _defragment(host: Host, address: IPv6Address, leader: IPv6Address, name: str) -> None:
     """Defragment the member at `address`, and wait until it has caught up with `leader`."""
-    host.etcd_at(address).defragment(timeout_seconds=DEFRAGMENT_SECONDS)
+    with member_list.etcd_of(host, address) as etcd:
+        etcd.defragment(timeout_seconds=DEFRAGMENT_SECONDS)
     for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=0.5):
         with contextlib.suppress(EtcdError):
             status = host.etcd_at(address).status()

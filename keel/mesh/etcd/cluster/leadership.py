@@ -32,9 +32,9 @@ def move(host: Host, node: Node, name: str) -> bool:
     host.begin((not leads, "move-leader", name, f"transfer the leadership to {name}"))
     if leads:
         return False
-    leader = host.etcd_at(listed.leader_at)
-    leader.move_leader(target.id)
-    for _ in attempts(host.clock, 15.0, pause=0.5):
-        if leader.status().leader == target.id:
-            return True
+    with member_list.etcd_of(host, listed.leader_at) as leader:
+        leader.move_leader(target.id)
+        for _ in attempts(host.clock, 15.0, pause=0.5):
+            if leader.status().leader == target.id:
+                return True
     raise DeadlinePassed("the transfer of the leadership", name)

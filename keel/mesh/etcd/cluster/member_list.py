@@ -12,14 +12,13 @@ Invariants:
 """
 
 import contextlib
-import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, KeelError
+from keel.errors import EtcdError
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import learner_plan, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
@@ -40,7 +39,6 @@ from keel.types import LOCALHOST, EtcdMemberId
 
 MOST_ASKED = 2  # How many voters `best_known` tries when this node's etcd gives no list.
 NEXT_ATTEMPT = "the next attempt"
-ADDRESS = re.compile(r"(?<= )[0-9a-f]*:[0-9a-f:]+[0-9a-f]")  # An IPv6 address outside a URL.
 REFUSALS = {
     Cause.UNHEALTHY: "etcd requires every voter to have been connected for five seconds",
     Cause.NOT_IN_SYNC: "etcd reports that the learner has not caught up",
@@ -113,33 +111,56 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
 
 
 def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:
-    failure: EtcdError | str = "no member's etcd is known to be serving"
+    last_failure: tuple[IPv6Address, EtcdStatus | EtcdError] | None = None
     for at in etcds:
         try:
             status = host.etcd_at(at).look(timeout_seconds=local_status.LIST_SECONDS)
         except EtcdError as error:
-            failure = local_plan.BARRED.why if cause_of(error) is Cause.BARRED else error
+            last_failure = (at, error)
             continue
         if status.members is not None:
             return _from_status(status, status.members, at)
-        failure = (
-            f"etcd on {at} is only a learner" if status.learner else f"etcd on {at} has no leader"
-        )
-    return NoQuorum(why=with_names(host, failure))
+        last_failure = (at, status)
+    if last_failure is None:
+        return NoQuorum(why="no member's etcd is known to be serving")
+    return NoQuorum(why=_why_no_list(host, *last_failure))
 
 
-def with_names(host: Host, failure: KeelError | str) -> str:
-    """Return the text of a failure, with the name of each member in place of its address.
+def _why_no_list(host: Host, at: IPv6Address, response: EtcdStatus | EtcdError) -> str:
+    if isinstance(response, EtcdError):
+        is_barred = cause_of(response) is Cause.BARRED
+        return local_plan.BARRED.why if is_barred else _with_name(host, at, response).summary()
+    name = _name_at(host, at)
+    if response.learner:
+        return f"etcd on {name} is only a learner"
+    return f"etcd on {name} has no leader"
+
+
+@contextlib.contextmanager
+def etcd_of(host: Host, address: IPv6Address) -> Iterator[EtcdApi]:
+    """Yield the client for a member's etcd, and add that member's name to the client's errors."""
+    try:
+        yield host.etcd_at(address)
+    except EtcdError as error:
+        raise _with_name(host, address, error) from error
+
+
+def _with_name(host: Host, address: IPv6Address, error: EtcdError) -> EtcdError:
+    return EtcdError(error.grpc_code, error.message, member=_name_at(host, address))
+
+
+def _name_at(host: Host, address: IPv6Address) -> str:
+    """Return the name of the member at `address`, or the address if no member has it.
 
     This node appears by name too, because the text may be sent to another member.
     """
-    text = failure if isinstance(failure, str) else failure.summary()
-    node = store.load(host) if ADDRESS.search(text) else None
+    node = store.load(host)
     if node is None:
-        return text
-    names = {member.address.compressed: member.display for member in node.view.members}
-    names[LOCALHOST.compressed] = node.name
-    return ADDRESS.sub(lambda found: names.get(found[0], found[0]), text)
+        return address.compressed
+    if address == LOCALHOST:
+        return node.name
+    member = node.view.by_address(address)
+    return member.display if member else address.compressed
 
 
 def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList:
@@ -253,9 +274,10 @@ def _change(
         return before.members
     why = "etcd's member list does not show the change yet"
     try:
-        request(host.etcd_at(before.leader_at if at_leader else before.at))
+        with etcd_of(host, before.leader_at if at_leader else before.at) as etcd:
+            request(etcd)
     except EtcdError as error:
-        why = REFUSALS.get(cause_of(error)) or with_names(host, error)
+        why = REFUSALS.get(cause_of(error)) or error.summary()
     # A member that has removed itself must query the other members.
     after = _read(host, dict.fromkeys((LOCALHOST, before.at, *addresses(before.members))))
     if isinstance(after, NoQuorum):

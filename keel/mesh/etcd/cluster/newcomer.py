@@ -25,7 +25,8 @@ def refuse_version(host: Host, node: Node, new: Member, etcd: member_list.Member
         installed = host.machine.etcd_version() or ""
     else:
         installed = rpc.call(host, node, new, REPORT, Measure(peers=()), Measured).body.etcd or ""
-    running = {host.etcd_at(etcd.at).status(timeout_seconds=STATUS_SECONDS).version}
+    with member_list.etcd_of(host, etcd.at) as voter:
+        running = {voter.status(timeout_seconds=STATUS_SECONDS).version}
     if installed in running:  # The usual case needs no request to the other voters.
         return
     for address in member_list.addresses(etcd.members):
