@@ -196,8 +196,8 @@ class EtcdUnit:
             raise Refused(
                 "etcd-stray-foreign",
                 f"{self._paths.stray_data} contains etcd data that keel did not create",
-                "if you do not need that data, move the directory aside, then run"
-                " `keel spec apply`",
+                "if that data is not needed, move the directory aside and run"
+                " `keel mesh etcd tend`",
             )
         self._units.stop(ETCD_UNIT)
         self._files.remove(self._paths.stray_data)

@@ -116,7 +116,8 @@ def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
     if reset_record.has_ended(state) or peer_has_newer_cluster:
         raise Refused(
             "start-cluster-ended",
-            "this node's etcd belongs to an old cluster, which a reset has replaced",
+            "cannot start etcd: this node's etcd belongs to an old cluster, which a reset has"
+            " replaced",
             "wait a few minutes. keel adds this node to the new cluster automatically",
         )
 

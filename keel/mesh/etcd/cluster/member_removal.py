@@ -240,8 +240,7 @@ def refuse_unlisted(host: Host, node: Node) -> None:
             and not savereceived.wants_replacement(host, node.key)
             and start_guard.served_before(host.etcd_at, record, node.address)
         ):
-            why = "this member's etcd has served before, but its data is missing"
-            raise Refused("etcd-data-missing", why, local_plan.DATA_LOST)
+            raise Refused("etcd-data-missing", local_plan.DATA_MISSING, local_plan.DATA_LOST)
     elif cluster.stage is Stage.FORMED:
         listed = member_list.read_list(host, endpoints(probe_capable(State(host, node))))
         if isinstance(listed, NoQuorum) or member_list.by_address(listed.members, node.address):
