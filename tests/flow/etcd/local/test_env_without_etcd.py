@@ -4,11 +4,12 @@ from tests.flow.commands import document
 from tests.flow.world import World
 
 
-def test_the_hint_sends_the_operator_to_a_member_that_runs_etcd(tmp_path):
+def test_on_the_only_member_the_hint_says_how_to_enable_etcd(tmp_path):
     world = World(tmp_path)
     world.mesh("a", mode="local")
     status, error = document(world, "a", "mesh etcd env")
     assert (status, error["rule"]) == (3, "no-certificate")
     assert "cannot run etcd" in error["summary"]
-    assert "on a member that runs etcd" in error["remedy"]
+    assert error["remedy"].startswith("install the package keel-overlay-etcd")
+    assert error["remedy"].endswith("then run `keel spec apply`")
     assert "tend" not in error["remedy"]
