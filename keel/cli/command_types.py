@@ -46,11 +46,6 @@ def report(
     return Report(text=text, document=document, notes=tuple(notes), exit=exit)
 
 
-def changes_text(changed: Iterable[str]) -> str:
-    """Return one line for each change, or a sentence that says that there was none."""
-    return "\n".join(changed) or NOTHING_TO_DO
-
-
 RESUME = "run the same command again to continue"
 
 Answer = Report | Iterator[Report]

@@ -170,7 +170,7 @@ def _version_obstacle(
 def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
     """Send cluster records, disarm obsolete alarms, and report a learner that blocks the queue."""
     told = cluster_record.spread(state, snapshot.etcd.members, snapshot.answers)
-    notes = [f"sent the cluster record to {', '.join(told)}"] if told else []
+    notes = [f"sent the cluster record to {', '.join(sorted(told))}"] if told else []
     for gone in member_list.disarm_gone(state.host, snapshot.etcd):
         if gone == NAMELESS:
             notes.append("disarmed the corruption alarm because all voters have the same data")
