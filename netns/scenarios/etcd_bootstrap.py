@@ -268,7 +268,7 @@ def listeners(lab: Lab, report: Report, name: Name) -> None:
     }
     report.expect(
         other == {("tcp", own, "4780")},
-        f"{name}: only WireGuard and the channel listen besides etcd",
+        f"{name}: only etcd, WireGuard, SSH and the channel listen",
     )
 
 

@@ -1,6 +1,6 @@
 """A cluster grows and shrinks over the bad link while a client writes.
 
-The fourth node joins, and is a learner when its join ends. keel promotes it after its own checks.
+The fourth node joins. keel adds it as a learner, and promotes it after keel's own checks.
 The node is then removed from the mesh and from etcd, and its certificates are revoked. No
 acknowledged write may be lost.
 
@@ -71,14 +71,14 @@ def three_voters(lab: Lab, report: Report) -> None:
 
 
 def grow(lab: Lab, report: Report, name: Name) -> None:
-    """The signer invites the node. It is a learner when the join ends, and a voter soon after."""
+    """The signer invites the node, which becomes a learner and soon afterwards a voter."""
     token = mesh.invite(lab, A)
     output = lab.exec(name, mesh.JOIN, input=f"{token}\n").stderr
     begun = time.monotonic()
     listed = len(etcdcluster.cluster(lab, A).members) == 4
-    # A slow voter can delay the addition. The join must then report the wait.
+    # The signer may add the learner after the join has ended. The join must then report the wait.
     waits = [line for line in output.splitlines() if "is waiting for" in line]
-    report.expect(listed or bool(waits), f"etcd lists {name} after the join {waits or ''}")
+    report.expect(listed or bool(waits), f"etcd lists {name}: {listed}; the join's waits: {waits}")
     etcdcluster.wait_for_voters(lab, (name,), PATIENCE_SECONDS)
     took = time.monotonic() - begun
     report.note(f"{name} votes {took:.1f} s after its join command ended")
