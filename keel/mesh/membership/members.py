@@ -21,7 +21,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.membership.records import Admission, Genesis, SelfRecord
+from keel.mesh.membership.records import Admission, Genesis, RecoveryKey, SelfRecord
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
@@ -91,6 +91,7 @@ class View(Struct, frozen=True, kw_only=True):
     removed: Mapping[SigningKey, tuple[RecordHash, ...]]
     tallies: Mapping[SigningKey, Tally]
     warnings: tuple[RosterWarning, ...]
+    recovery_key: RecoveryKey | None = None  # the newest
 
     def by_key(self, key: SigningKey) -> Member | None:
         return next((member for member in self.members if member.key == key), None)
@@ -124,6 +125,7 @@ def view(roster: Roster) -> View:
         removed={key: tuple(sorted(by)) for key, by in sorted(resolution.removed.items())},
         tallies=resolution.tallies,
         warnings=tuple(_warnings(members)),
+        recovery_key=next(reversed(resolution.recovery.keys), None),
     )
 
 

@@ -1,14 +1,29 @@
-"""Builds and signs removals and votes, and decides which member may remove which."""
+"""Builds and signs removals, votes and recovery keys, and decides which member may remove which."""
 
 from datetime import datetime
 from enum import StrEnum
 
-from keel.mesh.membership import dsse
+from keel.mesh.membership import dsse, members
 from keel.mesh.membership.key_pairs import SigningPair
-from keel.mesh.membership.records import ADMISSION, REMOVAL, VOTE, Removal, SelfRecord, Vote
+from keel.mesh.membership.records import (
+    ADMISSION,
+    BALLOT,
+    KEY_REMOVAL,
+    RECOVERY_KEY,
+    REMOVAL,
+    VOTE,
+    Ballot,
+    FileRef,
+    KeyRemoval,
+    RecoveryKey,
+    Removal,
+    SelfRecord,
+    Vote,
+)
 from keel.mesh.membership.resolver import resolve
 from keel.mesh.membership.roster import Roster
-from keel.types import Nonce, RecordHash, SigningKey
+from keel.record_types import fields_of
+from keel.types import Nonce, RecordHash, SigningKey, WgKey
 
 
 class Right(StrEnum):
@@ -17,6 +32,7 @@ class Right(StrEnum):
     SUBJECT = "subject"
     ADMITTER = "admitter"
     MUTUAL_ROOTS = "mutual-roots"
+    RECOVERY_KEY = "recovery-key"
     NONE = "none"
 
 
@@ -58,7 +74,59 @@ def new_vote(
         time=now,
         nonce=nonce,
     )
+    if departed := _departed(roster, subject):
+        return dsse.seal(BALLOT, Ballot(**fields_of(body), departed=departed), pair)
     return dsse.seal(VOTE, body, pair)
+
+
+def new_key_removal(
+    roster: Roster, pair: SigningPair, recovery: SigningPair, subject: SigningKey, *, now: datetime
+) -> dsse.Envelope:
+    body = KeyRemoval(
+        mesh=roster.mesh,
+        ed25519=pair.public,
+        key=recovery.public,
+        subject=subject,
+        standing=_standing_records(roster, subject),
+        time=now,
+    )
+    return dsse.seal(KEY_REMOVAL, body, pair, recovery)
+
+
+def new_recovery_key(
+    roster: Roster,
+    pair: SigningPair,
+    previous: SigningPair | None,
+    *,
+    key: SigningKey,
+    sealing: WgKey,
+    recipient: str,
+    seed: FileRef,
+    now: datetime,
+) -> dsse.Envelope:
+    """Without the `previous` key's signature, the record counts only if `pair` is the senior's."""
+    resolution = resolve(roster)
+    keys = resolution.recovery.keys
+    counting = {record for records in resolution.removed.values() for record in records}
+    body = RecoveryKey(
+        mesh=roster.mesh,
+        ed25519=pair.public,
+        key=key,
+        sealing=sealing,
+        recipient=recipient,
+        seed=seed,
+        previous=keys[-1].key if keys else None,
+        handed_over=previous is not None,
+        settled=() if keys else tuple(sorted(counting)),
+        time=now,
+    )
+    return dsse.seal(RECOVERY_KEY, body, *filter(None, (pair, previous)))
+
+
+def senior_member(roster: Roster) -> SigningKey:
+    """Return the member that may create a recovery key without the previous one."""
+    resolution = resolve(roster)
+    return min(resolution.live, key=resolution.seniority)
 
 
 def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> bytes | None:
@@ -66,22 +134,41 @@ def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> byte
 
     An earlier vote is ignored. If members have left since, it may never become part of a majority.
     """
-    wanted = (voter, subject, _electorate(roster))
+    wanted = (voter, subject, _electorate(roster), _departed(roster, subject))
     for entry in roster.entries.values():
         vote = entry.body
-        if isinstance(vote, Vote) and (vote.voter, vote.subject, vote.electorate) == wanted:
+        if not isinstance(vote, Vote):
+            continue
+        departed = vote.departed if isinstance(vote, Ballot) else ()
+        if (vote.voter, vote.subject, vote.electorate, departed) == wanted:
             return entry.raw
     return None
 
 
 def majority_is_possible(roster: Roster, subject: SigningKey) -> bool:
-    """Return whether the subject would be removed if all other members voted.
-
-    The electorate includes the subject, and removed members that admitted a current member.
-    """
+    """Return whether the subject would be removed if all other members voted."""
     voted = {vote.voter for vote in roster.bodies(Vote) if vote.subject == subject}
     voters = (resolve(roster).live | voted) - {subject}
-    return 2 * len(voters) > len(_electorate(roster))
+    return 2 * len(voters) > electorate_size(roster, subject)
+
+
+def electorate_size(roster: Roster, subject: SigningKey) -> int:
+    """Return the number of members of which a vote on the subject needs more than half."""
+    return len(_electorate(roster)) - len(_departed(roster, subject))
+
+
+def _departed(roster: Roster, subject: SigningKey) -> tuple[SigningKey, ...]:
+    """Return the removed members that a vote leaves out of its majority.
+
+    There are none while a member other than the subject runs 0.2, which would count differently.
+    """
+    resolution = resolve(roster)
+    admitters = {entry.signer for key in resolution.live for entry in resolution.chain(key)}
+    departed = admitters - resolution.live
+    if not departed:
+        return ()
+    voters = [member for member in members.view(roster).members if member.key != subject]
+    return tuple(sorted(departed)) if all(member.speaks(BALLOT) for member in voters) else ()
 
 
 def _electorate(roster: Roster) -> tuple[RecordHash, ...]:
@@ -92,8 +179,12 @@ def _electorate(roster: Roster) -> tuple[RecordHash, ...]:
 
 
 def _standing_records(roster: Roster, subject: SigningKey) -> tuple[RecordHash, ...]:
-    """Return the subject's records that stay valid: its admissions, and its counting removals."""
-    counting = {record for records in resolve(roster).removed.values() for record in records}
+    """Return the subject's records that stay valid: its admissions, and whatever counts now."""
+    resolution = resolve(roster)
+    counting = {record for records in resolution.removed.values() for record in records}
+    counting |= {
+        record for record, entry in roster.entries.items() if entry.body in resolution.recovery.keys
+    }
     return tuple(
         record
         for record, entry in sorted(roster.entries.items())

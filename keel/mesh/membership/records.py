@@ -33,6 +33,10 @@ CRL = "crl"
 HOLDER = "holder"
 SIGNING = "signing"
 RESET = "reset"
+BALLOT = "ballot"
+RECOVERY_KEY = "recovery-key"
+KEY_REMOVAL = "key-removal"
+SIGNER_COPY = "signer-copy"
 
 # These are kinds of messages, not of records. Each is sent only to members that list it in
 # `versions`.
@@ -42,6 +46,12 @@ CREDENTIALS = "credentials"  # requests or revokes the certificate of a program
 ROTATION = "rotation"  # asks for a member's progress in a rotation of the root
 TYPED = "typed"  # asks for a member's log of commands
 PACKAGE = "package"  # asks for the versions of a member's etcd package
+RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
+REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
+
+# A member also lists these in `versions` while its spec has such destinations.
+SENDS_ALERTS = "sends-alerts"
+COPIES_SNAPSHOTS = "copies-snapshots"
 
 
 _KIB = 1024
@@ -51,6 +61,8 @@ MAX_ROOTS = 128  # trust roots; an operator adds each of them by hand
 MAX_VERSIONS = 64
 MAX_LISTED = 1024  # hashes in one list; the roster keeps at most 512 admissions of one author
 MAX_CRL_BYTES = 48 * 1024  # about 920 entries; a larger CRL and its chain fit in no message
+MAX_RECOVERY_FILE_BYTES = 96 << 20  # room for the largest ledger in base64
+MAX_RECIPIENT = 3000  # characters; an SSH key with 16384 bits of RSA has 2800
 MAX_GENERATIONS = 16
 MAX_ROOT_BYTES = 4096  # a root certificate with an RSA key has about 1400 bytes
 
@@ -125,6 +137,20 @@ class Vote(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         _check_hashes(self.standing, "standing records")
         _check_hashes(self.electorate, "admissions")
+
+
+class Ballot(Vote, frozen=True, kw_only=True):
+    """A vote whose majority leaves out the removed members in `electorate`.
+
+    `electorate` has to list a removed member if that member admitted a current one. Members of 0.2
+    count such a member as a voter, and do not know this kind of record.
+    """
+
+    departed: tuple[SigningKey, ...]
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_length(self.departed, MAX_LISTED, "departed members")
 
 
 class SelfRecord(Struct, frozen=True, kw_only=True):
@@ -240,8 +266,83 @@ class ResetRecord(Struct, frozen=True, kw_only=True):
         in_range(self.epoch, "epoch")
 
 
+class FileRef(Struct, frozen=True, kw_only=True):
+    """Names a file that is too large or too short-lived for the roster, by its SHA-256."""
+
+    digest: RecordHash
+    size: int
+
+    def __post_init__(self) -> None:
+        if not 0 < self.size <= MAX_RECOVERY_FILE_BYTES:
+            raise ValueError("the size is out of range")
+
+
+class RecoveryKey(Struct, frozen=True, kw_only=True):
+    """Names the mesh's recovery key (keel.mesh.recovery.key).
+
+    `seed` is encrypted to `recipient`, the operator's public key. The seed gives the private keys
+    of `key`, which signs removals, and of `sealing`, which decrypts the signer's files.
+
+    `previous` is the `key` that this one replaces. With `handed_over`, that key has signed this
+    record too. `settled` lists the votes and removals that counted when the first key was created.
+    """
+
+    mesh: MeshId
+    ed25519: SigningKey
+    key: SigningKey
+    sealing: WgKey
+    recipient: str
+    seed: FileRef
+    previous: SigningKey | None = None
+    handed_over: bool = False
+    settled: tuple[RecordHash, ...] = ()
+    time: datetime
+
+    def __post_init__(self) -> None:
+        _check_hashes(self.settled, "settled records")
+        is_text = self.recipient.isascii() and self.recipient.isprintable()
+        if not is_text or not 0 < len(self.recipient) <= MAX_RECIPIENT:
+            raise ValueError("the recipient must be one short line of ASCII")
+        if self.handed_over and self.previous is None:
+            raise ValueError("a handover needs a previous key")
+
+
+class KeyRemoval(Struct, frozen=True, kw_only=True):
+    """A removal that a member has signed together with the recovery key `key`."""
+
+    mesh: MeshId
+    ed25519: SigningKey
+    key: SigningKey
+    subject: SigningKey
+    standing: tuple[RecordHash, ...]
+    time: datetime
+
+    def __post_init__(self) -> None:
+        _check_hashes(self.standing, "standing records")
+
+
+class SignerCopy(Struct, frozen=True, kw_only=True):
+    """Announces the signer's files, encrypted to the recovery key `key`.
+
+    `content` is a hash of the unencrypted files. `root` is the root that signed at that time.
+    """
+
+    mesh: MeshId
+    ed25519: SigningKey
+    key: SigningKey
+    counter: int
+    file: FileRef
+    content: RecordHash
+    root: Fingerprint
+    time: datetime
+
+    def __post_init__(self) -> None:
+        in_range(self.counter, "counter")
+
+
 RootSigned = SignerRecord | SigningRecord | ResetRecord
-Record = Genesis | Admission | Removal | Vote | SelfRecord | CrlRecord | RootSigned
+RecoveryRecord = RecoveryKey | KeyRemoval | SignerCopy
+Record = Genesis | Admission | Removal | Vote | SelfRecord | CrlRecord | RootSigned | RecoveryRecord
 
 
 class RecordKind(Struct, frozen=True, kw_only=True):
@@ -262,10 +363,13 @@ KINDS: Mapping[str, RecordKind] = {
     # A removal has room for 1024 hashes and two self records, which are base64-encoded twice.
     # Half of all admitted keys can be removed.
     REMOVAL: RecordKind(body=Removal, max_bytes=136 * _KIB, per_signer=256, total=512),
+    RECOVERY_KEY: RecordKind(body=RecoveryKey, max_bytes=96 * _KIB, per_signer=16, total=48),
+    KEY_REMOVAL: RecordKind(body=KeyRemoval, max_bytes=96 * _KIB, per_signer=64, total=128),
     # A self record has room for 128 trust roots. Two with the same counter prove a clone.
     SELF: RecordKind(body=SelfRecord, max_bytes=16 * _KIB, per_signer=2, total=1280),
     # A vote has room for 1500 hashes. All of 200 members can vote on two removals.
     VOTE: RecordKind(body=Vote, max_bytes=136 * _KIB, per_signer=64, total=448),
+    BALLOT: RecordKind(body=Ballot, max_bytes=136 * _KIB, per_signer=24, total=96),
     HOLDER: RecordKind(body=SignerRecord, max_bytes=16 * _KIB, per_signer=4, total=64),
     # The record has room for two roots. Several records are kept, because a member that was
     # offline needs each of them to verify the next.
@@ -273,6 +377,8 @@ KINDS: Mapping[str, RecordKind] = {
     RESET: RecordKind(body=ResetRecord, max_bytes=4 * _KIB, per_signer=4, total=64),
     # The record has room for 48 KiB of DER. The CRLs of former signers are kept, too.
     CRL: RecordKind(body=CrlRecord, max_bytes=96 * _KIB, per_signer=4, total=64),
+    # The previous copy is kept, because the signer may die before it has sent the newest file.
+    SIGNER_COPY: RecordKind(body=SignerCopy, max_bytes=4 * _KIB, per_signer=2, total=32),
 }
 """The kinds in the order in which they are sent. Records that decide membership come first.
 
@@ -283,7 +389,7 @@ exchanged again.
 UNKNOWN = RecordKind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
 """The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
-_MESSAGES = (RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED, PACKAGE)
+_MESSAGES = (RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED, PACKAGE, RECOVERY_FILE, REPLACEMENT)
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))
 
 

@@ -18,24 +18,48 @@ Invariants:
      would otherwise depend on its own result.
 (S6) A majority of votes is applied before all removals. Otherwise a founder that was voted out
      could remove the voters. Which keys may vote is decided once, without regard to votes.
+(S7) A removal that a recovery key has signed is applied before everything else.
+(S8) Once the mesh has a recovery key, a member can no longer gain the power to remove by its own
+     records. Only the votes that the first key lists as settled count. Likewise, the right of a
+     removed admitter no longer passes to the next admitter (S4), except for settled removals.
+(S9) The recovery keys form a chain. A key follows the previous key if that key has signed it, or if
+     its author is the *senior* member according to the earlier keys. The senior member is the live
+     member nearest to the founder, and among those the one that was admitted first. Of several
+     candidates, one that the previous key has signed wins, and then that of the more senior author.
 
-These rules do not contain a stolen member; see SECURITY.md.
+SECURITY.md says what a stolen member can do under these rules.
 """
 
 from collections import defaultdict
 from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec import Struct
 
 from keel.mesh.membership import votes
-from keel.mesh.membership.records import Admission, Removal
+from keel.mesh.membership.records import Admission, Ballot, KeyRemoval, RecoveryKey, Removal
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.types import SigningKey
+from keel.types import RecordHash, SigningKey
+
+Seniority = tuple[int, list[tuple[datetime, RecordHash]]]
+"""The lower value is the more senior."""
+
+
+class Recovery(Struct, frozen=True):
+    """The recovery keys, oldest first (S9). `settled` is None in a mesh without one (S8)."""
+
+    keys: tuple[RecoveryKey, ...] = ()
+    settled: frozenset[RecordHash] | None = None
 
 
 class Resolution:
     """A roster after the votes in `tallies`, and then the removals, have been applied."""
 
-    def __init__(self, roster: Roster, tallies: Mapping[SigningKey, votes.Tally]) -> None:
+    def __init__(
+        self, roster: Roster, tallies: Mapping[SigningKey, votes.Tally], recovery: Recovery
+    ) -> None:
+        self.recovery = recovery
         self.tallies = tallies
         self.removed = {key: set(tally.votes) for key, tally in tallies.items() if tally.counts}
         """The removals and votes that count against each key."""
@@ -44,6 +68,7 @@ class Resolution:
         self._distance = roster.distance
         self._by_author: dict[SigningKey, list[VerifiedRecord]] = defaultdict(list)
         self._by_subject: dict[SigningKey, list[VerifiedRecord]] = defaultdict(list)
+        recovery_keys = {record.key for record in recovery.keys}
         removals = []
         for _, entry in sorted(roster.entries.items()):
             if isinstance(entry.body, Admission):
@@ -51,6 +76,8 @@ class Resolution:
                 self._by_subject[entry.body.ed25519].append(entry)
             elif isinstance(entry.body, Removal):
                 removals.append((entry, entry.body))
+            elif isinstance(entry.body, KeyRemoval) and entry.body.key in recovery_keys:  # S7
+                self._note_removed(entry, entry.body)
         self._find_rooted()
         self._apply(sorted(removals, key=lambda pair: self._distance[pair[0].signer]))
         self.live = self._rooted.keys() - self.removed.keys()
@@ -77,14 +104,25 @@ class Resolution:
                 newest[entry.signer] = entry
         return [newest[author] for author in sorted(newest, key=self._rank)]
 
-    def remover(self, key: SigningKey, *, author: SigningKey | None = None) -> SigningKey | None:
-        """Return the admitter that may remove the key (S4).
+    def remover(
+        self, key: SigningKey, *, removal: VerifiedRecord | None = None
+    ) -> SigningKey | None:
+        """Return the admitter that may remove the key (S4, S8).
 
-        The `author` of a standing removal is a candidate even if it has been removed since.
+        The author of a standing `removal` is a candidate even if it has been removed since.
         """
+        author = removal.signer if removal else None
         rooted = {entry.signer for entry in self._admissions_of(key)} & self._rooted.keys()
-        candidates = (by for by in rooted if by == author or by not in self.removed)
-        return min(candidates, key=self._rank, default=None)
+        admitters = sorted(rooted, key=self._rank)
+        settled = self.recovery.settled
+        right_passes_on = settled is None or (removal is not None and removal.record in settled)
+        candidates = admitters if right_passes_on else admitters[:1]
+        return next((by for by in candidates if by == author or by not in self.removed), None)
+
+    def seniority(self, key: SigningKey) -> Seniority:
+        """Rank a rooted key (S9). A member can only admit keys that rank behind its own."""
+        chain = self.chain(key)
+        return len(chain), [(entry.admission.time, entry.record) for entry in chain]
 
     def _admissions_of(self, key: SigningKey) -> list[VerifiedRecord]:
         """Return the admissions of a key. Admissions of the founder are ignored."""
@@ -107,20 +145,62 @@ class Resolution:
         while first := next((pair for pair in removals if self._counts(*pair)), None):  # S5
             removals.remove(first)
             entry, removal = first
-            self.removed.setdefault(removal.subject, set()).add(entry.record)
-            self._listed.setdefault(removal.subject, set()).update(removal.standing)
+            self._note_removed(entry, removal)
             if self._by_author[removal.subject]:  # else no chain leads through it
                 self._find_rooted()
+
+    def _note_removed(self, entry: VerifiedRecord, removal: Removal | KeyRemoval) -> None:
+        self.removed.setdefault(removal.subject, set()).add(entry.record)
+        self._listed.setdefault(removal.subject, set()).update(removal.standing)
 
     def _counts(self, entry: VerifiedRecord, removal: Removal) -> bool:
         if not self.stands(entry):
             return False
         if entry.signer == removal.subject or removal.grounds:
             return True
-        return entry.signer == self.remover(removal.subject, author=entry.signer)
+        return entry.signer == self.remover(removal.subject, removal=entry)
 
 
 def resolve(roster: Roster) -> Resolution:
-    without_votes = Resolution(roster, {})
-    tallies = votes.count(roster, without_votes.stands)
-    return Resolution(roster, tallies) if tallies else without_votes
+    recovery = Recovery()
+    while (successor := _next_key(roster, recovery)) is not None:
+        recovery = Recovery((*recovery.keys, successor), _settled(recovery, successor))
+    return _resolve_with(roster, recovery)
+
+
+def _resolve_with(roster: Roster, recovery: Recovery) -> Resolution:
+    """Count the votes (S6). Each removal may shrink the electorate of ballots, so count again."""
+    without_votes = Resolution(roster, {}, recovery)
+    removed = set(without_votes.removed)
+    while True:
+        tallies = votes.count(roster, without_votes.stands, removed=removed, only=recovery.settled)
+        resolution = Resolution(roster, tallies, recovery) if tallies else without_votes
+        if resolution.removed.keys() <= removed or not roster.bodies(Ballot):
+            return resolution
+        removed |= resolution.removed.keys()
+
+
+def _next_key(roster: Roster, recovery: Recovery) -> RecoveryKey | None:
+    """Return the key that follows the given ones (S9)."""
+    known = [record.key for record in recovery.keys]
+    previous = known[-1] if known else None
+    by_senior: list[tuple[Seniority, RecoveryKey]] = []
+    for _, entry in sorted(roster.entries.items()):
+        record = entry.body
+        if not isinstance(record, RecoveryKey):
+            continue
+        if record.previous != previous or record.key in known:
+            continue
+        if record.handed_over:
+            return record
+        before = _resolve_with(roster, Recovery(recovery.keys, _settled(recovery, record)))
+        if before.stands(entry):
+            seniority = before.seniority(entry.signer)
+            if all(seniority <= before.seniority(key) for key in before.live):
+                by_senior.append((seniority, record))
+    return min(by_senior, key=lambda pair: pair[0])[1] if by_senior else None
+
+
+def _settled(recovery: Recovery, successor: RecoveryKey) -> frozenset[RecordHash]:
+    """Only the first key settles anything (S8)."""
+    return frozenset(successor.settled) if recovery.settled is None else recovery.settled

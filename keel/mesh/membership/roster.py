@@ -30,6 +30,7 @@ from keel.mesh.membership.records import (
     CrlRecord,
     RootSigned,
     SelfRecord,
+    SignerCopy,
 )
 from keel.mesh.membership.validation import Founding, VerifiedRecord, read, read_genesis
 from keel.types import MeshId, RecordHash, SigningKey
@@ -200,7 +201,7 @@ def _apply_bounds(
 
 def _sequence_number(entry: VerifiedRecord) -> int:
     match entry.body:
-        case SelfRecord(counter=number) | CrlRecord(number=number):
+        case SelfRecord(counter=number) | SignerCopy(counter=number) | CrlRecord(number=number):
             return number
         case body:
             return body.epoch if isinstance(body, RootSigned) else 0

@@ -136,9 +136,21 @@ def _check_author(body: records.Record, envelope: Envelope) -> None:
         case _:
             author = body.ed25519
     roots = 1 if isinstance(body, records.RootSigned) else 0
-    if dsse.signers(envelope) != (author,) or len(dsse.root_signatures(envelope)) != roots:
+    expected = (author, *_recovery_signers(body))
+    if dsse.signers(envelope) != expected or len(dsse.root_signatures(envelope)) != roots:
         what = f"a record of kind {dsse.kind_of(envelope)}"
         raise BadSignature(what, "is not signed by exactly the keys that it names")
+
+
+def _recovery_signers(body: records.Record) -> tuple[SigningKey, ...]:
+    """Return the recovery key that has to sign the record after its author, if any."""
+    match body:
+        case records.KeyRemoval(key=key):
+            return (key,)
+        case records.RecoveryKey(handed_over=True, previous=previous) if previous is not None:
+            return (previous,)
+        case _:
+            return ()
 
 
 def _check_admission(body: records.Admission) -> None:

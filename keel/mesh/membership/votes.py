@@ -9,15 +9,17 @@ Invariants:
      Further votes only add sets, so a majority is never lost. A majority that needs three different
      electorates is not found until the members vote again.
 (V4) A vote stays valid after its voter was removed, as long as the voter's admission stands.
+(V5) A ballot is a vote that also names departed members. Those that are in fact removed do not
+     count in its electorate.
 """
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import combinations
 
 from msgspec import Struct
 
-from keel.mesh.membership.records import Admission, Vote
+from keel.mesh.membership.records import Admission, Ballot, Vote
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
 from keel.types import RecordHash, SigningKey
@@ -37,7 +39,7 @@ class Tally(Struct, frozen=True, kw_only=True):
     listed: frozenset[RecordHash]
 
 
-class _Ballot(Struct, frozen=True):
+class _ValidVote(Struct, frozen=True):
     """A valid vote, with sets of keys as bit masks.
 
     The masks are for speed. A hostile member can send hundreds of electorates, and each of them is
@@ -50,8 +52,17 @@ class _Ballot(Struct, frozen=True):
     electorate: int
 
 
-def count(roster: Roster, stands: Callable[[VerifiedRecord], bool]) -> dict[SigningKey, Tally]:
-    """Return the tally for each key that has a valid vote against it (V1)."""
+def count(
+    roster: Roster,
+    stands: Callable[[VerifiedRecord], bool],
+    *,
+    removed: Collection[SigningKey] = (),
+    only: Collection[RecordHash] | None = None,
+) -> dict[SigningKey, Tally]:
+    """Return the tally for each key that has a valid vote against it (V1).
+
+    `removed` are the keys that are known to be removed (V5). With `only`, other votes are ignored.
+    """
     founder = roster.founding.genesis.ed25519
     genesis = roster.founding.record
     admitted = {genesis: founder}
@@ -66,15 +77,19 @@ def count(roster: Roster, stands: Callable[[VerifiedRecord], bool]) -> dict[Sign
         vote = entry.body
         if not isinstance(vote, Vote) or not {genesis} <= set(vote.electorate) <= admitted.keys():
             continue
+        if only is not None and entry.record not in only:
+            continue
         keys = {admitted[record] for record in vote.electorate}
         if {vote.voter, vote.subject, *(admitter[record] for record in vote.electorate)} <= keys:
+            if isinstance(vote, Ballot):
+                keys -= set(vote.departed).intersection(removed) - {vote.voter, vote.subject}
             electorate = sum(bits[key] for key in keys)
-            ballot = _Ballot(entry.record, vote.standing, bits[vote.voter], electorate)
+            ballot = _ValidVote(entry.record, vote.standing, bits[vote.voter], electorate)
             ballots[vote.subject].append(ballot)
     return {subject: _tally(ballots[subject]) for subject in sorted(ballots)}
 
 
-def _tally(ballots: list[_Ballot]) -> Tally:
+def _tally(ballots: list[_ValidVote]) -> Tally:
     voters_of: dict[int, int] = defaultdict(int)
     for ballot in ballots:
         voters_of[ballot.electorate] |= ballot.voter
