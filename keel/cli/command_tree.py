@@ -137,6 +137,8 @@ MESH = GroupWithHeadings(
         _entry("join", "mesh.join", "join a mesh with a token from `keel mesh invite`"),
         _entry("leave", "mesh.leave", "remove this node from the mesh"),
         _entry("remove", "remove.remove", "remove another member from the mesh and from etcd"),
+        _entry("replace", "replace.replace", "replace dead members with new machines"),
+        _entry("recovery-key", "recovery_key.recovery_key", "create the key that `replace` needs"),
         _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
         _entry("log", "mesh.log", "show the history of joins, removals and commands"),
         _entry("doctor", "mesh.doctor", "check this node's clock, on which certificates depend"),

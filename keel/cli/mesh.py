@@ -23,7 +23,7 @@ from keel.record_types import fields_of
 from keel.spec.model import Spec
 
 _SIGNER = "this node is the signer: it has the only key that can issue etcd's certificates"
-_EXPORT = "hint: run `keel mesh etcd signer export FILE` to back up that key"
+_EXPORT = "hint: run `keel mesh recovery-key FILE`, so that any member can take over that key"
 _ALREADY_MEMBER = "Nothing to do: this node is already a member of mesh {}."
 _INVITE_NOT_USED = "this command did not use the invite"
 

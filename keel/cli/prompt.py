@@ -181,3 +181,12 @@ def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
             " make another node leave, run the command on that node",
         )
     return given
+
+
+def agrees(question: str) -> bool:
+    """Ask on the terminal. Any answer other than yes means no."""
+    _show(f"keel: {question} [y/N] ")
+    try:
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
+    except UnicodeDecodeError:
+        return False

@@ -1,13 +1,16 @@
 """The command `keel mesh remove`."""
 
+from pathlib import Path
+
 from keel.cli import render
-from keel.cli.command_types import Report, argument, changes, either, flag, report
+from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.errors import Exit
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import removal_policy, remove as remove_flow
 from keel.mesh.membership.members import join_names
-from keel.mesh.node import pending_change, spec_file
+from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means
+from keel.mesh.recovery import key as recovery_key
 from keel.outcome import Incomplete
 from keel.ports import Host
 
@@ -36,24 +39,35 @@ CONSENTS = (
             "like --vote, for a member that is permanently lost; also works for the signer;"
             " needs --confirm",
         ),
+        argument("--key", "FILE", "remove NODE with the recovery key in FILE", type=absolute),
     ),
     *CONSENTS,
     argument("--confirm", "NAME", "repeat the member's name to confirm"),
 )
 def remove(
-    host: Host, *, member: str, vote: bool, lost: bool, confirm: str | None, **consents: bool
+    host: Host,
+    *,
+    member: str,
+    vote: bool,
+    lost: bool,
+    key: Path | None,
+    confirm: str | None,
+    **consents: bool,
 ) -> Report:
     """Remove a member from the mesh and from etcd, and revoke its certificates.
 
     Run this command on the member that invited NODE. The removal is permanent: NODE can come back
     only as a new member, with a new invite.
 
-    If you cannot use that member, run the command with --vote on more than half of all members.
-    Each of them blocks NODE at once, and the vote that makes a majority removes NODE.
+    If NODE is dead and a new machine is to take its place, use `keel mesh replace` instead.
 
-    Without --vote, a member that did not invite NODE only blocks it, and exits with status 6. A
-    block disconnects this node from NODE, but NODE stays in the mesh. To lift a block, run
-    `keel mesh trust add --root NODE`. Two members that have run that command for each other can
+    With --key, the command works on any member. If the mesh has no recovery key, run the command
+    with --vote on more than half of all members instead. Each of them blocks NODE at once, and the
+    vote that makes a majority removes NODE.
+
+    Without --key or --vote, a member that did not invite NODE only blocks it, and exits with
+    status 6. A block disconnects this node from NODE, but NODE stays in the mesh. To lift a block,
+    run `keel mesh trust add --root NODE`. Two members that have run that command for each other can
     also remove each other without votes.
 
     keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
@@ -68,7 +82,14 @@ def remove(
     mode = modes.LOST if lost else modes.VOTE if vote else modes.PLAIN
     consent = quorum_policy.Override(**consents)
     spec = spec_file.load(host)
-    outcome = remove_flow.remove(host, spec, member, mode, typed=confirm, consent=consent)
+    recovery = None
+    if key is not None:
+        node = store.require(host)
+        recovery = recovery_key.unlock(host, node, key).signing
+        recovery_key.refuse_older_members(host, node, store.others(node))
+    outcome = remove_flow.remove(
+        host, spec, member, mode, typed=confirm, consent=consent, recovery=recovery
+    )
     if isinstance(outcome, Incomplete):
         return report_pending(outcome)
     removed = outcome.value
@@ -151,6 +172,11 @@ def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
 def _for_all(removed: remove_flow.Removed) -> str:
     """Return the hint on how to remove a blocked member from the whole mesh."""
     name = removed.name
+    if removed.has_recovery_key:
+        with_key = f"run `keel mesh remove {name} --key FILE`, where FILE is the recovery key"
+        if not removed.admitter:
+            return with_key
+        return f"run `keel mesh remove {name}` on {removed.admitter}, or {with_key}"
     if not removed.majority_possible:
         by_votes = "invite more members, and then vote. Too few members are left for a majority"
     elif removed.is_signer:  # --vote is refused for the signer

@@ -11,6 +11,7 @@ from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status as status_flow
 from keel.mesh.monitoring.etcd_status import ClusterPhase
+from keel.mesh.monitoring.recovery_status import RecoverySummary
 from keel.mesh.monitoring.status_document import (
     ClusterStatus,
     EtcdMemberRow,
@@ -102,9 +103,17 @@ def status_text(found: Status) -> str:
     ]
     if found.etcd.phase is not ClusterPhase.NONE:
         parts.append(_etcd_text(found.etcd))
+    if node.name is not None:
+        parts.append(_recovery_text(found.recovery))
     if found.warnings:
         parts.append(_warnings_text(found.warnings))
     return "\n\n".join(parts)
+
+
+def _recovery_text(recovery: RecoverySummary) -> str:
+    if recovery.recoverable:
+        return "recovery: ready, `keel mesh replace` can replace any dead member"
+    return f"recovery: not ready, because {recovery.why}\n  hint: {recovery.remedy}"
 
 
 def members_text(members: Iterable[MemberRow]) -> str:

@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Callable
+from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import NoReturn
@@ -17,6 +18,7 @@ from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles
 from keel.system.snapshots import SnapshotDisk
 from keel.types import Endpoint
+from tests.fakes import age
 from tests.fakes.clock import NodeClock, SeededChance, VirtualClock
 from tests.fakes.disk import RecordingDisk
 from tests.fakes.effects import Crash, Effects
@@ -82,6 +84,8 @@ class FakeNode:
         self.etcd_at: EtcdAt = _no_etcd
         for verb in ("mask", "unmask"):
             self.proc.answers["systemctl", verb] = self.units.mask
+        self.proc.answers["age",] = age.age
+        self.proc.answers["age-keygen",] = partial(age.keygen, self.random)
         self.overlay = NodeOverlay(self)
         self.open_snapshot: OpenSnapshot = _no_snapshot
         self.open_member: OpenMember = _no_snapshot

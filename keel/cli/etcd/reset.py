@@ -7,6 +7,7 @@ from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import UsageError
 from keel.mesh.etcd.cluster import reset as reset_flow
+from keel.mesh.etcd.signer import catch_up
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.record_types import replace
@@ -49,7 +50,7 @@ def reset(
     node = store.require(host)
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))
-    cluster = reset_flow.reset(host, node, dead)
+    cluster = reset_flow.reset(host, node, dead, catch_up.before_reset)
     keys = (
         ""
         if cluster.keys is None

@@ -6,7 +6,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from keel.cli import render
+from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
 from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
@@ -110,13 +110,7 @@ def restore(
 def _ask(host: Host, survey: Survey) -> None:
     host.console.say(f"The restore will:\n{render.plan_list(survey.plan())}")
     deleted = count_of(survey.counts["deleted"])
-    sys.stderr.write(f"keel: the restore deletes {deleted}. Continue? [y/N] ")
-    sys.stderr.flush()
-    try:
-        answer = sys.stdin.readline().strip().lower()
-    except UnicodeDecodeError:
-        answer = ""
-    if answer not in ("y", "yes"):
+    if not prompt.agrees(f"the restore deletes {deleted}. Continue?"):
         raise Refused(
             "restore-not-confirmed",
             "the restore was not confirmed, so no key was changed",

@@ -157,7 +157,7 @@ def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     node = store.require(host)
     still_member = signer_member(State(host, node)) is not None
     previous = signer_export.replace(host, node, source, None if os.path.isdir(source) else ask)
-    hint = f"if {previous} is permanently lost, run `keel mesh remove {previous}`"
+    hint = f"if {previous} is permanently lost, run `keel mesh replace {previous}`"
     text = f"Made this node the signer instead of {previous}."
     return _report_signer("this node", text, hint if still_member else "")
 

@@ -48,8 +48,8 @@ def lost_refusal(state: State) -> Refused | None:
     return Refused(
         "signer-lost",
         f"{_removed_text(state.node, removed)}, so no member can issue certificates",
-        "run `keel mesh etcd signer replace` on a member of the etcd cluster to make that member"
-        " the signer. The section `signer-lost` in docs/trouble.md has the details",
+        f"run `keel mesh replace {state.node.name_of(removed)}` on a member of the"
+        " etcd cluster to make that member the signer. See `signer-lost` in docs/trouble.md",
     )
 
 

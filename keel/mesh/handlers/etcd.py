@@ -23,17 +23,26 @@ from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
-from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer
+from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.credentialmessages import RevokeCredential, SignCredential
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import PACKAGE, RESET, RESTART, ROTATION, TYPED
+from keel.mesh.membership.records import (
+    PACKAGE,
+    RECOVERY_FILE,
+    REPLACEMENT,
+    RESET,
+    RESTART,
+    ROTATION,
+    TYPED,
+)
 from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.monitoring.command_log import TypedAnswer
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.recovery import consent, files as recovery_files
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.types import SigningKey
@@ -71,7 +80,9 @@ def kinds() -> Mapping[str, Handler]:
         LOG: Handler(Ask, _log, SLOW),
         TYPED: Handler(Ask, _typed),
         PACKAGE: Handler(Ask, etcd_package.answer),
-        RESET: Handler(AskReset, reset_record.answer, SLOW),
+        RESET: Handler(AskReset, _reset, SLOW),
+        RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
+        REPLACEMENT: Handler(consent.AskReplacement, consent.answer, STARTS_PASS),
     }
 
 
@@ -189,6 +200,11 @@ def _log(request: Request) -> LogAnswer:
         )
     reply = request.host.worker(WorkerRequest.LOG)
     return codec.loads(LogAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
+
+
+def _reset(request: Request) -> ResetAnswer:
+    signer_catch_up.before_reset(request.host, request.node)
+    return reset_record.answer(request)
 
 
 def _typed(request: Request) -> TypedAnswer:

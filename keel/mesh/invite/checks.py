@@ -33,6 +33,7 @@ from keel.mesh.invite.token import InviteKeys
 from keel.mesh.membership import dsse
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import View
+from keel.record_types import replace
 from keel.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
 
 NEW_INVITE = "run `keel mesh invite` on a member, and join with the new token"
@@ -74,6 +75,8 @@ def validate(
             # The invite has expired only by the inviter's clock, which may be ahead.
             _check_clock(request, now)
         raise closed
+    if invite.successor is not None:
+        request = replace(request, name=invite.successor.name)
     if invite.claim is None:
         _check_conflicts(request, frame.keys, open_claims(invites, now), view)
     _check_clock(request, now)
@@ -158,7 +161,7 @@ def _check_conflicts(
     peers |= {member.wireguard: member.key for member in view.members if member.wireguard}
     if names.get(request.name, key) != key:
         by = next((invite for invite in claimed if claimed[invite].name == request.name), None)
-        raise _name_taken(request.name, by)
+        raise _name_taken(request.name, by, has_recovery_key=view.recovery_key is not None)
     if key in view.removed:
         raise Refused(
             "join-key-removed",
@@ -183,18 +186,22 @@ def _check_conflicts(
         )
 
 
-def _name_taken(name: NodeName, invite: InviteId | None) -> Refused:
+def _name_taken(name: NodeName, invite: InviteId | None, *, has_recovery_key: bool) -> Refused:
     """Most often the other node is the same machine, before a reinstall or a discarded join."""
-    text = f"the mesh already has a member named {name}"
-    command = f"`keel mesh remove {name}` on the member that invited {name}"
+    rename = "set node.name in /etc/keel/spec.yaml to another name, then join again"
     if invite is not None:
-        text = f"another node named {name} has claimed invite {invite}, and has not joined yet"
-        command = f"`keel mesh invite --cancel {invite}` on the inviter"
+        return Refused(
+            "join-name",
+            f"another node named {name} has claimed invite {invite}, and has not joined yet",
+            f"{rename}. If that node was this machine before a reinstall or a discarded join, run"
+            f" `keel mesh invite --cancel {invite}` on the inviter instead",
+        )
+    key = " --key FILE" if has_recovery_key else ""
     return Refused(
         "join-name",
-        text,
-        "set node.name in /etc/keel/spec.yaml to another name. If that node was this machine before"
-        f" a reinstall or a discarded join, run {command} instead. Then join again",
+        f"the mesh already has a member named {name}",
+        f"{rename}. If this machine takes the place of a dead {name}, run `keel mesh replace"
+        f" {name}{key}` on a member instead, and join with its token",
     )
 
 

@@ -55,6 +55,15 @@ class Claim(StateRecord, frozen=True, kw_only=True):
     etcd: EtcdPart = field(default_factory=EtcdPart)
 
 
+class Successor(StateRecord, frozen=True, kw_only=True):
+    """Marks an invite of `keel mesh replace`. The new node gets `name`, whatever it asks for."""
+
+    name: NodeName
+    replaces: SigningKey
+    typed: tuple[str, ...]
+    """All arguments of the command, by which it recognizes that it is run again."""
+
+
 class InviteState(StateRecord, frozen=True, kw_only=True):
     """`address` is the invite's temporary address. `closed` is when the invite was closed."""
 
@@ -66,6 +75,9 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
     phase: InvitePhase = InvitePhase.UNUSED
     claim: Claim | None = None
     closed: datetime | None = None
+    successor: Successor | None = None
+    token: str | None = None
+    """Kept only with a `successor`, so that the same command can print it again."""
 
     def __repr__(self) -> str:
         return f"InviteState({self.invite}, {self.phase})"  # without the secret
@@ -93,13 +105,7 @@ def new_invite(
     now: datetime,
     life: timedelta = LIFE,
 ) -> InviteState:
-    if sum(open_at(other, now) for other in others) >= MAX_OPEN:
-        raise Refused(
-            "invite-too-many",
-            f"this node already has {MAX_OPEN} open invites, which is the limit",
-            "find an unused invite with `keel mesh invite --list`, and cancel it with"
-            " `keel mesh invite --cancel ID`",
-        )
+    refuse_too_many(others, now, count=1)
     if not timedelta(seconds=1) <= life <= LIFE:
         raise Refused(
             "invite-life",
@@ -115,6 +121,16 @@ def new_invite(
         made=made,
         expires=(made + life).replace(microsecond=0),
     )
+
+
+def refuse_too_many(others: Iterable[InviteState], now: datetime, *, count: int) -> None:
+    if sum(open_at(other, now) for other in others) + count > MAX_OPEN:
+        raise Refused(
+            "invite-too-many",
+            f"this node cannot have more than {MAX_OPEN} open invites",
+            "find an unused invite with `keel mesh invite --list`, and cancel it with"
+            " `keel mesh invite --cancel ID`",
+        )
 
 
 def find_invite(invites: Iterable[InviteState], prefix: str) -> InviteState:
@@ -156,3 +172,8 @@ def claimed_members(invites: Iterable[InviteState], now: datetime) -> Mapping[IP
 
 def open_claims(invites: Iterable[InviteState], now: datetime) -> Mapping[InviteId, Claim]:
     return {state.invite: state.claim for state in invites if state.claim and open_at(state, now)}
+
+
+def open_successors(invites: Iterable[InviteState], now: datetime) -> dict[NodeName, InviteState]:
+    """Return the open invites of `keel mesh replace`, by the name of the new node."""
+    return {one.successor.name: one for one in invites if one.successor and open_at(one, now)}

@@ -69,15 +69,27 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
     token: Secret
 
 
-def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta) -> MadeInvite:
+def check_may_invite(host: Host, spec: Spec, *, count: int) -> None:
+    """Refuse unless this node can create that many invites."""
     clock_check.refuse_wrong_clock(host)
-    endpoints = self_record.own_endpoints(host, spec)
-    if not endpoints:
+    if not self_record.own_endpoints(host, spec):
         raise Refused(
             "no-endpoint",
             "this node has no address at which a new node could reach it",
             f"set network.wireguard.endpoints in {host.paths.spec}, then run `keel spec apply`",
         )
+    invite_state.refuse_too_many(files.load_invites(host), host.clock.now(), count=count)
+
+
+def make_invite(
+    host: Host,
+    spec: Spec,
+    etcd: TokenEtcdInfo,
+    *,
+    life: timedelta = invite_state.LIFE,
+    successor: invite_state.Successor | None = None,
+) -> MadeInvite:
+    check_may_invite(host, spec, count=1)
     with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
         state = invite_state.new_invite(
@@ -95,8 +107,15 @@ def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta)
             (True, "make-invite", "one node", create_invite),
             (True, "add-peer", "who has the token", add_peer),
         )
+        token = _token(host, spec, node, state, etcd)
+        if successor is not None:
+            state = replace(state, successor=successor, token=token)
         files.save_invite(host, state)
         tunnel.bring_up(host, spec, node)
+    return MadeInvite(state=state, token=Secret(token.encode()))
+
+
+def _token(host: Host, spec: Spec, node: Node, state: InviteState, etcd: TokenEtcdInfo) -> str:
     token = Token(
         mesh=node.mesh,
         invite=state.invite,
@@ -105,12 +124,12 @@ def make_invite(host: Host, spec: Spec, etcd: TokenEtcdInfo, *, life: timedelta)
         wireguard=node.identity.wireguard.public,
         address=node.address,
         expires=state.expires,
-        endpoints=endpoints[:MAX_ENDPOINTS],
+        endpoints=self_record.own_endpoints(host, spec)[:MAX_ENDPOINTS],
         etcd=etcd.hint,
         root=etcd.root,
         holder=etcd.holder,
     )
-    return MadeInvite(state=state, token=Secret(encode_token(token).encode()))
+    return encode_token(token)
 
 
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:

@@ -41,6 +41,7 @@ class RemovalView(Struct, frozen=True, kw_only=True):
     blocked: bool
     voted: bool  # this node has voted on the member, among the current members
     listed: bool  # the member is in the etcd cluster
+    has_recovery_key: bool = False  # then votes do not count
     admitter: str = ""
 
 
@@ -52,6 +53,8 @@ def decide(view: RemovalView, mode: Mode) -> Means:
             f"cannot remove {name}: {name} is this node",
             "run `keel mesh leave` to remove this node from the mesh",
         )
+    if view.right is Right.RECOVERY_KEY:
+        return Means.REMOVAL  # even the signer, whose keys the recovery key can restore
     move_signer = f"run `keel mesh etcd signer move NAME` on {name}"
     if view.is_signer and view.answers and mode is Mode.LOST:
         raise Refused(
@@ -64,10 +67,11 @@ def decide(view: RemovalView, mode: Mode) -> Means:
             "remove-holder",
             f"cannot remove {name}: {name} is the signer, which issues etcd's certificates",
             f"first {move_signer} to make another member the signer. If {name} is permanently"
-            " lost, run `keel mesh etcd signer replace` on this node instead",
+            f" lost, run `{replace_command(name, view.has_recovery_key)}` instead",
         )
     if mode is Mode.LOST and view.answers:
-        option = "--vote " if view.right is Right.NONE else ""
+        other_way = "--key FILE " if view.has_recovery_key else "--vote "
+        option = other_way if view.right is Right.NONE else ""
         raise Refused(
             "lost-answers",
             f"cannot remove {name} as lost: {name} is responding",
@@ -75,7 +79,20 @@ def decide(view: RemovalView, mode: Mode) -> Means:
         )
     if view.right is not Right.NONE and not view.is_signer:
         return Means.REMOVAL
-    return Means.BLOCK if mode is Mode.PLAIN else Means.VOTE
+    if mode is Mode.PLAIN:
+        return Means.BLOCK
+    if view.has_recovery_key:
+        command = "replace" if view.is_signer else "remove"
+        raise Refused(
+            "vote-recovery-key",
+            f"cannot vote on {name}: votes do not count in a mesh that has a recovery key",
+            f"run `keel mesh {command} {name} --key FILE`, where FILE is the recovery key",
+        )
+    return Means.VOTE
+
+
+def replace_command(name: str, has_recovery_key: bool) -> str:
+    return f"keel mesh replace {name}{' --key FILE' if has_recovery_key else ''}"
 
 
 def require_typed_name(name: str, typed: str | None) -> None:
@@ -141,5 +158,6 @@ _RIGHTS = {
     Right.SUBJECT: "{name} is this node",
     Right.ADMITTER: "this node invited {name}",
     Right.MUTUAL_ROOTS: "this node and {name} are trust roots of each other",
+    Right.RECOVERY_KEY: "the recovery key allows that",
     Right.NONE: "this node has no right to remove {name}",
 }

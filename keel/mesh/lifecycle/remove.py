@@ -34,7 +34,8 @@ from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
-from keel.mesh.membership import members, record_builder
+from keel.mesh.membership import dsse, members, record_builder
+from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import Admission, Genesis
 from keel.mesh.membership.trust_store import with_block
@@ -64,6 +65,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     admitter: str = ""  # the member that has the right to remove it
     is_signer: bool = False  # then that right does not apply
     majority_possible: bool = True  # enough members are left to remove it by votes
+    has_recovery_key: bool = False  # then votes do not count
 
 
 def remove(
@@ -74,10 +76,12 @@ def remove(
     *,
     typed: str | None = None,
     consent: Override | None = None,
+    recovery: SigningPair | None = None,
 ) -> Done[Removed] | Incomplete[PendingChange]:
     """Remove the member that `text` names. The result is Incomplete if the operator must confirm.
 
-    With Mode.LOST or a `consent`, `typed` must repeat the member's name.
+    With Mode.LOST or a `consent`, `typed` must repeat the member's name. `recovery` is the
+    recovery key, which may remove any member.
     """
     node = store.require(host)
     removed.refuse_removed(host, node)
@@ -85,24 +89,29 @@ def remove(
     if gone is not None:
         return Done(value=gone)
     member = members.find(node.view, text)
-    view = _observe(host, node, member, mode)
+    view = _observe(host, node, member, mode, with_key=recovery is not None)
     means = removal_policy.decide(view, mode)
     removing = PeerRemoval(
         subject=member.key, name=member.display, address=member.address, means=means
     )
+    if recovery is not None:
+        own, now = node.identity.signing, host.clock.now()
+        signed = record_builder.new_key_removal(node.roster, own, recovery, member.key, now=now)
+        removing = replace(removing, record=dsse.encode(signed))
     if view.is_signer:
         host.console.say(
             f"{view.name} is the signer. Until the signer is replaced, no etcd certificate can be"
             " granted, renewed or revoked, and etcd fails when its certificates expire. If the disk"
             f" of {view.name} is readable, consider starting another machine from it instead"
         )
-    needs_name = mode is Mode.LOST or consent not in (None, Override())
+    needs_name = mode is Mode.LOST or view.is_signer or consent not in (None, Override())
     if needs_name and not host.dry_run:
         removal_policy.require_typed_name(member.display, typed)
     if removal_policy.is_done(view, means):
         return Done(value=_result(host, node, removing))
     option = "" if mode is Mode.PLAIN else f"--{mode.value} "
     commit_confirm.refuse_pending(host)
+    option += "" if recovery is None else "--key FILE "
     command = f"keel mesh remove {option}{member.display}"
     notes = member_removal.check_removal(host, node, member, consent, command=command, means=means)
     for note in notes:
@@ -150,18 +159,20 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
     if member is None:  # the removal is already signed
         why = f"send the removal of {removing.name} to the other members again"
         return Plan.of((True, removal_policy.TELL, removing.name, why))
-    view = _observe(host, node, member, Mode.PLAIN)
+    view = _observe(host, node, member, Mode.PLAIN, with_key=removing.record is not None)
     right_is_gone = removing.means is Means.REMOVAL and view.right is record_builder.Right.NONE
     means = Means.BLOCK if right_is_gone else removing.means
     return removal_policy.plan_confirmed(view, means)
 
 
-def _observe(host: Host, node: Node, member: Member, mode: Mode) -> RemovalView:
+def _observe(host: Host, node: Node, member: Member, mode: Mode, *, with_key: bool) -> RemovalView:
+    right = record_builder.right_to_remove(node.roster, node.key, member.key)
     answers = mode is Mode.LOST and bool(broadcast.answered(broadcast.ping(host, node, (member,))))
     return RemovalView(
         is_self=member.key == node.key,
         name=member.display,
-        right=record_builder.right_to_remove(node.roster, node.key, member.key),
+        right=record_builder.Right.RECOVERY_KEY if with_key else right,
+        has_recovery_key=node.view.recovery_key is not None,
         is_signer=signer.signer_of(State(host, node)) == member.key,
         answers=answers,
         blocked=member.key in node.blocked,
@@ -176,6 +187,8 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
 
     Return the updated node and the records to send. The caller holds the lock.
     """
+    if removing.record is not None:
+        return store.merge_into(host, node, (removing.record,))[0], (removing.record,)
     subject = removing.subject
     means = removing.means
     live = node.me is not None
@@ -256,6 +269,7 @@ def _result(host: Host, node: Node, removing: PeerRemoval) -> Removed:
         votes=votes,
         admitter=_admitter_name(node, subject),
         is_signer=not counts and signer.signer_of(State(host, node)) == subject,
+        has_recovery_key=node.view.recovery_key is not None,
         majority_possible=counts or record_builder.majority_is_possible(node.roster, subject),
     )
 

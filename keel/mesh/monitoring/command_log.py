@@ -14,7 +14,15 @@ from keel.errors import Exit, KeelError
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import View, name_of
-from keel.mesh.membership.records import TYPED, Admission, Removal, SigningRecord, Vote
+from keel.mesh.membership.records import (
+    TYPED,
+    Admission,
+    KeyRemoval,
+    RecoveryKey,
+    Removal,
+    SigningRecord,
+    Vote,
+)
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
 from keel.mesh.node.store import Node, others
@@ -112,6 +120,16 @@ def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
             text = f"{name} left" if subject == by else f"{name} was removed"
             if entry.record not in view.removed.get(subject, ()):
                 text = f"no effect: {name_of(roster, by)} was not allowed to remove {name}"
+        case KeyRemoval(time=time, subject=subject, ed25519=by):
+            command = ""
+            name = name_of(roster, subject)
+            text = f"{name} was removed with the recovery key"
+            if entry.record not in view.removed.get(subject, ()):
+                text = f"no effect: {name_of(roster, by)} used an unknown key to remove {name}"
+        case RecoveryKey(time=time, ed25519=by) as key:
+            command = "keel mesh recovery-key"
+            state = "in use" if key == view.recovery_key else "not in use"
+            text = f"{name_of(roster, by)} created a recovery key, which is {state}"
         case Vote(time=time, subject=subject, voter=by):
             name = name_of(roster, subject)
             command = f"keel mesh remove {name}"

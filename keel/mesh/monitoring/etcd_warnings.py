@@ -74,7 +74,7 @@ def add_to(
 
 
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
-    causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(etcd)]
+    causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(mesh, etcd)]
     if (root_expiry := _root_expiry(etcd)) and root_expiry <= now:
         remedy = _replace_root(etcd, now)
         causes = [replace(w, remedy=remedy) if w.code in NEED_A_ROOT else w for w in causes]
@@ -266,15 +266,17 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
         yield warn("restored")
 
 
-def _signer(etcd: EtcdReport) -> Iterator[StatusWarning]:
+def _signer(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
     if etcd.lost_signer:
         detail = "No member reported when its certificate expires"
         if etcd.first_expiry is not None:
             when, whose = etcd.first_expiry
             detail = f"The certificate of {whose} expires first, at {codec.format_time(when)}"
-        yield warn("signer-lost", subject=etcd.lost_signer, detail=detail)
+        with_key = f"run `keel mesh replace {etcd.lost_signer} --key FILE` on an etcd member"
+        remedy = with_key if mesh.recovery.recipient else ""
+        yield warn("signer-lost", subject=etcd.lost_signer, detail=detail, remedy=remedy)
     if etcd.root_unexported:
-        yield warn("signer-unexported")
+        yield warn("signer-unexported", remedy=mesh.recovery.remedy or "")
     if etcd.successor is not None:
         yield warn("signer-moved", subject=etcd.successor)
 
@@ -397,22 +399,16 @@ def _with_effect_on_signing(
     """If the signer is down or blocked, add what stops working and what continues to work."""
     if warning.subject != etcd.signer or warning.code not in ("member-down", "member-blocked"):
         return warning
-    if warning.code == "member-blocked":
+    if warning.code == "member-blocked" and mesh.recovery.recipient is None:
         warning = replace(warning, remedy=BLOCKED_SIGNER.format(subject=warning.subject))
     intermediate = dict(etcd.certificates).get(etcd_status.INTERMEDIATE)
     has_cluster = any(role is not Role.NONE for role in etcd.roles.values())
     if mesh.cut_off or (intermediate is None and not has_cluster):
         return warning
     text = f"{warning.text}. This member is the signer"
-    remedy = warning.remedy
     if warning.code == "member-down":  # A blocked signer still works for the other members.
         text += ". While the signer is down, no node can join etcd and no certificate is revoked"
-        if intermediate is not None:
-            remedy += (
-                f". If {warning.subject} is permanently lost, run `keel mesh etcd signer replace"
-                " --from PATH` on this node; see signer-lost in docs/trouble.md"
-            )
     if intermediate is not None:
         until = codec.format_time(intermediate.not_valid_after_utc)
         text += f". This node can renew its own certificates without the signer until {until}"
-    return replace(warning, text=text, remedy=remedy)
+    return replace(warning, text=text)

@@ -14,7 +14,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import etcd_status, liveness, liveness_file
+from keel.mesh.monitoring import etcd_status, liveness, liveness_file, recovery_status
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import (
@@ -59,6 +59,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     local_warnings: tuple[StatusWarning, ...]
     removed: Refused | None
     tend_silent_since: Mapping[SigningKey, datetime]
+    recovery: recovery_status.RecoverySummary
     rosters_agree: bool
     """All other members responded and have this node's roster, so this node knows every member."""
 
@@ -73,16 +74,17 @@ def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshRep
     """Collect the status of the mesh and of etcd."""
     # The query runs once, during the ping, so that the two timeouts overlap.
     query_etcd = cache(partial(etcd_status.ask_local, state.host))
-    mesh = collect(state.host, state.spec, state.node, meanwhile=query_etcd)
+    mesh = collect(state.host, state.spec, state, meanwhile=query_etcd)
     etcd = etcd_status.collect(state, mesh.etcd_roles, query_etcd(), mesh.units.etcd, failures)
     return mesh, etcd
 
 
 def collect(
-    host: Host, spec: Spec, node: Node | None = None, meanwhile: Meanwhile | None = None
+    host: Host, spec: Spec, state: State | None = None, meanwhile: Meanwhile | None = None
 ) -> MeshReport:
     """Ping all members in parallel, and read the interface's counters before and after."""
-    node = node or store.require(host)
+    state = state or State(host)
+    node = state.node
     before = host.wireguard.show(spec.network.wireguard.interface)
     started = host.clock.now()
     answers = broadcast.ping(host, node, store.others(node), full=True, meanwhile=meanwhile)
@@ -120,7 +122,9 @@ def collect(
         tend_overdue[node.key] = last_pass.silent_seconds(host)
     digests = {hello.digest for hello in hellos.values()}
     change = store.load_pending_change(host)
+    recovery = recovery_status.summarize(state)
     return MeshReport(
+        recovery=recovery,
         node=node,
         device=device,
         members=tuple(replace(r, small_packets_only=r.member in small) for r in reports),
@@ -128,7 +132,10 @@ def collect(
         pending_change=change,
         etcd_roles={key: hello.etcd for key, hello in hellos.items()},
         units=units.inspect_units(host),
-        local_warnings=tuple(_local_warnings(host, spec, node, change)),
+        local_warnings=(
+            *_local_warnings(host, spec, node, change),
+            *recovery_status.warnings(state, recovery),
+        ),
         removed=refusal(host) if node.is_removed else None,
         tend_silent_since={
             key: ended - timedelta(seconds=age)

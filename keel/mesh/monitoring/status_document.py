@@ -20,6 +20,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.membership import roster
 from keel.mesh.monitoring.etcd_status import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
+from keel.mesh.monitoring.recovery_status import RecoverySummary
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.status_warnings import warnings
 from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
@@ -144,6 +145,7 @@ class Status(Struct, frozen=True, kw_only=True):
     pending_change: PendingChangeSummary | None = field(name="window")
     etcd: EtcdSummary
     rotation: RotationSummary | None
+    recovery: RecoverySummary
     warnings: tuple[WarningRow, ...]
 
 
@@ -186,6 +188,7 @@ def summarize(
         pending_change=_pending_change(mesh.pending_change) if mesh.pending_change else None,
         etcd=_etcd(mesh, etcd),
         rotation=etcd.rotation,
+        recovery=mesh.recovery,
         warnings=tuple(
             WarningRow(code=w.code, severity=w.severity, text=w.text, remedy=w.remedy)
             for w in shown_warnings

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from keel import codec
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import record_builder
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.monitoring import etcd_warnings
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
@@ -45,7 +45,19 @@ def warnings(
     spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime
 ) -> tuple[StatusWarning, ...]:
     """Return all current warnings. Status, alerts and metrics use the same list."""
-    return etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+    found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+    return tuple(_with_replace_hint(warning, mesh) for warning in found)
+
+
+def _with_replace_hint(warning: StatusWarning, mesh: MeshReport) -> StatusWarning:
+    """Add the command for the case that the members that are down will never return."""
+    down = [report.member.display for report in mesh.members if report.state is Liveness.DOWN]
+    is_local_fault = mesh.device is None or mesh.removed is not None
+    if warning.code not in ("member-down", "etcd-no-quorum") or not down or is_local_fault:
+        return warning
+    command = removal_policy.replace_command(" ".join(down), mesh.recovery.recipient is not None)
+    lost = f"{join_names(down)} {'is' if len(down) == 1 else 'are'} permanently lost"
+    return replace(warning, remedy=f"{warning.remedy}. If {lost}, run `{command}`")
 
 
 def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWarning]:
@@ -189,7 +201,9 @@ def _remedy_for_block(mesh: MeshReport, blocked: Member) -> str:
     remover = mesh.node.view.by_key(blocked.remover) if blocked.remover else None
     majority_is_possible = record_builder.majority_is_possible(mesh.node.roster, blocked.key)
     by_votes = f"`keel mesh remove --vote {name}` on more than half of the members"
-    if remover is not None:
+    if mesh.node.view.recovery_key is not None:
+        removal = f"run `keel mesh remove {name} --key FILE` with the recovery key"
+    elif remover is not None:
         removal = f"run `keel mesh remove {name}` on {remover.display}, which admitted it"
         if majority_is_possible:
             removal += f", or {by_votes}"

@@ -250,16 +250,27 @@ KINDS: Mapping[str, WarningKind] = {
         "run `keel mesh etcd signer move {subject}` on this node to destroy the copy",
     ),
     "signer-unexported": _warning(
-        "this node is the signer, and has not exported its keys. If this disk is lost and no export"
-        " exists, etcd needs a new root certificate",
-        "run `keel mesh etcd signer export FILE`, and store the file outside the mesh",
+        "this node is the signer, and has the only copy of the root certificate's key. The mesh has"
+        " no recovery key, and no export has the current root",
+        "run `keel mesh recovery-key FILE`, and store FILE outside the mesh",
+    ),
+    "recovery-outdated": _warning(
+        "the recovery key could not replace a dead member on this node: {detail}",
+        "run `keel mesh etcd tend`",
+    ),
+    "copies-ended": _warning(
+        "no member copies etcd's snapshots any more. The copies ended with the removal of {detail}",
+        "set backup.copies in the spec on a member that runs etcd, then run `keel mesh sync` there",
+    ),
+    "alerts-ended": _warning(
+        "no member sends alerts any more. The alerts ended with the removal of {detail}",
+        "set monitor.channels in the spec on at least two members, then run `keel mesh sync` there",
     ),
     "signer-lost": _critical(
         "the signer, {subject}, was removed from the mesh. Until it is replaced, no node can join"
         " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}",
-        "run `keel mesh etcd signer replace --from PATH` on an etcd member. PATH is an export of"
-        " the signer's keys, or /var/lib/keel/etcd from its disk. If you have neither, see"
-        " signer-lost in docs/trouble.md",
+        "run `keel mesh replace {subject} --from PATH` on an etcd member. PATH is an export of the"
+        " signer's keys, or /var/lib/keel/etcd from its disk. If you have neither, omit --from",
     ),
     "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "snapshot-not-copied": _warning("{detail}", "run `keel mesh etcd backup copy` to retry"),

@@ -54,6 +54,8 @@ class PeerRemoval(StateRecord, frozen=True, kw_only=True):
     name: str
     address: IPv6Address
     means: Means
+    record: bytes | None = None
+    """A removal that the recovery key has signed. The confirmation has no access to that key."""
 
 
 class SettingsChange(StateRecord, frozen=True, kw_only=True):

@@ -12,7 +12,15 @@ from datetime import timedelta
 
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, trust_store
-from keel.mesh.membership.records import KINDS, MAX_ENDPOINTS, SELF, VERSIONS, SelfRecord
+from keel.mesh.membership.records import (
+    COPIES_SNAPSHOTS,
+    KINDS,
+    MAX_ENDPOINTS,
+    SELF,
+    SENDS_ALERTS,
+    VERSIONS,
+    SelfRecord,
+)
 from keel.mesh.node import clone_watch, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -55,7 +63,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=VERSIONS,
+        versions=(*VERSIONS, *_duties(spec)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
@@ -63,6 +71,12 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     if last is None or replace(body, counter=last.counter, time=last.time) != last:
         return body
     return body if clone_watch.needs_record(host, node, signed, last) else None
+
+
+def _duties(spec: Spec) -> tuple[str, ...]:
+    """Return what this node does for the whole mesh, so that the others notice when that ends."""
+    duties = {COPIES_SNAPSHOTS: spec.backup.copies, SENDS_ALERTS: spec.monitor.channels}
+    return tuple(f"{duty}.v1" for duty, destinations in duties.items() if destinations)
 
 
 def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:

@@ -29,6 +29,7 @@ TITLES = {
     "lived": "disk age",
     "snapshot": "daily snapshot",
     "updates": "package updates",
+    "recovery": "recovery files",
     "alerts": "alerts",
     "removed": "mesh membership",
 }

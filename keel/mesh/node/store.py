@@ -384,6 +384,12 @@ def others(node: Node) -> tuple[Member, ...]:
     return tuple(member for member in node.view.members if member.key not in excluded)
 
 
+def refuse_missing_directory(file: Path) -> None:
+    if not file.parent.is_dir():
+        problem = f"the directory {file.parent} does not exist"
+        raise Refused("directory-missing", problem, "create the directory, or name another file")
+
+
 def refuse_existing(host: Host, path: Path, remedy: str = "choose another file name") -> None:
     if host.files.exists(path):
         raise Refused("file-taken", f"{path} already exists", remedy)

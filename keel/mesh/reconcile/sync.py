@@ -86,11 +86,11 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
         alert_watch.report_silent_tend(host)
     _finish_join(host, node)
     was_away = host.files.exists(host.paths.catching_up)
-    node, learned, errors = _exchange_rosters(host, spec, node)
+    node, learned, errors = exchange_rosters(host, spec, node)
     if errors and not learned and (was_away or clone_watch.is_cloned(host, node)):
         # A clone may hold this node's WireGuard sessions. WireGuard starts new sessions after 15 s
         # without a reply, which is longer than one attempt to connect. So try a second time.
-        node, learned, errors = _exchange_rosters(host, spec, node)
+        node, learned, errors = exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
     if reached or not errors:  # The only member of a mesh has nothing to catch up with.
         host.files.remove(host.paths.catching_up)
@@ -258,7 +258,7 @@ def _finish_join(host: Host, node: Node) -> None:
         host.console.say(f"This node's join is not confirmed yet: {error.summary()}")
 
 
-def _exchange_rosters(
+def exchange_rosters(
     host: Host, spec: Spec, node: Node
 ) -> tuple[Node, Counter[str], dict[str, KeelError]]:
     """Exchange rosters with all members in parallel.

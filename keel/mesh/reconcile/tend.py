@@ -38,6 +38,7 @@ from keel.mesh.node import last_pass, self_record, store
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.mesh.recovery import signer_copy
 from keel.outcome import Result, StepResult, done, nothing, waits
 from keel.ports import Deadline, Host
 from keel.record_types import replace
@@ -134,7 +135,7 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         if node.is_removed:
             results = (current.run(REMOVED), current.run("alerts"))
         elif not self_record.is_capable(host, current.state.spec):
-            results = (CANNOT_RUN_ETCD, current.run("relay"), current.run("alerts"))
+            results = (CANNOT_RUN_ETCD, *map(current.run, ("relay", "recovery", "alerts")))
         else:
             results = _run_all(current)
         last_pass.note_tend(host)
@@ -270,6 +271,7 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     "lived": lambda current: disk_age.count_disk_age(current.state),
     "snapshot": lambda current: daily.snapshot_daily(current.state),
     "updates": lambda current: etcd_package.check_for_update(current.state),
+    "recovery": lambda current: signer_copy.maintain(current.state),
     "alerts": lambda current: notify.raise_alerts(current.state, current.failures),
 }
 """The steps of a pass, in order. A step may depend on an earlier step. The names appear in JSON and

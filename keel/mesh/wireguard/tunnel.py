@@ -18,7 +18,17 @@ from datetime import datetime
 from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InviteState, claimed_members
-from keel.mesh.membership.records import CRL, REMOVAL, RESET, SIGNING, VOTE
+from keel.mesh.membership.records import (
+    BALLOT,
+    CRL,
+    KEY_REMOVAL,
+    RECOVERY_KEY,
+    REMOVAL,
+    RESET,
+    SIGNER_COPY,
+    SIGNING,
+    VOTE,
+)
 from keel.mesh.node import net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import firewall, wgconf
@@ -29,7 +39,8 @@ from keel.spec.model import Spec, TcpBound
 from keel.types import RecordHash, SigningKey, WgKey
 
 Invites = tuple[InviteState, ...]
-URGENT = (CRL, REMOVAL, RESET, SIGNING, VOTE)  # These revoke access, so they start a tend at once.
+URGENT = (CRL, REMOVAL, KEY_REMOVAL, RESET, SIGNING, VOTE, BALLOT, RECOVERY_KEY, SIGNER_COPY)
+"""These records revoke access or name a recovery file, so they start a tend at once."""
 
 
 def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None) -> WgDevice:

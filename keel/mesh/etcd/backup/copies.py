@@ -78,6 +78,12 @@ class Outcome(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
 
 
+def settings(wanted: Backup, node: Node) -> Backup:
+    """Return the spec's settings. Without a recipient there, the recovery key is the recipient."""
+    key = node.view.recovery_key
+    return wanted if wanted.recipient or key is None else replace(wanted, recipient=key.recipient)
+
+
 def is_due(host: Host, wanted: Backup, copied: Copies, taken: datetime) -> bool:
     """Whether a destination lacks this snapshot, and has not failed within the last hour."""
     failed = [last for last in copied.places if last.problem]
@@ -92,6 +98,7 @@ def copy(host: Host, wanted: Backup, node: Node) -> Outcome:
     A directory that has unencrypted copies receives the snapshot again, because each copy also
     checks whether those files still exist.
     """
+    wanted = settings(wanted, node)
     with host.locks.hold(host.paths.copy_lock, what="copying snapshots", wait_seconds=COPY_SECONDS):
         stored = snapshots.stored(host)
         if not stored:

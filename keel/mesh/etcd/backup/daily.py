@@ -34,7 +34,7 @@ def snapshot_daily(state: State) -> StepResult:
     host = state.host
     if state.cluster.stage is not Stage.FORMED:
         return nothing("no snapshot is due, because this node has not joined an etcd cluster")
-    wanted = state.spec.backup
+    wanted = copies.settings(state.spec.backup, state.node)
     copied = copies.load(host)
     newest = snapshots.newest(host)
     failed = host.load(Failure, host.paths.snapshot_failure)

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from keel import text_input
-from keel.errors import BadSignature, BadValue, ProcFailed, Refused
+from keel.errors import BadSignature, BadValue, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup.copy_formats import FIRST_LINES
 from keel.mesh.membership.key_pairs import KEY_BYTES, wg_pair
 from keel.mesh.node import store
@@ -43,6 +43,33 @@ def encrypt(host: Host, file: Path, recipient: str, to: Path) -> None:
             f"age could not encrypt the snapshot: {_reason(error)}",
             "check backup.recipient in the spec, and the free disk space (`df -h /var/lib/keel`)",
         ) from error
+
+
+def new_age_identity(host: Host) -> Secret:
+    """Return the content of a new key file. A comment in it has the public key."""
+    return Secret(_run(host, ("age-keygen",)))
+
+
+def encrypt_secret(host: Host, secret: Secret, recipient: str) -> bytes:
+    """Encrypt a small secret to an age key or an SSH key, without writing it to a file."""
+    return _run(host, ("age", "--encrypt", f"--recipient={recipient}"), stdin=secret.reveal())
+
+
+def decrypt_secret(host: Host, file: Path, key: Path) -> Secret:
+    """Decrypt what `encrypt_secret` returned, into memory. Raises the same errors as `decrypt`."""
+    needs_terminal = Refused(
+        "key-needs-terminal",
+        f"{key} needs a passphrase or a plugin, and keel supports neither",
+        "use a temporary copy of the key without a passphrase. `ssh-keygen -p -N '' -f COPY`"
+        f" removes that of an SSH key, and `age --decrypt -o COPY {_quote(key)}`"
+        " that of an age key",
+    )
+    identity = _age_identity(file, key, _read_key(key), needs_terminal)
+    argv = ("age", "--decrypt", "--identity=-", "--", str(file))
+    try:
+        return Secret(_run(host, argv, stdin=identity))
+    except ProcFailed as error:
+        raise _why_not_decrypted(error, file, key, needs_terminal) from None
 
 
 def is_encrypted(host: Host, file: Path) -> bool:
@@ -130,37 +157,54 @@ def _decrypt_age(host: Host, file: Path, key: Path, text: str, to: Path) -> None
         "decrypt the copy with age: run"
         f" `(umask 077; age --decrypt -i {_quote(key)} -o snapshot.db {_quote(file)})`",
     )
-    if text.encode().startswith(tuple(FIRST_LINES)) or "AGE-PLUGIN-" in text:
-        raise needs_terminal
-    if ssh_key := _SSH_KEY.search(text):
-        text = ssh_key[0]
-    elif not _AGE_KEY.search(text):
-        raise _bad_key(key, f"is the wrong type of key. {file} needs a private age or SSH key")
+    identity = _age_identity(file, key, text, needs_terminal)
     try:
-        _run_age(host, ("--decrypt", "--identity=-"), file, to, stdin=text.encode())
+        _run_age(host, ("--decrypt", "--identity=-"), file, to, stdin=identity)
     except ProcFailed as error:
-        reason = _reason(error)
-        if "passphrase" in reason or "public key" in reason:
-            raise needs_terminal from error
-        if "no identity matched" in reason:
-            raise _other_key(file, key) from error
-        if reason.startswith('reading "-"'):  # the reason may quote a part of the key (E1)
-            raise _bad_key(key, "is damaged, or is a type of key that age rejects") from None
-        if f"write {to}" in reason:
+        if f"write {to}" in (reason := _reason(error)):
             raise Refused(
                 "age-failed",
                 f"age could not write the snapshot: {reason.rpartition(': ')[2]}",
                 f"check the free space with `df -h {_quote(to.parent)}`, then retry",
             ) from error
-        raise _damaged(file) from error
+        raise _why_not_decrypted(error, file, key, needs_terminal) from None
     host.snapshots.sync(to)
+
+
+def _age_identity(file: Path, key: Path, text: str, needs_terminal: Refused) -> bytes:
+    """Return the private key in the form that age reads."""
+    if text.encode().startswith(tuple(FIRST_LINES)) or "AGE-PLUGIN-" in text:
+        raise needs_terminal
+    if ssh_key := _SSH_KEY.search(text):
+        return ssh_key[0].encode()
+    if not _AGE_KEY.search(text):
+        raise _bad_key(key, f"is the wrong type of key. {file} needs a private age or SSH key")
+    return text.encode()
+
+
+def _why_not_decrypted(
+    error: ProcFailed, file: Path, key: Path, needs_terminal: Refused
+) -> KeelError:
+    """age's own reason is not passed on, because it may quote a part of the key (E1)."""
+    reason = _reason(error)
+    if "passphrase" in reason or "public key" in reason:
+        return needs_terminal
+    if "no identity matched" in reason:
+        return _other_key(file, key)
+    if reason.startswith('reading "-"'):
+        return _bad_key(key, "is damaged, or is a type of key that age rejects")
+    return _damaged(file)
 
 
 def _run_age(host: Host, options: Sequence[str], file: Path, to: Path, stdin: bytes = b"") -> None:
     host.files.write(to, b"")  # age keeps the mode of an existing file (E3)
+    _run(host, ("age", *options, f"--output={to}", "--", str(file)), stdin=stdin)
+
+
+def _run(host: Host, argv: Sequence[str], *, stdin: bytes = b"") -> bytes:
+    """Run a program of the package age, and return its output."""
     try:
-        argv = ("age", *options, f"--output={to}", "--", str(file))
-        host.proc.run(argv, stdin=stdin, timeout_seconds=AGE_SECONDS)
+        return host.proc.run(argv, stdin=stdin, timeout_seconds=AGE_SECONDS).stdout
     except ProcFailed as error:
         if error.returncode != NOT_FOUND:
             raise

@@ -36,7 +36,7 @@ from keel.mesh.etcdstate import RecordState, Stage
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.record_builder import Right, right_to_remove
-from keel.mesh.membership.records import Admission, Genesis, Removal, SelfRecord, Vote
+from keel.mesh.membership.records import Admission, Genesis, KeyRemoval, Removal, SelfRecord, Vote
 from keel.mesh.node import store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
@@ -78,7 +78,7 @@ def check_removal(
     override = override or Override()
     if means is Means.BLOCK and not _in_cluster(state):
         return ()
-    if not (_was_capable(node, subject.key) or subject.address in recorded(state)):
+    if not (was_capable(node, subject.key) or subject.address in recorded(state)):
         return ()
     members = _members_before(host, node, subject)
     impact = quorum_policy.impact_of(members, subject.address)
@@ -157,7 +157,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
 
     This function raises no KeelError. The tend completes any part that has to wait.
     """
-    if key not in node.view.removed or not _was_capable(node, key):
+    if key not in node.view.removed or not was_capable(node, key):
         return Enforced()
     holds: list[str] = []
     waiting: list[Waiting] = []
@@ -306,11 +306,12 @@ def _remove_one_of_two(host: Host, members: Sequence[ClusterMember], subject: Me
 
 def _removed_lately(host: Host, node: Node) -> bool:
     """Whether a removal was signed recently. Its author chose its time, which may be ahead."""
-    signed: list[Removal | Vote] = [*node.roster.bodies(Removal), *node.roster.bodies(Vote)]
+    bodies = (entry.body for entry in node.roster.entries.values())
+    signed = (body for body in bodies if isinstance(body, Removal | KeyRemoval | Vote))
     return any(abs(host.clock.now() - body.time) < SOON for body in signed)
 
 
-def _was_capable(node: Node, key: SigningKey) -> bool:
+def was_capable(node: Node, key: SigningKey) -> bool:
     """Whether any record has ever said that the node with this key can run etcd."""
     bodies = (node.roster.founding.genesis, *(e.body for e in node.roster.entries.values()))
     return any(

@@ -16,7 +16,7 @@ Invariants:
 (Z6) A reset that a later reset has superseded is never completed.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -52,6 +52,9 @@ from keel.unit_names import ETCD_UNIT
 ASK_SECONDS = 60.0  # The signer probes every member first.
 LOG_SECONDS = 300.0  # A survivor reads all of its data.
 SERVE_SECONDS = 120.0
+
+PrepareSigner = Callable[[Host, Node], None]
+"""Runs after the checks and before etcd stops, so that a new signer can catch up."""
 
 SAVE = Plan.of(
     (True, "stop-etcd", ETCD_UNIT, "stop etcd on this node"),
@@ -179,12 +182,14 @@ def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
         )
 
 
-def reset(host: Host, node: Node, dead: Sequence[str]) -> Reset:
+def reset(
+    host: Host, node: Node, dead: Sequence[str], prepare_signer: PrepareSigner | None = None
+) -> Reset:
     """Reset the cluster, and wait until this node's etcd serves as its only member."""
     with store.between_passes(host):
         begun = _in_progress(host, node)
         if begun is None:
-            begun = _begin(host, node, dead)
+            begun = _begin(host, node, dead, prepare_signer)
         else:
             host.console.say("Continuing the interrupted reset.")
         _swap_data(host, begun)
@@ -261,6 +266,10 @@ def _why_foreign(host: Host) -> str | None:
     return data_identity.why_foreign(host.overlay.data_identity(), files.load_cluster(host))
 
 
+def is_in_progress(host: Host, node: Node) -> bool:
+    return _in_progress(host, node) is not None
+
+
 def _in_progress(host: Host, node: Node) -> Reset | None:
     """Return the reset that was signed for this member, unless it is finished or superseded."""
     begun = load_begun(host, host.paths.etcd_reset)
@@ -291,11 +300,15 @@ def _swap_data(host: Host, signed: Reset) -> None:
         host.save(host.paths.etcd_cluster, new_cluster)
 
 
-def _begin(host: Host, node: Node, dead: Sequence[str]) -> Reset:
+def _begin(
+    host: Host, node: Node, dead: Sequence[str], prepare_signer: PrepareSigner | None
+) -> Reset:
     """Prepare the new cluster's data next to the old data, and get the signer's record (Z5)."""
     clock_check.refuse_wrong_clock(host)
     if (refusal := survey(host, node, dead).refusal) is not None:
         raise refusal
+    if prepare_signer is not None:
+        prepare_signer(host, node)
     was_active = _stop(host)
     try:
         file, note = salvage.salvage(host)
@@ -399,5 +412,6 @@ def _refuse_without_signer(state: State, answers: Answers) -> None:
     raise Refused(
         "reset-no-signer",
         f"cannot reset the cluster: the signer {name} does not respond",
-        f"bring {name} online. If {name} is permanently lost, {start_over}",
+        f"bring {name} online. If {name} is permanently lost, use `keel mesh replace {name}`"
+        " instead, and name all other dead members too",
     )

@@ -51,7 +51,7 @@ def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
     notes = files.load_credentials(host)
     own = [name for name, note in notes.items() if not note.revoked]
     rows = [_local_row(host, node, name) for name in own]
-    issued, why = _ask_list(host, node)
+    issued, why = ask_list(host, node)
     others = [entry for entry in issued if entry.member != node.key or entry.name not in own]
     elsewhere = {entry.member for entry in others} - {node.key}
     programs = credentials.fetch_programs(host, node, elsewhere)
@@ -184,7 +184,7 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
     with store.between_passes(host):
         note = files.load_credential(host, name)
         if note is None:  # The signer may know a certificate that this disk has lost.
-            issued, why = _ask_list(host, node)
+            issued, why = ask_list(host, node)
             if not any((entry.member, entry.name) == (node.key, name) for entry in issued):
                 raise credential_gate.unknown_program(name, why)
             note = files.CredentialNote(since=host.clock.now())
@@ -214,7 +214,7 @@ def _load_note(host: Host, name: str) -> files.CredentialNote:
     return note
 
 
-def _ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
+def ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
     """Return the signer's list of certificates, and the reason if the list is not available."""
     answer = credentials.ask_signer(host, node, "the full list", LIST, Ask(), CredentialsAnswer)
     return ((), answer.text) if isinstance(answer, Waiting) else (answer.credentials, "")

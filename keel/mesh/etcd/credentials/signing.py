@@ -190,6 +190,9 @@ def answer(host: Host, member: Member, body: object) -> object:
         case messages.SignCredential():
             with store.locked(host):
                 certificate = sign(host, member, body.name, body.request)
+                has_recovery_key = store.require(host).view.recovery_key is not None
+            if has_recovery_key:
+                units.kick_tend(host)  # to give the other members the new ledger
             return messages.SignCredentialAnswer(certificate=certificate)
         case messages.RevokeCredential():
             with store.locked(host):

@@ -12,13 +12,13 @@ Invariants:
      removed last, so the next pass repeats an interrupted catch-up.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe_capable
-from keel.mesh.etcd.cluster import bootstrap
+from keel.mesh.etcd.cluster import bootstrap, member_list
 from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
 from keel.mesh.etcdmsg import Tell, TellAnswer, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
@@ -67,10 +67,12 @@ def catch_up(state: State) -> StepResult:
     credential_signing.recover_ledger(host, node, programs)
     unready = _until_root_loaded(host, evidence)
     with store.locked(host):
+        if files.load_restored(host) is None:
+            return nothing("another process has completed the catch-up")
         note = _merge_evidence(host, store.require(host), evidence)
         giver_answered = note.giver in {m.key for m in evidence}
         missing = [] if giver_answered else [m for m in others if m.key not in note.heard]
-        if missing and len(missing) * 2 >= len(others):
+        if not is_enough(missing, others):
             names = list_names(missing)
             waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
             return waits(waiting, is_open=True)
@@ -80,6 +82,27 @@ def catch_up(state: State) -> StepResult:
     answers = rpc.bodies(ask(host, node, others))
     stale_signer.ignore_claims(host, stale_signer.claimants(State(host), answers))
     return done(f"learned from the members what was signed, and published revocation list {number}")
+
+
+def is_enough(missing: Collection[Member], others: Collection[Member]) -> bool:
+    """Return whether the signer may sign without having heard from the `missing` members."""
+    return not missing or len(missing) * 2 < len(others)
+
+
+def before_reset(host: Host, node: Node) -> None:
+    """Catch up from the members that respond, if the signer is behind and etcd has no leader.
+
+    A reset is refused unless the operator has declared the cluster's offline members dead. Waiting
+    for a majority that includes them would never end.
+    """
+    if State(host, node).authority is None or files.load_restored(host) is None:
+        return
+    others = capable_others(node)
+    answers = rpc.bodies(ask(host, node, others))
+    if member_list.with_leader(host, node, answers):
+        return
+    offline = {member.key for member in others if member not in answers}
+    catch_up(State(host, replace(node, suspended=node.suspended | offline)))
 
 
 def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:

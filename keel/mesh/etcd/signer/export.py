@@ -14,7 +14,6 @@ Invariants:
 
 import errno
 import hashlib
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -60,9 +59,7 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
     """Write the signer's files, encrypted, to a new file. `ask` prompts for the passphrase."""
     authority = signing.require_authority(host)
     store.refuse_existing(host, file)
-    if not os.path.isdir(file.parent):
-        problem = f"the directory {file.parent} does not exist"
-        raise Refused("directory-missing", problem, "create the directory, or name another file")
+    store.refuse_missing_directory(file)
     write = f"write the root's key and the list of signed certificates to {file}, encrypted"
     host.begin((True, "write", str(file), write))
     secret = passphrase.for_new_export(ask())
@@ -84,11 +81,17 @@ def last_export(host: Host) -> Exported | None:
 
 
 def is_overdue(state: State) -> bool:
-    """Return whether this node is the signer, and has not exported a root that is a week old."""
-    root = state.authority
-    if root is None or last_export(state.host) is not None:
+    """Return whether this node is the signer, and no usable copy of its root's key exists.
+
+    A mesh gets a week for its first export. An export that a new root has made useless is reported
+    at once, because the operator relies on it.
+    """
+    host, root = state.host, state.authority
+    if root is None or state.node.view.recovery_key is not None or last_export(host) is not None:
         return False
-    return state.host.clock.now() - root.certificate.not_valid_before_utc > EXPORTED_WITHIN
+    if host.files.exists(host.paths.signer_exported):
+        return True
+    return host.clock.now() - root.certificate.not_valid_before_utc > EXPORTED_WITHIN
 
 
 def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:
@@ -100,13 +103,19 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     previous_name = _require_signer_gone(host, node)
     signer_record.next_epoch(host, node)  # refuses if no epoch is left
     encrypted = read_export(source) if ask else None  # a wrong file is refused before the prompt
-    take_over = f"make this node the signer instead of {previous_name}, with the same root"
-    host.begin((True, "sign", "this node", take_over))
+    step = f"make this node the signer instead of {previous_name}, with the same root"
+    host.begin((True, "sign", "this node", step))
     if ask and encrypted:
         state = decrypt(encrypted, ask())
         _require_signer_gone(host, store.require(host))  # The prompt may have waited for hours.
     else:
         state = signer_state.collect(host, node, source)
+    take_over(host, state)
+    return previous_name
+
+
+def take_over(host: Host, state: signer_state.SignerState) -> None:
+    """Become the signer with these files. The caller has checked that the old signer is gone."""
     with State(host).locked() as current:
         raw = signer_record.draft_takeover(host, current.node, state)
         now = host.clock.now()
@@ -116,7 +125,6 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
         host.save(host.paths.signer_state, structs.replace(state, time=now))
         host.files.write(host.paths.signing, raw)
     _announce(host)
-    return previous_name
 
 
 def _announce(host: Host) -> None:
@@ -200,7 +208,8 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
     if previous in node.view.removed and not offline and not untrusting:
         return
-    remove = f"keel mesh remove --lost {name} --confirm {name}"
+    option = "--lost" if node.view.recovery_key is None else "--key FILE"
+    remove = f"keel mesh remove {option} {name} --confirm {name}"
     trust = f"keel mesh trust add --root {node.name}"
     steps = []
     if previous not in node.view.removed:
@@ -213,6 +222,12 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
         steps.append(f"Bring {', '.join(offline)} online, or remove a member that is lost")
     steps.append("Then run this command again")
     steps.append("If you have a copy of the keys, use `--from PATH` instead")
+    if node.view.recovery_key is not None:
+        steps = [
+            f"Run `keel mesh replace {name} --key FILE`, which needs no new root",
+            "If that finds no copy of the keys, continue as follows",
+            *steps,
+        ]
     remedy = ". ".join(steps)
     raise Refused(
         "signer-not-wanted",

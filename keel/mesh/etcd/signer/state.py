@@ -20,6 +20,7 @@ from keel import codec
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki.ledger import Ledger, read_ledger
 from keel.mesh.etcdstate import files
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -78,6 +79,11 @@ def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
     except PkiRejected as error:
         why = f"root g{generation} in the signer's files is damaged: {error.summary()}"
         raise Refused("signer-state", why, "use another copy of the signer's files") from error
+
+
+def ledger_of(host: Host, state: SignerState) -> Ledger:
+    data = {file.name: file.data for file in state.files}
+    return read_ledger(host.paths.ledger, data.get(host.paths.ledger.name))
 
 
 def authorities(state: SignerState) -> tuple[certs.Authority, ...]:

@@ -1,0 +1,101 @@
+"""`keel mesh recovery-key`."""
+
+from pathlib import Path
+
+from keel import codec
+from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
+from keel.errors import UsageError
+from keel.mesh.membership.members import Member, join_names
+from keel.mesh.node import store
+from keel.mesh.recovery import key as recovery_keys, rollout
+from keel.ports import Host
+from keel.spec.recipient import Format, format_for, parse_recipient
+
+
+@changes(
+    "keel mesh recovery-key /root/recovery.key",
+    argument("file", "FILE", "write the new private key to FILE", nargs="?", type=absolute),
+    either(
+        argument("--recipient", "KEY", "instead of creating a key, use this public age or SSH key"),
+        argument("--check", "FILE", "test that FILE can recover this mesh", type=absolute),
+    ),
+    flag("--replace", "replace the current recovery key, for example because it is lost"),
+    argument("--key", "FILE", "with --replace: the current key, if you have it", type=absolute),
+    read_only=lambda options: options["check"] is not None,
+)
+def recovery_key(
+    host: Host,
+    *,
+    file: Path | None,
+    recipient: str | None,
+    check: Path | None,
+    replace: bool,
+    key: Path | None,
+) -> Report:
+    """Create the recovery key, with which `keel mesh replace` can replace any dead member.
+
+    Run this command once, on the member that created the mesh. Then move FILE to a safe place
+    outside the mesh, such as a password manager. The key never becomes outdated.
+
+    From then on, every member keeps a current copy of the keys that sign etcd's certificates,
+    encrypted to the recovery key. Copies of snapshots are also encrypted to that key, unless the
+    spec has a backup.recipient. Votes to remove a member no longer count.
+
+    Anyone who has the recovery key and root access to one member controls the whole mesh.
+    """
+    if sum(value is not None for value in (file, recipient, check)) != 1:
+        raise UsageError("give exactly one of FILE, --recipient KEY and --check FILE")
+    if check is not None and (replace or key):
+        raise UsageError("--check cannot be combined with --replace or --key")
+    if key is not None and not replace:
+        raise UsageError("--key can only be used with --replace")
+    if check is not None:
+        return _check(host, check)
+    public = None if recipient is None else _read_recipient(recipient)
+    created = recovery_keys.create(host, file, public, replace=replace, old_key=key)
+    return _created(host, file, created=created, lacking=rollout.distribute(host))
+
+
+def _read_recipient(text: str) -> str:
+    try:
+        recipient = parse_recipient(text)
+    except ValueError as error:
+        raise UsageError(f"--recipient: {error}") from None
+    if format_for(recipient) is not Format.AGE:
+        raise UsageError("--recipient: a recovery key must be an age key (age1...) or an SSH key")
+    return recipient
+
+
+def _created(host: Host, file: Path | None, *, created: bool, lacking: list[Member]) -> Report:
+    recipient = recovery_keys.require(store.require(host)).recipient
+    if not created:
+        text = "Nothing to do: this key is already the recovery key of the mesh."
+    elif file is None:
+        text = "Made your key the recovery key of the mesh."
+    else:
+        text = f"Created the recovery key of the mesh in {file}."
+    names = sorted(member.display for member in lacking)
+    notes = []
+    if names:
+        notes.append(f"the recovery files have not reached {join_names(names)} yet. keel retries")
+    if file is None:
+        notes.append("hint: test your private key with `keel mesh recovery-key --check FILE`")
+    else:
+        notes.append(f"hint: copy {file} to a safe place outside the mesh, then delete it here")
+    return report(
+        "keel.recovery-key/1",
+        text,
+        recipient=recipient,
+        path=str(file) if file else None,
+        created=created,
+        not_reached=names,
+        notes=notes,
+    )
+
+
+def _check(host: Host, file: Path) -> Report:
+    copy = rollout.check(host, file)
+    lines = [f"{file} is the recovery key of this mesh."]
+    if copy is not None:
+        lines.append(f"The key opens the signer's keys as of {codec.time_text(copy.time)}.")
+    return report("keel.recovery-check/1", "\n".join(lines), signer_copy=copy and copy.time)

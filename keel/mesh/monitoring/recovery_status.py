@@ -1,0 +1,128 @@
+"""Whether this node could replace dead members, and what has ended with a removed member."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from keel.mesh.etcdpki import bundle
+from keel.mesh.etcdstate.signer import signer_of
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import record_builder
+from keel.mesh.membership.members import join_names
+from keel.mesh.membership.records import (
+    COPIES_SNAPSHOTS,
+    RECOVERY_KEY,
+    SENDS_ALERTS,
+    KeyRemoval,
+    Removal,
+    SelfRecord,
+    Vote,
+)
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
+from keel.mesh.node.store import Node
+from keel.mesh.recovery import files, signer_copy
+from keel.types import SigningKey
+
+GRACE = timedelta(minutes=10)
+"""After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
+DUTY_REMEMBERED = timedelta(days=30)
+"""After this time, keel assumes that the operator wants no copies or no alerts."""
+DUTIES = {COPIES_SNAPSHOTS: "copies-ended", SENDS_ALERTS: "alerts-ended"}
+
+
+class RecoverySummary(Struct, frozen=True, kw_only=True):
+    """The field `recovery` of `keel mesh status --json`."""
+
+    recoverable: bool
+    """Whether `keel mesh replace --key` would work on this node."""
+    recipient: str | None = None
+    """The public part of the recovery key."""
+    signer_copy: datetime | None = None
+    why: str | None = None
+    remedy: str | None = None
+
+
+def summarize(state: State) -> RecoverySummary:
+    node, key = state.node, state.node.view.recovery_key
+    if key is None:
+        return RecoverySummary(
+            recoverable=False, why="the mesh has no recovery key", remedy=create_key_hint(node)
+        )
+    copy = signer_copy.newest(state)
+    why, remedy = _problem(state) or (None, None)
+    return RecoverySummary(
+        recoverable=why is None,
+        recipient=key.recipient,
+        signer_copy=copy.time if copy else None,
+        why=why,
+        remedy=remedy,
+    )
+
+
+def create_key_hint(node: Node) -> str:
+    if not node.view.members:
+        return "create a new mesh"
+    senior = record_builder.senior_member(node.roster)
+    where = "" if senior == node.key else f" on {node.name_of(senior)}"
+    return f"run `keel mesh recovery-key FILE`{where}, and store FILE outside the mesh"
+
+
+def warnings(state: State, summary: RecoverySummary) -> Iterator[StatusWarning]:
+    now = state.host.clock.now()
+    if state.node.is_removed:
+        return
+    if summary.recipient and summary.why and now - _last_change(state) > GRACE:
+        yield warn("recovery-outdated", detail=summary.why, remedy=summary.remedy or "")
+    for duty, code in DUTIES.items():
+        if former := _ended_with(state.node, duty, now):
+            yield warn(code, detail=join_names(former))
+
+
+def _problem(state: State) -> tuple[str, str] | None:
+    """Return why the recovery key would not work on this node, and the remedy."""
+    node, signer, copy = state.node, signer_of(state), signer_copy.newest(state)
+    older = [m.display for m in node.view.members if m.self_record and not m.speaks(RECOVERY_KEY)]
+    if older:
+        names = join_names(older)
+        return f"the version of keel on {names} is too old", f"upgrade keel on {names}"
+    if signer is not None:
+        name = node.name_of(signer)
+        on_signer = f"run `keel mesh etcd tend` on {name}"
+        if copy is None:
+            return f"the signer {name} has not encrypted its keys to the recovery key", on_signer
+        if state.roots and copy.root not in bundle.fingerprints(state.roots):
+            return "the copy of the signer's keys is older than the root certificate", on_signer
+    if any(files.load(state.host, ref) is None for ref in signer_copy.wanted(state)):
+        return "this node lacks the newest recovery files", "run `keel mesh etcd tend`"
+    return None
+
+
+def _last_change(state: State) -> datetime:
+    """Return the time of the last event after which this node has to fetch a file."""
+    node, me = state.node, state.node.me
+    events = (node.view.recovery_key, signer_copy.newest(state), state.signing_record)
+    return max(event.time for event in (*events, me.admission if me else None) if event)
+
+
+def _ended_with(node: Node, duty: str, now: datetime) -> list[str]:
+    """Return the recently removed members that had this duty, unless a member still has it.
+
+    A member of 0.2 does not say which duties it has, so it may have this one.
+    """
+    if any(member.speaks(duty) or not member.speaks(RECOVERY_KEY) for member in node.view.members):
+        return []
+    return [
+        node.name_of(record.ed25519)
+        for record in node.roster.bodies(SelfRecord)
+        if f"{duty}.v1" in record.versions and _was_removed_lately(node, record.ed25519, now)
+    ]
+
+
+def _was_removed_lately(node: Node, key: SigningKey, now: datetime) -> bool:
+    bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
+    return any(
+        now - body.time < DUTY_REMEMBERED
+        for body in bodies
+        if isinstance(body, Removal | KeyRemoval | Vote)
+    )

@@ -1,0 +1,209 @@
+"""`keel mesh recovery-key`: creates the mesh's recovery key, and unlocks what that key protects.
+
+The operator's key is an age key or an SSH key. It encrypts one random seed, from which two key
+pairs follow. One signs removals that count on every member. The signer's files are encrypted to the
+other (keel.mesh.recovery.signer_copy). The roster names both public keys.
+
+Invariants:
+(K1) The seed and the private keys that follow from it are never written to a disk unencrypted.
+(K2) The operator's key file is written first, the encrypted seed second, and the record last. So
+     the mesh never has a recovery key that nobody can use.
+(K3) Only this command names a recovery key. `backup.recipient` never becomes one.
+"""
+
+import hashlib
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.errors import BadSignature, BadValue, Internal, Refused
+from keel.mesh.channel import broadcast
+from keel.mesh.etcd.backup import encryption
+from keel.mesh.etcdstate.signer import signer_member
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership.key_pairs import KEY_BYTES, SigningPair, WgPair, signing_pair, wg_pair
+from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.records import KINDS, RECOVERY_KEY, RecoveryKey
+from keel.mesh.node import removed, store
+from keel.mesh.node.store import Node
+from keel.mesh.recovery import files
+from keel.ports import Host
+from keel.types import Secret
+
+_HEADER = "# The recovery key of the keel mesh {mesh}. Keep it outside the mesh.\n"
+_PUBLIC_KEY = re.compile(r"^# public key: (age1\w+)$", re.MULTILINE)
+
+
+class Unlocked(Struct, frozen=True, kw_only=True):
+    """The private keys that the operator's key gives access to."""
+
+    signing: SigningPair
+    sealing: WgPair
+
+
+def require(node: Node) -> RecoveryKey:
+    if node.view.recovery_key is None:
+        raise Refused(
+            "no-recovery-key",
+            "this mesh has no recovery key",
+            "leave out --key. `keel mesh recovery-key FILE` creates a recovery key",
+        )
+    return node.view.recovery_key
+
+
+def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
+    """Decrypt the seed with the operator's private key."""
+    record = require(node)
+    if files.obtain(host, node, record.seed, store.others(node)) is None:
+        raise Refused(
+            "recovery-file-missing",
+            "neither this node nor a reachable member has the file that the recovery key opens",
+            "bring another member online, then run this command again",
+        )
+    try:
+        seed = encryption.decrypt_secret(host, host.paths.recovery / record.seed.digest, key_file)
+    except (BadSignature, BadValue) as error:
+        problem = error.summary() if isinstance(error, BadValue) and not key_file.exists() else ""
+        raise Refused(
+            "recovery-key-wrong",
+            problem or f"{key_file} is not the recovery key of this mesh",
+            f"use the private key that belongs to {record.recipient}",
+        ) from error
+    return _derive(seed)
+
+
+def create(
+    host: Host, file: Path | None, recipient: str | None, *, replace: bool, old_key: Path | None
+) -> bool:
+    """Name a recovery key: a new one that is written to `file`, or the given `recipient`. Returns
+    False if the mesh already has that key."""
+    node = store.require(host)
+    removed.refuse_removed(host, node)
+    if file is not None:
+        recipient = _recipient_of_earlier_run(host, node, file)
+    current = node.view.recovery_key
+    if current is not None and current.recipient == recipient:
+        host.begin()
+        return False
+    previous = _authorize(host, node, replace=replace, old_key=old_key)
+    refuse_older_members(host, node, store.others(node))
+    host.begin(
+        (recipient is None, "write", str(file), f"write a new private key to {file}"),
+        (True, "sign-recovery-key", "this node", "make that key the recovery key of the mesh"),
+        (True, "tell-members", "all", "give every member the files that the key opens"),
+    )
+    if recipient is None:
+        assert file is not None  # noqa: S101  # the command requires one of the two
+        recipient = _write_key(host, node, file)
+    _publish(host, recipient, previous)
+    return True
+
+
+def refuse_older_members(host: Host, node: Node, members: Iterable[Member]) -> None:
+    """A member with an older keel would ignore the key. An offline member is not waited for."""
+    older = [member for member in members if not member.speaks(RECOVERY_KEY)]
+    if names := list_names(broadcast.answered(broadcast.ping(host, node, older))):
+        raise Refused(
+            "recovery-too-old",
+            f"the version of keel on {names} does not support a recovery key",
+            f"upgrade keel on {names} and run `keel mesh sync` there. Then run this command again",
+        )
+
+
+def _recipient_of_earlier_run(host: Host, node: Node, file: Path) -> str | None:
+    """The public key in a file that this command wrote for this mesh, or None if there is no file.
+    Any other file is refused (K3)."""
+    if not host.files.exists(file):
+        store.refuse_missing_directory(file)
+        return None
+    text = host.snapshots.head(file, encryption.MAX_KEY_BYTES).decode("utf-8", "replace")
+    public = _PUBLIC_KEY.search(text)
+    if public is None or not text.startswith(_HEADER.format(mesh=node.mesh)):
+        store.refuse_existing(host, file)
+    return public[1] if public else None
+
+
+def _authorize(host: Host, node: Node, *, replace: bool, old_key: Path | None) -> Unlocked | None:
+    """Refuse unless this node may name the next key. Returns the old key if that is the proof."""
+    has_key = node.view.recovery_key is not None
+    if has_key and not replace:
+        raise Refused(
+            "recovery-key-exists",
+            "this mesh already has a recovery key",
+            "test your key with `keel mesh recovery-key --check FILE`. If that key is lost, run"
+            " this command again with --replace",
+        )
+    own_records = [body for body in node.roster.bodies(RecoveryKey) if body.ed25519 == node.key]
+    if len(own_records) >= KINDS[RECOVERY_KEY].per_signer:
+        raise Refused(
+            "recovery-key-too-many",
+            f"this node has created {len(own_records)} recovery keys, which is the limit",
+            "run this command on another member, with --key and the current recovery key",
+        )
+    if old_key is not None:
+        previous = unlock(host, node, old_key)
+        _refuse_without_signer(host, node)
+        return previous
+    senior = record_builder.senior_member(node.roster)
+    if senior != node.key:
+        name = node.name_of(senior)
+        otherwise = ", or add --key with the current recovery key" if has_key else ""
+        raise Refused(
+            "recovery-key-not-senior",
+            f"only {name}, the senior member of the mesh, can create a recovery key",
+            f"run this command on {name}{otherwise}",
+        )
+    return None
+
+
+def _refuse_without_signer(host: Host, node: Node) -> None:
+    """Only the signer can encrypt its files to a new key. Until then, the old key is needed."""
+    signer = signer_member(State(host, node))
+    if signer is None or signer.key == node.key:
+        return
+    if not broadcast.answered(broadcast.ping(host, node, (signer,))):
+        raise Refused(
+            "recovery-key-no-signer",
+            f"the signer {signer.display} is offline, and cannot encrypt its keys to a new key",
+            f"bring {signer.display} online. If it is permanently lost, first run `keel mesh"
+            f" replace {signer.display} --key FILE` with the current recovery key",
+        )
+
+
+def _write_key(host: Host, node: Node, file: Path) -> str:
+    identity = encryption.new_age_identity(host).reveal()
+    public = _PUBLIC_KEY.search(identity.decode())
+    if public is None:
+        raise Internal("age-keygen printed no public key")
+    host.files.write(file, _HEADER.format(mesh=node.mesh).encode() + identity)
+    return public[1]
+
+
+def _publish(host: Host, recipient: str, previous: Unlocked | None) -> None:
+    seed = Secret(host.random.bytes(KEY_BYTES))
+    keys = _derive(seed)
+    encrypted = encryption.encrypt_secret(host, seed, recipient)
+    with store.locked_node(host) as node:  # the lock keeps the tend from pruning the new file
+        envelope = record_builder.new_recovery_key(
+            node.roster,
+            node.identity.signing,
+            previous.signing if previous else None,
+            key=keys.signing.public,
+            sealing=keys.sealing.public,
+            recipient=recipient,
+            seed=files.save(host, encrypted),
+            now=host.clock.now(),
+        )
+        store.merge_locked(host, node, (dsse.encode(envelope),))
+
+
+def _derive(seed: Secret) -> Unlocked:
+    def for_purpose(label: bytes) -> Secret:
+        return Secret(hashlib.sha256(b"keel/1 recovery " + label + b"\0" + seed.reveal()).digest())
+
+    return Unlocked(
+        signing=signing_pair(for_purpose(b"signing")), sealing=wg_pair(for_purpose(b"sealing"))
+    )

@@ -1,0 +1,162 @@
+"""Keeps an encrypted copy of the signer's files on every member.
+
+After each change the signer encrypts its root keys and its ledger to the recovery key, and
+announces the file in the roster. The other members then fetch the file.
+
+Invariants:
+(C1) Only the copies that the current signer announced are fetched. The highest counter counts.
+(C2) A member deletes an older file only when it has the newest one.
+(C3) A signer that may be behind, as after its disk was restored, publishes no copy.
+"""
+
+import hashlib
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from keel import codec
+from keel.errors import BadSignature, BadValue, Refused
+from keel.mesh.etcd.signer import state as signer_state
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import files as etcd_files
+from keel.mesh.etcdstate.signer import signer_of
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.key_pairs import seal, unseal
+from keel.mesh.membership.records import SIGNER_COPY, FileRef, SignerCopy
+from keel.mesh.node import store, units
+from keel.mesh.node.store import Node
+from keel.mesh.recovery import files
+from keel.mesh.recovery.key import Unlocked
+from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Host
+from keel.types import RecordHash
+
+
+class Opened(Struct, frozen=True, kw_only=True):
+    record: SignerCopy
+    state: signer_state.SignerState
+    is_newest: bool
+
+
+def maintain(state: State) -> StepResult:
+    """The tend's step: publish a copy on the signer, and fetch the newest files elsewhere."""
+    host = state.host
+    if state.node.view.recovery_key is None:
+        return nothing("the mesh has no recovery key")
+    published = _publish(state)
+    state = State(host) if published else state
+    node = state.node
+    missing = [ref for ref in wanted(state) if files.load(host, ref) is None]
+    for ref in missing:
+        if files.obtain(host, node, ref, store.others(node)) is None:
+            why = "no reachable member has the newest file"
+            return waits(Waiting(what="the recovery copy", waiting_for="another member", why=why))
+    _prune(state)
+    if published:
+        return done("encrypted the signer's files to the recovery key")
+    if missing:
+        return done("fetched the newest recovery files")
+    return nothing("this node has the newest recovery files")
+
+
+def wanted(state: State) -> list[FileRef]:
+    """The files that every member should have: the encrypted seed, and the signer's newest copy."""
+    key, copy = state.node.view.recovery_key, newest(state)
+    if key is None:
+        return []
+    return [key.seed] if copy is None else [key.seed, copy.file]
+
+
+def newest(state: State) -> SignerCopy | None:
+    """The current signer's newest copy for the current recovery key (C1)."""
+    signer = signer_of(state)
+    return next((copy for copy in _copies(state.node) if copy.ed25519 == signer), None)
+
+
+def open_newest(state: State, keys: Unlocked) -> Opened:
+    """Decrypt the newest copy that this node has or can fetch."""
+    for record, sealed in _available(state):
+        try:
+            content = signer_state.parse(unseal(keys.sealing.private, sealed))
+        except (BadSignature, BadValue):
+            continue
+        return Opened(record=record, state=content, is_newest=record == newest(state))
+    raise Refused(
+        "recovery-copy-missing",
+        "neither this node nor a reachable member has a copy of the signer's keys",
+        "if the signer is online, run `keel mesh etcd tend` there. Otherwise bring another member"
+        " online, or use an export of the signer's keys with --from",
+    )
+
+
+def _available(state: State) -> Iterator[tuple[SignerCopy, bytes]]:
+    """The signer's copies, newest first. Then those of earlier signers that this node still has."""
+    host, node, signer = state.host, state.node, signer_of(state)
+    for copy in sorted(_copies(node), key=lambda copy: copy.ed25519 != signer):
+        members = store.others(node) if copy.ed25519 == signer else ()
+        if (sealed := files.obtain(host, node, copy.file, members)) is not None:
+            yield copy, sealed
+
+
+def _copies(node: Node) -> list[SignerCopy]:
+    """Every announced copy for the current recovery key, the highest counter first."""
+    key = node.view.recovery_key
+    copies = [copy for copy in node.roster.bodies(SignerCopy) if key and copy.key == key.key]
+    return sorted(copies, key=lambda copy: (copy.counter, copy.file.digest), reverse=True)
+
+
+def _publish(state: State) -> bool:
+    """On the signer, encrypt and announce the files if they differ from the newest copy."""
+    host = state.host
+    if state.authority is None or _may_be_behind(host):
+        return False
+    if not _has_changed(state, signer_state.collect(host, state.node)):
+        return False
+    with state.locked() as current:
+        node, key, root = current.node, current.node.view.recovery_key, current.authority
+        if key is None or root is None:
+            return False
+        content = signer_state.collect(host, node)
+        own = [copy for copy in node.roster.bodies(SignerCopy) if copy.ed25519 == node.key]
+        record = SignerCopy(
+            mesh=node.mesh,
+            ed25519=node.key,
+            key=key.key,
+            counter=1 + max((copy.counter for copy in own), default=0),
+            file=files.save(host, seal(key.sealing, codec.dumps(content))),
+            content=_digest(content),
+            root=certs.fingerprint(root.certificate),
+            time=host.clock.now(),
+        )
+        store.merge_locked(host, node, (node.seal(SIGNER_COPY, record),))
+    units.kick_sync(host)
+    return True
+
+
+def _may_be_behind(host: Host) -> bool:
+    """C3."""
+    return host.files.exists(host.paths.catching_up) or etcd_files.load_restored(host) is not None
+
+
+def _has_changed(state: State, content: signer_state.SignerState) -> bool:
+    """A lost file counts as a change: the other members may not have fetched it."""
+    copy, root = newest(state), state.authority
+    if copy is None or root is None or files.load(state.host, copy.file) is None:
+        return True
+    return (copy.content, copy.root) != (_digest(content), certs.fingerprint(root.certificate))
+
+
+def _digest(content: signer_state.SignerState) -> RecordHash:
+    return RecordHash(hashlib.sha256(codec.dumps(content.files)).hexdigest())
+
+
+def _prune(state: State) -> None:
+    """Delete superseded files (C2)."""
+    host = state.host
+    if len(host.files.names(host.paths.recovery)) <= len(wanted(state)):
+        return
+    with state.locked() as current:
+        refs = wanted(current)
+        awaits_copy = signer_of(current) is not None and newest(current) is None
+        if not awaits_copy and all(files.load(host, ref) is not None for ref in refs):
+            files.keep_only(host, refs)

@@ -1,0 +1,173 @@
+"""Carries out `keel mesh replace`.
+
+Invariants:
+(R1) Nothing changes before every responding survivor has consented (keel.mesh.recovery.consent).
+(R2) The dead members are removed first. From then on they cannot reach a survivor, and no later
+     step waits for them.
+(R3) Each step finds out from the disk whether it is still needed. So the same command completes a
+     run that was interrupted anywhere.
+(R4) The tokens are created last. A new machine therefore never joins a mesh without a signer or a
+     quorum, and never meets the dead member under its own name.
+"""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+from msgspec import Struct
+
+from keel.errors import DeadlinePassed, KeelError
+from keel.mesh import etcd_hooks
+from keel.mesh.channel import broadcast
+from keel.mesh.etcd.cluster import member_removal, reset
+from keel.mesh.etcd.signer import catch_up, export, record as signer_record
+from keel.mesh.etcdstate import files as etcd_files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.invite.invite_state import InviteState, Successor
+from keel.mesh.lifecycle import inviter
+from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.records import REPLACEMENT
+from keel.mesh.node import store, units
+from keel.mesh.reconcile import sync
+from keel.mesh.recovery import consent, signer_copy
+from keel.mesh.replace import survey as replace_survey
+from keel.mesh.replace.survey import Order, Survey
+from keel.mesh.replace.targets import Target
+from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.outcome import Plan, Row, Waiting
+from keel.ports import Deadline, Host, attempts
+from keel.spec.model import Spec
+
+SURVEY_SECONDS = 30.0
+"""A survey that is older when the operator confirms is repeated."""
+CATCH_UP_SECONDS = 120.0
+
+
+class Replaced(Struct, frozen=True, kw_only=True):
+    found: Survey
+    invites: tuple[InviteState, ...] = ()
+    waiting: tuple[Waiting, ...] = ()
+    """What the timers still have to do."""
+
+
+def replace(host: Host, spec: Spec, order: Order, confirm: Callable[[Survey], None]) -> Replaced:
+    """`confirm` shows the plan, and raises unless the operator accepts it."""
+    with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
+        found = replace_survey.begin(host, order.names)
+        if all(target.newcomer and not target.member for target in found.targets):
+            return Replaced(found=found)
+        sync.exchange_rosters(host, spec, found.node)
+        found = _confirmed_survey(host, spec, order, confirm)
+        asked = [member for member in found.survivors if member.speaks(REPLACEMENT)]
+        consent.collect(host, found.node, asked, found.request(consent.Stage.CONSENT))  # R1
+        result = _carry_out(host, spec, order, found)
+        consent.release(host, found.node, asked)
+    return result
+
+
+def plan(found: Survey) -> Plan:
+    capable = [member for member in found.dead if member.capable]
+    take_over = "make this node the signer, with the same root certificate"
+    restart = "start a new etcd cluster from this node's data, because the quorum is lost"
+    return Plan.of(
+        *_steps("sign-removal", found.dead, "remove {} from the mesh, permanently"),
+        (found.signer_files is not None, "sign", "this node", take_over),
+        (found.needs_reset, "reset", "etcd", restart),
+        *_steps("etcd-member", capable, "remove {} from etcd, and revoke its certificates"),
+        *(
+            (_needs_invite(one), "make-invite", one.name, f"print a token for the new {one.name}")
+            for one in found.targets
+        ),
+    )
+
+
+def _steps(action: str, members: Iterable[Member], text: str) -> list[Row]:
+    return [(True, action, member.display, text.format(member.display)) for member in members]
+
+
+def _needs_invite(target: Target) -> bool:
+    return target.invite is None and target.newcomer is None
+
+
+def _confirmed_survey(
+    host: Host, spec: Spec, order: Order, confirm: Callable[[Survey], None]
+) -> Survey:
+    """A run that only prints the tokens again asks nothing."""
+    found = replace_survey.survey(host, spec, order)
+    while found.dead or found.needs_reset or found.signer_files is not None:
+        expiry = Deadline.after(host.clock, SURVEY_SECONDS)
+        confirm(found)
+        if not expiry.passed(host.clock):
+            break
+        confirmed = found
+        found = replace_survey.survey(host, spec, order)
+        if plan(found) == plan(confirmed) and found.dead == confirmed.dead:
+            break
+    return found
+
+
+def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
+    if found.dead:
+        _remove(host, spec, found)  # R2
+    if found.signer_files is not None:
+        export.take_over(host, found.signer_files)
+        host.console.say("This node is now the signer.")
+    signer_record.follow(host)  # completes a takeover that was interrupted
+    sync.sync(host, spec)  # a node that reached no member refuses requests until its next sync
+    _catch_up(host)
+    if found.needs_reset:
+        reset.reset(host, store.require(host), ())
+        host.console.say("etcd is running again, with this node's data.")
+    waiting: list[Waiting] = []
+    for target in found.targets:
+        node = store.require(host)
+        waiting += member_removal.finish_removal(host, node, target.key, target.name).waiting
+    with suppress(KeelError):  # the timer retries, and reports the error
+        signer_copy.maintain(State(host))
+    invites = [_invite(host, spec, order, one) for one in found.targets if one.newcomer is None]
+    units.kick_tend(host)
+    return Replaced(found=found, invites=tuple(invites), waiting=tuple(waiting))
+
+
+def _remove(host: Host, spec: Spec, found: Survey) -> None:
+    """The members are offline, so dropping their peers cannot cut the operator off. That is why
+    this is no pending network change."""
+    with commit_confirm.changing(host) as node:
+        records: list[bytes] = []
+        for member in found.dead:
+            if found.keys is None:
+                node, raws = store.sign(host, node, record_builder.new_removal, member.key)
+                records += raws
+            else:
+                pairs = (node.identity.signing, found.keys.signing)
+                now = host.clock.now()
+                envelope = record_builder.new_key_removal(node.roster, *pairs, member.key, now=now)
+                records.append(dsse.encode(envelope))
+        node, _ = store.merge_locked(host, node, records)
+        tunnel.update_peers(host, spec, node)
+    broadcast.push_records(host, node, found.survivors, tuple(records))
+    names = join_names(member.display for member in found.dead)
+    host.console.say(f"Removed {names} from the mesh.")
+
+
+def _catch_up(host: Host) -> None:
+    """A new signer signs nothing until it has learned from the members what was signed."""
+    if State(host).authority is None or etcd_files.load_restored(host) is None:
+        return
+    waiting: tuple[Waiting, ...] = ()
+    for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=2.0):
+        host.console.waiting("Asking the other members which certificates they have")
+        with store.between_passes(host):
+            waiting = catch_up.catch_up(State(host)).waiting
+        if not waiting:
+            return
+    raise DeadlinePassed("the new signer's catch-up", waiting[0].waiting_for)
+
+
+def _invite(host: Host, spec: Spec, order: Order, target: Target) -> InviteState:
+    """R4."""
+    if target.invite is not None:
+        return target.invite
+    etcd = etcd_hooks.token_info(host, store.require(host))
+    successor = Successor(name=target.name, replaces=target.key, typed=order.names)
+    return inviter.make_invite(host, spec, etcd, successor=successor).state

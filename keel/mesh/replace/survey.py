@@ -1,0 +1,237 @@
+"""Finds out what `keel mesh replace` has to do, and refuses whatever it could not finish.
+
+The dry run and the real run use the same survey. It changes no member and stops no service.
+"""
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.errors import PeerError, Refused
+from keel.mesh.channel import broadcast, rpc
+from keel.mesh.etcd.ca import health_probe
+from keel.mesh.etcd.cluster import member_removal, reset
+from keel.mesh.etcd.credentials import commands as credentials
+from keel.mesh.etcd.signer import catch_up, record as signer_record, state as signer_state
+from keel.mesh.etcd.signer.state import SignerState
+from keel.mesh.etcdpki.ledger import valid_credentials
+from keel.mesh.etcdstate import Stage
+from keel.mesh.etcdstate.signer import signer_member, signer_of, verified_signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.invite.files import load_invites
+from keel.mesh.lifecycle import inviter
+from keel.mesh.membership import record_builder
+from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.records import REPLACEMENT, SignerCopy
+from keel.mesh.node import removed, store
+from keel.mesh.node.store import Node
+from keel.mesh.recovery import consent, key as recovery_key, signer_copy
+from keel.mesh.recovery.key import Unlocked
+from keel.mesh.replace import other_ways, targets as replace_targets
+from keel.mesh.replace.targets import Target
+from keel.mesh.wireguard import commit_confirm
+from keel.ports import Host
+from keel.record_types import replace
+from keel.spec.model import Spec
+from keel.types import SigningKey
+
+
+class Order(Struct, frozen=True, kw_only=True):
+    """The command line."""
+
+    names: tuple[str, ...]
+    key_file: Path | None = None
+    read_export: Callable[[], SignerState] | None = None
+    """Reads the files that --from names. It may ask for a passphrase."""
+
+
+class Survey(Struct, frozen=True, kw_only=True):
+    node: Node
+    """This node, with the dead members left out of `store.others`."""
+    targets: tuple[Target, ...]
+    survivors: tuple[Member, ...] = ()
+    """The other members that respond."""
+    keys: Unlocked | None = None
+    signer_files: SignerState | None = None
+    """Set if this node has to become the signer."""
+    outdated_copy: SignerCopy | None = None
+    """Set if `signer_files` come from a copy that was not the signer's newest."""
+    needs_reset: bool = False
+    credentials: tuple[tuple[str, str], ...] = ()
+    """The programs' credentials that die with the members, as (member, program)."""
+
+    @property
+    def dead(self) -> list[Member]:
+        """The members that are still to be removed."""
+        return [target.member for target in self.targets if target.member]
+
+    def request(self, stage: consent.Stage) -> consent.AskReplacement:
+        dead = tuple(member.key for member in self.dead)
+        names = tuple(target.name for target in self.targets if target.newcomer is None)
+        return consent.AskReplacement(stage=stage, dead=dead, names=names)
+
+
+def begin(host: Host, names: Sequence[str]) -> Survey:
+    """The part of the survey that asks no other member."""
+    node = store.require(host)
+    removed.refuse_removed(host, node)
+    commit_confirm.refuse_pending(host)
+    invites, now = load_invites(host), host.clock.now()
+    targets = tuple(replace_targets.resolve(node.roster, node.view, invites, names, now))
+    keys = {target.key for target in targets}
+    if node.key in keys:
+        raise Refused(
+            "replace-self",
+            f"this node is {node.name}, and cannot replace itself",
+            "run this command on a surviving member. To retire this machine, run `keel mesh leave`",
+        )
+    return Survey(node=replace(node, suspended=node.suspended | keys), targets=targets)
+
+
+def survey(host: Host, spec: Spec, order: Order) -> Survey:
+    found = begin(host, order.names)
+    node = found.node
+    uninvited = [one for one in found.targets if one.invite is None and one.newcomer is None]
+    inviter.check_may_invite(host, spec, count=len(uninvited))
+    if order.key_file is not None:
+        found = replace(found, keys=recovery_key.unlock(host, node, order.key_file))
+    found = replace(found, survivors=_ask_members(host, found))
+    if found.keys is not None:
+        recovery_key.refuse_older_members(host, node, found.survivors)
+    found = replace(found, needs_reset=_needs_reset(host, found))
+    found = _find_signer_files(host, found, order)
+    _refuse_without_right(found)
+    return replace(found, credentials=_lost_credentials(host, found))
+
+
+def _needs_reset(host: Host, found: Survey) -> bool:
+    """Whether etcd has lost its quorum permanently. Refused if this node cannot reset it."""
+    node = found.node
+    if not any(member_removal.was_capable(node, target.key) for target in found.targets):
+        return False
+    state = State(host, node)
+    if state.cluster.stage is not Stage.FORMED and not reset.is_in_progress(host, node):
+        _refuse_outside_cluster(state)
+        return False
+    refusal = reset.survey(host, node, [member.key for member in found.dead]).refusal
+    if refusal is None:
+        return True
+    if refusal.rule in ("reset-has-leader", "reset-has-quorum"):
+        return False
+    if refusal.rule == "reset-no-signer" and _signer_is_dead(state, found):
+        return True
+    names = [target.name for target in found.targets]
+    raise other_ways.for_reset(refusal, names, _offline(found))
+
+
+def _lost_credentials(host: Host, found: Survey) -> tuple[tuple[str, str], ...]:
+    """Read the signer's ledger, or else ask the signer. An offline signer gives an empty list."""
+    dead = {member.key: member.name for member in found.dead if member.capable}
+    issued: list[tuple[SigningKey, str | None]] = []
+    if found.signer_files is not None:
+        ledger = signer_state.ledger_of(host, found.signer_files)
+        issued += (
+            (line.ed25519, line.name) for line in valid_credentials(ledger, host.clock.now())
+        )
+    elif dead and signer_member(State(host, found.node)) not in (
+        None,
+        *_offline(found),
+        *found.dead,
+    ):
+        issued += ((one.member, one.name) for one in credentials.ask_list(host, found.node)[0])
+    return tuple(sorted({(dead[key], name) for key, name in issued if key in dead and name}))
+
+
+def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
+    """Check, here and on every survivor at the same time, that the dead members are offline."""
+    node, asked = found.node, found.request(consent.Stage.CHECK)
+    consent.check(host, node, node.key, asked)
+    current = [member for member in store.others(node) if member.speaks(REPLACEMENT)]
+    older = [member for member in store.others(node) if member not in current]
+    if found.dead:
+        host.console.waiting(f"Checking that {list_names(found.dead)} cannot be reached")
+    replies = rpc.call_all(
+        host,
+        node,
+        dict.fromkeys(current, asked),
+        REPLACEMENT,
+        consent.Agreed,
+        meanwhile=lambda: consent.refuse_living(host, node, asked.dead),
+    )
+    responding = broadcast.answered(replies)
+    for member in responding:
+        reply = replies[member]
+        if isinstance(reply, PeerError):
+            raise consent.objection(reply)
+    return (*responding, *broadcast.answered(broadcast.ping(host, node, older)))
+
+
+def _offline(found: Survey) -> list[Member]:
+    """The members that can run etcd, do not respond, and were not declared dead."""
+    capable = health_probe.capable_others(found.node)
+    return [member for member in capable if member not in found.survivors]
+
+
+def _refuse_outside_cluster(state: State) -> None:
+    """Only a member of the cluster can reset it."""
+    answers = health_probe.probe_capable(state)
+    voters = [member for member, answer in answers.items() if answer.stage is Stage.FORMED]
+    if voters and not any(answer.sees_leader for answer in answers.values()):
+        raise Refused(
+            "replace-not-in-cluster",
+            "etcd has no leader, and this node has none of its data",
+            f"run the same command on {voters[0].display}",
+        )
+
+
+def _signer_is_dead(state: State, found: Survey) -> bool:
+    return signer_of(state) in {target.key for target in found.targets}
+
+
+def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
+    """If the signer is dead, get its files, and check that this node can sign with them."""
+    state = State(host, found.node)
+    if not _signer_is_dead(state, found):
+        return found
+    if verified_signer(state) is None or not state.roots:
+        if capable := [member for member in found.survivors if member.capable]:
+            raise Refused(
+                "replace-not-in-cluster",
+                "the signer is among the dead members, and this node cannot run etcd",
+                f"run the same command on {capable[0].display}",
+            )
+        return found  # etcd has died altogether, and only the mesh is left
+    if order.read_export is not None:
+        found = replace(found, signer_files=order.read_export())
+    elif found.keys is not None:
+        opened = signer_copy.open_newest(state, found.keys)
+        outdated = None if opened.is_newest else opened.record
+        found = replace(found, signer_files=opened.state, outdated_copy=outdated)
+    else:
+        signer = found.node.name_of(signer_of(state) or found.node.key)
+        raise other_ways.without_signer_files(found.node, signer, needs_reset=found.needs_reset)
+    assert found.signer_files is not None  # noqa: S101  # both branches have set it
+    signer_record.draft_takeover(host, found.node, found.signer_files)
+    offline = _offline(found)
+    if not catch_up.is_enough(offline, health_probe.capable_others(found.node)):
+        raise Refused(
+            "replace-too-few",
+            "a new signer needs to hear from more than half of the other members that can run etcd",
+            f"bring {list_names(offline)} online, or name that member as dead too",
+        )
+    return found
+
+
+def _refuse_without_right(found: Survey) -> None:
+    node = found.node
+    if found.keys is not None:
+        return
+    rights = {
+        member: record_builder.right_to_remove(node.roster, node.key, member.key)
+        for member in found.dead
+    }
+    if foreign := [member for member in rights if rights[member] is record_builder.Right.NONE]:
+        raise other_ways.without_right(
+            node, foreign, found.dead, found.survivors, needs_reset=found.needs_reset
+        )

@@ -1,0 +1,85 @@
+"""Decides which members the names on the command line of `keel mesh replace` stand for.
+
+The new machine gets the name of the dead one. So the same command, run again, must not take the
+name for the new machine. The invites of the first run record what each name stood for.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from msgspec import Struct
+
+from keel.errors import Refused
+from keel.mesh.invite.invite_state import InviteState, open_successors
+from keel.mesh.membership import members
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import Admission, Genesis
+from keel.mesh.membership.roster import Roster
+from keel.types import NodeName, SigningKey
+
+
+class Target(Struct, frozen=True, kw_only=True):
+    """A dead member, and how far its replacement has come."""
+
+    name: NodeName
+    key: SigningKey
+    member: Member | None
+    """None once the dead member is removed."""
+    invite: InviteState | None
+    """The open invite for the new machine."""
+    newcomer: Member | None
+    """The new machine, once it has joined."""
+
+
+def resolve(
+    roster: Roster,
+    view: members.View,
+    invites: Sequence[InviteState],
+    texts: Sequence[str],
+    now: datetime,
+) -> list[Target]:
+    keys = [_earlier_meaning(invites, text, texts) or _find(roster, view, text) for text in texts]
+    targets = []
+    for key in dict.fromkeys(keys):
+        member = view.by_key(key)
+        name = member.name if member else NodeName(members.name_of(roster, key))
+        invite = open_successors(invites, now).get(name)
+        newcomer = next((other for other in view.named(name) if other.key != key), None)
+        targets.append(Target(name=name, key=key, member=member, invite=invite, newcomer=newcomer))
+    return targets
+
+
+def _earlier_meaning(
+    invites: Sequence[InviteState], text: str, texts: Sequence[str]
+) -> SigningKey | None:
+    """The key that this name stood for, if this command repeats an earlier one or a part of it."""
+    newest_first = sorted(invites, key=lambda invite: invite.made, reverse=True)
+    successors = (invite.successor for invite in newest_first)
+    last = next((one for one in successors if one is not None and one.name == text), None)
+    if last is None or not set(texts) <= set(last.typed):
+        return None
+    return last.replaces
+
+
+def _find(roster: Roster, view: members.View, text: str) -> SigningKey:
+    """A live member, or else the member of that name that was admitted last and then removed."""
+    try:
+        return members.find(view, text).key
+    except Refused as refusal:
+        admissions: list[Admission | Genesis] = [roster.founding.genesis, *roster.bodies(Admission)]
+        gone = [
+            body
+            for body in admissions
+            if body.ed25519 in view.removed and _is_called(roster, body, text)
+        ]
+        if not gone or refusal.rule != "member-unknown":
+            raise
+        return max(gone, key=lambda body: body.time).ed25519
+
+
+def _is_called(roster: Roster, body: Admission | Genesis, text: str) -> bool:
+    name, _, digits = text.partition("~")
+    address = roster.founding.address_of(body.ed25519).compressed
+    return text in (body.ed25519, address) or (
+        name == body.name and body.ed25519.startswith(digits)
+    )

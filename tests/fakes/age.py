@@ -1,0 +1,60 @@
+"""`age` and `age-keygen` for simulated nodes. The keys are real, and the file format is not.
+
+netns/etcd/test_age.py and the scenarios use the real programs."""
+
+import hashlib
+from pathlib import Path
+
+from keel.errors import BadSignature
+from keel.mesh.membership.key_pairs import seal, unseal, wg_pair
+from keel.ports import Completed, Random
+from keel.spec import recipient
+from keel.types import Secret, WgKey
+from tests.fakes.machine import Call
+
+MAGIC = b"age-encryption.org/v1\n"
+PRIVATE = "AGE-SECRET-KEY-1"
+ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+
+
+def key_file(seed: bytes) -> bytes:
+    return f"# public key: {recipient_of(seed)}\n{PRIVATE}{seed.hex().upper()}\n".encode()
+
+
+def recipient_of(seed: bytes) -> str:
+    """A well-formed age recipient: Bech32 of 32 bytes."""
+    number = int.from_bytes(hashlib.sha256(seed).digest()) << 4
+    digits = [number >> shift & 31 for shift in range(255, -1, -5)]
+    checksum = recipient._bech32_checksum(b"age", [*digits, 0, 0, 0, 0, 0, 0]) ^ 1
+    digits += [checksum >> shift & 31 for shift in range(25, -1, -5)]
+    return "age1" + "".join(ALPHABET[digit] for digit in digits)
+
+
+def keygen(random: Random, call: Call) -> bytes:
+    return key_file(random.bytes(32))
+
+
+def age(call: Call) -> bytes | Completed:
+    options = dict(word.split("=", 1) for word in call.argv if "=" in word)
+    source = Path(call.argv[-1]).read_bytes() if "--" in call.argv else call.stdin
+    if "--encrypt" in call.argv:
+        result = MAGIC + seal(_public(options["--recipient"]), source)
+    else:
+        seed = bytes.fromhex(call.stdin.decode().partition(PRIVATE)[2].strip())
+        try:
+            result = unseal(_private(recipient_of(seed)), source.removeprefix(MAGIC))
+        except BadSignature:
+            error = b"age: error: no identity matched any of the recipients"
+            return Completed(returncode=1, stdout=b"", stderr=error)
+    if "--output" not in options:
+        return result
+    Path(options["--output"]).write_bytes(result)
+    return b""
+
+
+def _private(public_key: str) -> Secret:
+    return wg_pair(Secret(hashlib.sha256(public_key.encode()).digest())).private
+
+
+def _public(public_key: str) -> WgKey:
+    return wg_pair(_private(public_key)).public
