@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 KEEL_CACHE ?= $(HOME)/.cache/keel
-# One environment for each Python and each set of pins.
+# Each Python version and each set of pins has its own environment.
 VENV_FACTS := python3 -VV 2>/dev/null; sed -n "/^dev = /,/^]/p" pyproject.toml
 VENV := $(KEEL_CACHE)/venv-$(shell ($(VENV_FACTS)) | sha256sum | cut -c1-12)
 PY := $(VENV)/bin/python
@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 -include netns/lab.mk tests/etcdpki/pki.mk tests/monitoring/alerts.mk
 
 .PHONY: help
-help: ## this list
+help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 19
 
 $(VENV)/done: pyproject.toml
@@ -26,39 +26,39 @@ $(VENV)/done: pyproject.toml
 	@touch $@
 
 .PHONY: venv
-venv: $(VENV)/done ## the pinned Python environment of developers, cached outside the checkout
+venv: $(VENV)/done ## create the pinned Python environment, cached outside the checkout
 
 .PHONY: test
-test: venv ## the fast tests (a minute or two): unit, flow, lint of docs
+test: venv ## run the quick unit, flow and documentation tests (a minute or two)
 	$(PY) -m pytest -n 2 --dist worksteal -m "$(FAST)" tests
 
 .PHONY: lives
-lives: venv ## the flows' tests in which whole nodes live for hours; make coverage has them too
+lives: venv ## run the flow tests that simulate hours of operation
 	$(PY) -m pytest -n 2 --dist worksteal -m lives tests
 
 .PHONY: slow
-slow: venv ## every flow killed at a few of its effects, and a year in fast motion
+slow: venv ## kill every flow at a few of its effects, and simulate a year of operation
 	$(PY) -m pytest -n 2 --dist worksteal -m slow tests
 
 .PHONY: coverage
-coverage: venv ## the tests of test and lives, and which lines and branches of keel/mesh they run
+coverage: venv ## run `test` and `lives`, and report line and branch coverage
 	$(PY) -m pytest -n 2 --dist worksteal -m "$(ALL)" --cov --cov-branch --cov-config=tests/coveragerc \
 		--cov-report=term-missing:skip-covered tests
 
 .PHONY: kill
-kill: venv ## every flow killed at many of its effects, in up to an hour; make slow has a few
+kill: venv ## kill every flow at many of its effects (up to an hour)
 	$(PY) -m pytest -n 2 --dist worksteal -m long tests/flow
 
 .PHONY: kill-all
-kill-all: venv ## every flow killed at every one of its effects; takes two hours and more
+kill-all: venv ## kill every flow at each of its effects (two hours or more)
 	$(PY) -m pytest -n 2 --dist worksteal -m exhaustive tests/flow
 
 .PHONY: fuzz
-fuzz: venv ## ten thousand generated messages to every endpoint of the channel
+fuzz: venv ## send ten thousand generated messages to every endpoint of the channel
 	$(PY) -m pytest -n 2 --dist worksteal -m fuzz tests
 
 .PHONY: lint
-lint: venv ## ruff, mypy, import contracts, spelling, and that each of them can turn red
+lint: venv ## check style, types, imports and spelling, and test that each check can fail
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy

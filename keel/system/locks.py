@@ -1,4 +1,4 @@
-"""Locks between processes, with flock on a file that contains the holder's process ID.
+"""Locks between processes, with flock on a file that contains the owner's process ID.
 
 The kernel releases the lock when the process exits, so a killed keel never leaves a lock behind.
 The file is never removed. Otherwise two processes could lock two different files of the same name.

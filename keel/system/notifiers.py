@@ -49,7 +49,7 @@ class Notifiers:
     def at_once(
         self, sends: Mapping[str, Callable[[], None]], *, timeout_seconds: float
     ) -> Iterator[_Ended]:
-        """Run each delivery in a thread (M3), and yield its result when it ends or times out."""
+        """Run each delivery in a thread (M3), and yield its result on completion or timeout."""
         ended: queue.SimpleQueue[_Ended] = queue.SimpleQueue()
         for name, send in sends.items():
             threading.Thread(target=_send, args=(name, send, ended), daemon=True).start()

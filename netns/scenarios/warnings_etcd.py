@@ -55,7 +55,7 @@ def users_enabled(lab: Lab, report: Report) -> None:
 
 
 def member_removed(lab: Lab, report: Report) -> None:
-    """Somebody removes c from etcd's member list with etcdctl."""
+    """An operator removes c from etcd's member list with etcdctl."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
     peer = f"https://[{etcdcluster.address(lab, C)}]:2380"
     (member,) = (member for member, url, _ in etcdcluster.cluster(lab, A).members if url == peer)

@@ -36,7 +36,7 @@ class BootstrapAttempt:
         reserved: When the attempt began.
         expires: When the attempt expires, unless it is confirmed.
         joiner: The key of the joining node on whose confirmation the attempt depends, if any.
-        confirmed: Whether the members may be told to start.
+        confirmed: Whether the signer may send the attempt's record to the members.
         given_up: The keys of the members that have abandoned the attempt.
         over: Whether the attempt was canceled, or was replaced by a later attempt.
         extra: The fields that a newer version of keel wrote.

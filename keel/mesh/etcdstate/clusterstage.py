@@ -131,9 +131,9 @@ def start(
     """Return the state after a verified cluster record was accepted.
 
     `record` is the record's hash. `formation`, `nonce`, `epoch` and `cluster_id` are its fields.
-    `replaced` is the member ID that this node gives up, and `marker` is the marker on disk.
+    `replaced` is the member ID that this node discards, and `marker` is the marker on disk.
 
-    A formed member only stores `record` and `epoch`, unless it gives up its member ID. Any other
+    A formed member only stores `record` and `epoch`, unless it discards its member ID. Any other
     member is STARTING afterwards. A different formation or a new member ID begins a new attempt,
     whose number is higher than the marker's.
     """

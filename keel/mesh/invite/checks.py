@@ -4,7 +4,7 @@ The refusals are printed on the joining node. In their texts, "this node" is tha
 
 Invariants:
 (J1) A sender that fails `authenticate` learns nothing about the cause. A sender that passes it has
-     the invite's secret, and is told why `validate` refuses.
+     the invite's secret, and receives the reason for a refusal by `validate`.
 (J2) A request must be signed by the key that it asks to admit.
 (J3) An invite admits one key. Only that key may repeat the request, and only while the invite is
      open.

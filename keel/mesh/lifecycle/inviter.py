@@ -3,8 +3,9 @@
 Invariants:
 (A1) The claim is stored first, then the new node's WireGuard peer is added, and only then is the
      answer sent. So the inviter never forgets a node that it has answered.
-(A2) The admission enters the roster only when the new node confirms its join. Until then the
-     admission is kept in the claim, and a repeated request gets the same admission.
+(A2) The admission enters the roster only when the new node confirms its join, or together with a
+     removal (A5). Until then the admission is kept in the claim, and a repeated request gets the
+     same admission.
 (A3) No join fails because of its etcd part.
 (A4) The nonce of an admission is the ID of its invite. So the roster proves that an invite was
      used, even after the inviter's disk was restored from an older backup.

@@ -81,7 +81,7 @@ def _before_start(state: State, answer: EtcdPart, outcome: JoinOutcome) -> EtcdN
         return EtcdNews(sentence, notes)
     if answer.state is EtcdHint.RUNNING:
         return EtcdNews("This node is waiting to be added to the etcd cluster.", notes)
-    # Only the signer knows whether there is a cluster. It has told either the join or the tend.
+    # Only the signer knows whether there is a cluster. The join or the tend has its answer.
     signer_was_asked = answer.grant is not None or not outcome.busy
     if outcome.unfinished or not signer_was_asked:
         return EtcdNews(notes=notes)

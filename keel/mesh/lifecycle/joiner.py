@@ -14,7 +14,7 @@ Invariants:
 (N3) The node accepts only an answer that is signed by the inviter that the token names, has the
      genesis of the token's mesh, and makes this node a member.
 (N4) The membership is on disk, the genesis last, before the confirmation is sent. The pending join
-     is deleted only after the inviter has answered the confirmation.
+     is deleted only after the inviter has answered the confirmation, or at the operator's request.
 (N5) Only one join or leave runs on a host at a time. Two would reconfigure each other's interface.
 """
 

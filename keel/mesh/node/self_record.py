@@ -1,4 +1,4 @@
-"""Keeps this node's self record in line with its spec, its keys and its trust roots.
+"""Keeps this node's self record consistent with its spec, its keys and its trust roots.
 
 Invariants:
 (R1) A new self record has a higher counter than the newest known one, and no lower disk age.

@@ -60,7 +60,7 @@ def make_room(
     next_step: str = "run `keel mesh etcd backup now`",
 ) -> tuple[Snapshot, ...]:
     """The oldest snapshots that must be deleted to leave space for a new snapshot and for etcd.
-    `next_step` tells the operator what to do after freeing space."""
+    `next_step` is what the operator must do after freeing space."""
     needed = 2 * database_bytes + ETCD_BYTES
     to_delete = []
     for snapshot in reversed(kept[1:]):

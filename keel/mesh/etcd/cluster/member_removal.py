@@ -5,7 +5,7 @@ Invariants:
      etcd gives a list, the check assumes the least favorable list that fits what this node knows.
 (R2) A member leaves etcd's list last, after its removal is in the roster and its WireGuard peer is
      gone. A revocation would not cut the member off, because it closes no open connection.
-(R3) One of two voters leaves etcd's list first, while both voters can still agree.
+(R3) As an exception to R2, one of two voters leaves etcd's list first, while both can still agree.
 (R4) A local block, or a vote that has no majority yet, never changes etcd's list.
 (R5) Any member of etcd completes a removal that is in the roster. It removes one member at a time,
      and reads the list again after each.

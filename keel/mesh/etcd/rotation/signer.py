@@ -9,7 +9,8 @@ Invariants:
      record has not changed since.
 (O3) The members to wait for come from a member list that etcd's quorum confirms. A member that is
      offline is awaited until it is removed.
-(O4) The old root is dropped only when no member and no program needs it.
+(O4) `rotate-ca` drops the old root only when no member and no program needs that root.
+     `replace-ca-now` drops the old root at once.
 (O5) A signer never uses the number of one of its roots again, not even after a rollback.
 (O6) A rollback revokes all certificates of the new root before the record stops naming that root.
 (O7) `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can
