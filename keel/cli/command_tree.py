@@ -128,7 +128,7 @@ MESH = GroupWithHeadings(
     headings={
         "create": "membership",
         "status": "inspection",
-        "sync": "normally automatic",
+        "sync": "commands that keel runs automatically",
         "trust": "command groups",
     },
     children=(
@@ -138,10 +138,14 @@ MESH = GroupWithHeadings(
         _entry("leave", "mesh.leave", "remove this node from the mesh"),
         _entry("remove", "remove.remove", "remove another member from the mesh and from etcd"),
         _entry("replace", "replace.replace", "replace dead members with new machines"),
-        _entry("recovery-key", "recovery_key.recovery_key", "create the key that `replace` needs"),
+        _entry(
+            "recovery-key",
+            "recovery_key.recovery_key",
+            "create the key for `replace`, before a member dies",
+        ),
         _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
         _entry("log", "mesh.log", "show the history of joins, removals and commands"),
-        _entry("doctor", "mesh.doctor", "check this node's clock, on which certificates depend"),
+        _entry("doctor", "mesh.doctor", "check this node's clock"),
         _entry("sync", "sync.sync", "exchange the list of members with the other members now"),
         _entry("up", "mesh.up", "bring up the WireGuard interface and its firewall rules"),
         TRUST,
@@ -180,8 +184,9 @@ SPEC = Group(
 TREE = Group(
     name="keel",
     summary="run a private mesh of Debian servers with an etcd cluster",
-    description="keel connects Debian servers in a private WireGuard network, the mesh. When three "
-    "servers in the mesh can run etcd, keel also starts a highly available etcd cluster on them."
+    description="keel connects Debian servers in a private WireGuard network, the mesh. A node is a "
+    "server on which keel is installed, and a member is a node in the mesh. When at least three "
+    "members have the package keel-overlay-etcd, keel also starts a highly available etcd cluster."
     "\n\n"
     "To start a mesh, run `keel mesh create`. To check a mesh, run `keel mesh status`. The guide "
     "is /usr/share/doc/keel/docs/mesh.md.",

@@ -34,7 +34,8 @@ def create(host: Host) -> Report:
 
     The command creates this node's keys and brings up the WireGuard interface. If this node can run
     etcd, it also becomes the signer, the member that issues etcd's certificates. etcd starts when
-    the mesh has three members that can run it.
+    the mesh has three members that can run it. A node can run etcd if the package keel-overlay-etcd
+    is installed, and /etc/keel/spec.yaml has `installation.mode: cloud_advanced`.
 
     If the command is interrupted, run it again. On a node that is already in a mesh, it creates no
     second mesh.
@@ -69,8 +70,7 @@ def create(host: Host) -> Report:
     ),
     flag(
         "--discard-pending",
-        "abandon an unfinished join and exit; with --token-file, abandon an unfinished join to"
-        " another mesh and then join",
+        "cancel this node's unfinished join; with --token-file, then join with the new token",
     ),
 )
 def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report:
@@ -122,7 +122,7 @@ def _discard_pending(host: Host, spec: Spec) -> Report:
 
 @changes(
     "keel mesh leave",
-    flag("--yes", "do not ask for confirmation; not enough for options that need --confirm"),
+    flag("--yes", "do not ask for confirmation; some options need --confirm instead"),
     *remove.CONSENTS,
     argument("--confirm", "NAME", "give this node's name to confirm, instead of being asked"),
 )

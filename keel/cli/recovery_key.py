@@ -37,9 +37,14 @@ def recovery_key(
     Run this command once, on the member that created the mesh. Then move FILE to a safe place
     outside the mesh, such as a password manager. The key never becomes outdated.
 
+    If that member has been removed, the command names the member that has taken its place. Only on
+    that member does --replace work without the current key.
+
     From then on, every member keeps a current copy of the keys that sign etcd's certificates,
     encrypted to the recovery key. Copies of snapshots are also encrypted to that key, unless the
-    spec has a backup.recipient. Votes to remove a member no longer count.
+    spec has a backup.recipient.
+
+    `keel mesh remove --vote` and `--lost` stop working. Use `keel mesh remove --key` instead.
 
     Anyone who has the recovery key and root access to one member controls the whole mesh.
     """

@@ -33,11 +33,10 @@ CONSENTS = (
     "keel mesh remove web-3",
     argument("member", "NODE", "the name, address or key of the member to remove"),
     either(
-        flag("--vote", "vote to remove NODE; a vote cannot be taken back"),
+        flag("--vote", "block NODE and vote to remove it; the vote is final"),
         flag(
             "--lost",
-            "like --vote, for a member that is permanently lost; also works for the signer;"
-            " needs --confirm",
+            "cast the vote for a member that is permanently lost, even the signer; needs --confirm",
         ),
         argument("--key", "FILE", "remove NODE with the recovery key in FILE", type=absolute),
     ),
@@ -56,23 +55,24 @@ def remove(
 ) -> Report:
     """Remove a member from the mesh and from etcd, and revoke its certificates.
 
-    Run this command on the member that invited NODE. The removal is permanent: NODE can come back
-    only as a new member, with a new invite.
+    The removal is permanent. If NODE is dead and a new machine is to take its place, use `keel mesh
+    replace` instead. Otherwise there are three ways to remove NODE:
 
-    If NODE is dead and a new machine is to take its place, use `keel mesh replace` instead.
+    1. On the member that invited NODE, run the command without options. `keel mesh log` shows which
+    member that is.
 
-    With --key, the command works on any member. If the mesh has no recovery key, run the command
-    with --vote on more than half of all members instead. Each of them blocks NODE at once, and the
-    vote that makes a majority removes NODE.
+    2. On any member, run the command with --key and the mesh's recovery key.
 
-    Without --key or --vote, a member that did not invite NODE only blocks it, and exits with
-    status 6. A block disconnects this node from NODE, but NODE stays in the mesh. To lift a block,
-    run `keel mesh trust add --root NODE`. Two members that have run that command for each other can
-    also remove each other without votes.
+    3. If the mesh has no recovery key, run the command with --vote on more than half of the
+    members. NODE counts as one of the members.
 
-    keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
-    keel also refuses to remove the signer, the member that issues etcd's certificates. Move that
-    role first with `keel mesh etcd signer move NAME`.
+    In all other cases the command only blocks NODE, and exits with status 6. A block disconnects
+    this node from NODE, but NODE stays in the mesh. `keel mesh trust add --help` explains how to
+    lift a block.
+
+    The command refuses if etcd would lose its quorum, the majority that it needs to work. It also
+    protects the signer, the member that issues etcd's certificates. First move that role with `keel
+    mesh etcd signer move NAME`. If that is impossible, use --key or --lost, with --confirm.
 
     Exit status 4 means that you must confirm the change, because it could cut off your SSH session
     or no other member responds. Run `keel network confirm` within 120 seconds, or the change is

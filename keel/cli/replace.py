@@ -47,8 +47,9 @@ def replace(
 ) -> Report:
     """Replace dead members with new machines.
 
-    Run this command on any surviving member, and name all dead members. It prints a token for each
-    of them. Run `keel mesh join` with that token on a new machine, which then has the old name.
+    Run this command with --key on any surviving member, and name all dead members. It prints a
+    token for each of them. Run `keel mesh join` with that token on a new machine, which then has
+    the old name.
 
     The command removes the dead members from the mesh and from etcd, and revokes their
     certificates. If the member that signs etcd's certificates is dead, this node takes over. If
@@ -57,8 +58,8 @@ def replace(
     The command refuses a member that still responds. It shows its plan and asks before it changes
     anything. Run it again to finish an interrupted run, or to print the tokens again.
 
-    Without --key, the command works only where this node may remove the dead members. Otherwise it
-    prints the commands to use instead.
+    If the mesh has no recovery key, run the command on the member that invited the dead members. On
+    any other member it prints the commands to use instead.
     """
     if passphrase_file and source is None:
         raise UsageError("--passphrase-file can only be used with --from")

@@ -60,8 +60,8 @@ def check(host: Host, *, file: Path | None) -> Report:
 
     The command reports the first error, with the name of the setting and its line.
 
-    The exit status is 2 if the file is not valid, and 3 if the file renames the WireGuard interface
-    of a member.
+    The exit status is 2 if the file is not valid, and 3 if the file changes the name of this node's
+    WireGuard interface, which is not allowed while the node is in a mesh.
     """
     path = Path("/dev/stdin") if file == Path("-") else file or host.paths.spec
     spec = _read_spec(host, path, needed=True)

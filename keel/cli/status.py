@@ -63,7 +63,7 @@ def etcd_status(host: Host) -> Report:
         for certificate in found.etcd.certificates
     ]
     if rows:
-        parts.append(render.table(("CERTIFICATE", "ENDS", "SERIAL"), rows))
+        parts.append(render.table(("CERTIFICATE", "EXPIRES", "SERIAL"), rows))
     cluster = ClusterStatus(etcd=found.etcd, warnings=found.warnings)
     return Report(text="\n\n".join(parts), document=to_json(cluster))
 

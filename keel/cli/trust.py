@@ -13,7 +13,8 @@ ROOT = argument("--root", "NODE", "the name or address of the member", dest="mem
 def trust_list(host: Host) -> Report:
     """List the other members, and show which of them are trust roots of this node.
 
-    A trust root is a member from which this node accepts a new root certificate for etcd.
+    A trust root is a member, not a certificate. It may set up etcd on this node, and give this node
+    a new root certificate for etcd.
 
     The column ROOT shows `joined` for the member that invited this node, and `operator` for a
     member that you added with `keel mesh trust add`. Both are trust roots. The column shows
@@ -29,8 +30,9 @@ def trust_list(host: Host) -> Report:
 def trust_add(host: Host, *, member: str) -> Report:
     """Make a member a trust root of this node, and unblock it if this node blocks it.
 
-    This node accepts a new root certificate for etcd from a trust root. That is needed for
-    `keel mesh etcd form`, and to replace a signer that was lost together with its keys.
+    A trust root is a member that may set up etcd on this node, and give this node a new root
+    certificate for etcd. That is needed for `keel mesh etcd form`, and to replace a signer that
+    was lost together with its keys.
 
     If you make two members trust roots of each other, each of them can remove the other from the
     mesh.

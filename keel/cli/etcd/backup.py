@@ -84,8 +84,8 @@ def list_snapshots(host: Host) -> Report:
 def copy(host: Host) -> Report:
     """Copy the newest snapshot to every destination that does not have it yet.
 
-    The destinations are listed in backup.copies in the spec. If backup.recipient is set, each copy
-    is encrypted.
+    The destinations are listed in backup.copies in the spec. Each copy is encrypted to
+    backup.recipient, or else to the mesh's recovery key. With neither, copies are not encrypted.
 
     In a directory, keel keeps backup.keep copies from this node and deletes the older ones. Copies
     of another mesh or of an earlier cluster are never deleted.

@@ -66,8 +66,8 @@ def credentials(
 ) -> Report:
     """Create, list or revoke the certificates that programs need to connect to etcd.
 
-    Without options, the command lists the certificates of all members. Every certificate gives full
-    access to etcd.
+    Without options, the command lists the programs' certificates from all members. Every
+    certificate gives full access to etcd.
 
     For a program on this node, use --owner. The certificate, its key and the root certificates are
     installed in /etc/keel/credentials/NAME, and keel renews them every month.
@@ -132,7 +132,7 @@ def _list(host: Host, name: str | None) -> Report:
     rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after)) for p in matching]
     return report(
         "keel.credentials/1",
-        render.table(("MEMBER", "NAME", "USER", "ENDS"), rows),
+        render.table(("MEMBER", "NAME", "USER", "EXPIRES"), rows),
         credentials=[_document(program) for program in matching],
         complete=not why_partial,
         notes=(f"Only this node's certificates are shown, because {why_partial}",)

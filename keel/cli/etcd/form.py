@@ -28,7 +28,8 @@ from keel.record_types import fields_of, replace
     argument(
         "--replace-learner",
         "NAME",
-        "only remove this offline learner from etcd, so that the next waiting member can join",
+        "do not start a cluster; remove NAME, an offline member that does not vote yet, from etcd"
+        " so that the next member can join",
     ),
 )
 def form(
@@ -39,13 +40,15 @@ def form(
     The cluster normally starts automatically when the third member that can run etcd joins. You
     need this command if the mesh was created on a node that could not run etcd.
 
-    Three members that can run etcd must be online, including this node. The other two, and any
-    further ones, must trust this node: see `keel mesh trust add --help`. If a member is not ready,
+    Three members that can run etcd must be online, including this node. All other members that
+    can run etcd must trust this node: see `keel mesh trust add --help`. If a member is not ready,
     the command names that member and changes nothing.
 
-    This node becomes the signer, which is the member that issues etcd's certificates. If the mesh
-    already has a signer, run the command there. If the cluster already exists, the command adds
-    the members that can run etcd and are not in the cluster yet.
+    If the mesh has a signer, the member that issues etcd's certificates, run the command there.
+    Otherwise this node becomes the signer.
+
+    If the cluster already exists, the command adds the members that can run etcd and are not in the
+    cluster yet.
 
     With --dry-run, the command also checks the clocks, disks, versions and network links of the
     members. A failed check is advice, and does not prevent the cluster from starting.

@@ -30,15 +30,16 @@ def reset(
     """Create a new etcd cluster from this member's data, after most voters are permanently lost.
 
     Use this command only if the missing voters cannot be started again. etcd recovers without a
-    reset once most of its voters are running.
+    reset once most of its voters are running. If new machines are to take the place of the lost
+    ones, use `keel mesh replace`, which includes the reset.
 
     Run the command with --dry-run first. That compares the surviving members, and names the member
     with the newest data. Then run it on that member only, with --dead for each member that does not
-    respond. The signer must be reachable, and no member may have a leader.
+    respond. The signer must be reachable. The command refuses if any member still sees a leader.
 
     The new cluster keeps every acknowledged write that is on this member's disk. The other members
-    join the new cluster automatically, also if they return later. Their old data is moved aside,
-    not deleted.
+    join the new cluster automatically. So does a member that you declared dead, if it does return.
+    Their old data is moved aside, not deleted.
 
     If the command is interrupted, run it again.
     """

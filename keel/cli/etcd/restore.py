@@ -84,7 +84,7 @@ def restore(
     on all members.
 
     Keys that are not in the snapshot are deleted. On a terminal, the command asks before it deletes
-    keys. Keys that have a lease are skipped, unless you add --leased-keys.
+    keys. Keys with a lease, such as locks, are neither restored nor deleted without --leased-keys.
 
     The command first saves the current data in a new snapshot and prints its path. Restore that
     snapshot to undo the restore.

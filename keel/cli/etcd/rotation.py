@@ -68,7 +68,7 @@ def rotate_ca(
 
     When your programs work with the new root, run `drop-old`. etcd restarts once more on each
     member, and the old root's key is deleted. Until you run `drop-old`, `rollback` returns to the
-    old root, provided that the signer has its key.
+    old root, if the signer still has the old root's key.
     """
     if algorithm is not None and step not in (None, START):
         raise UsageError(f"--algorithm can only be used with `{START}`")

@@ -62,8 +62,9 @@ def signer(
     On the signer, `export FILE` writes the signer's keys to a new file that is encrypted with a
     passphrase. `move NODE` makes that member the signer, and removes the keys from this node.
 
-    If the signer is lost, run `replace --from PATH` on another member that runs etcd. That member
-    becomes the signer. The root certificate stays the same, and nothing restarts.
+    If the signer's machine is dead, use `keel mesh replace`, which also replaces the machine. To
+    take over only the role, run `keel mesh etcd signer replace --from PATH` on another member that
+    runs etcd. The root certificate stays the same, and nothing restarts.
 
     Without --from, `replace` creates a new root certificate, and etcd restarts on one member at a
     time. The old signer must be removed first, and the other members must trust this node. The

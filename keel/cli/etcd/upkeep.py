@@ -55,7 +55,7 @@ def restart(host: Host) -> Report:
     The command first checks with the other voters, so that two voters are never down at the same
     time. It refuses the restart while another voter is down or is being restarted.
 
-    If this member is a learner, or its etcd is down or has no leader, etcd is restarted without
+    If this member's etcd is down, has no leader or does not vote yet, etcd is restarted without
     that check.
     """
     with non_member.explaining(host, "start-"), store.between_passes(host):
@@ -133,7 +133,10 @@ def defrag(host: Host) -> Report:
     flag("--replace", "abandon this member's data and its etcd member ID", required=True),
 )
 def recover(host: Host, **_: bool) -> Report:
-    """Add this member to etcd again after its data was lost, corrupted or restored from a backup.
+    """Add this member to etcd again after its etcd data was lost or corrupted.
+
+    The command is also needed after this machine's disk was restored from a backup. It is not
+    needed after `keel mesh etcd restore`. The option --replace is required.
 
     The member is removed from etcd, and added again as a learner (a member that does not vote). Its
     old data is moved aside, not deleted. It copies the data from the other members, and then

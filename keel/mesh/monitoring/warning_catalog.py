@@ -259,11 +259,11 @@ KINDS: Mapping[str, WarningKind] = {
         "run `keel mesh etcd tend`",
     ),
     "copies-ended": _warning(
-        "no member copies etcd's snapshots any more. The copies ended with the removal of {detail}",
+        "no member has copied etcd's snapshots since the removal of {detail}",
         "set backup.copies in the spec on a member that runs etcd, then run `keel mesh sync` there",
     ),
     "alerts-ended": _warning(
-        "no member sends alerts any more. The alerts ended with the removal of {detail}",
+        "no member has sent alerts since the removal of {detail}",
         "set monitor.channels in the spec on at least two members, then run `keel mesh sync` there",
     ),
     "signer-lost": _critical(

@@ -4,13 +4,15 @@ Two voters that are down at the same time can cost the quorum.
 
 Invariants:
 (S1) `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A
-     voter that does not respond has not consented.
+     voter that does not respond has not consented. A voter of 0.1 cannot consent, and only has to
+     report a leader.
 (S2) A voter consents only if its own etcd is serving, and it has no request of its own.
 (S3) A member saves its request before it asks. So of two members that ask at the same time, at most
      one proceeds. If both are refused, the member with the lower ID retries first.
 (S4) A consent expires after PERMISSION_SECONDS, counted from before the request.
 (S5) A member without a leader first waits for one, because the leader may be restarting. If no
      leader appears, the member is not part of a quorum and needs no consent. Nor does a learner.
+     An etcd that does not answer this node's own status request counts as down, and needs none.
 (S6) etcd is never stopped for a restart if the start guard's local checks would refuse the start.
 """
 

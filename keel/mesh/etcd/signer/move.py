@@ -15,7 +15,8 @@ Invariants:
 (H3) The old signer stores the draft only if its files have not changed since it sent them. So the
      new signer's ledger is complete.
 (H4) The draft changes nothing but the signer, and is a record that the members will accept.
-(H5) The files are encrypted to the receiver's WireGuard key. No message makes a signer send them.
+(H5) The files are encrypted to the receiver's WireGuard key. No message makes a signer send them
+     in a form that a member can decrypt.
 """
 
 from msgspec import Struct
