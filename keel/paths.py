@@ -166,6 +166,8 @@ class Paths:
         """This member's progress in a rotation of etcd's root."""
         self.rotation_seen = self.run / "rotation-seen.json"
         """The progress of an unfinished rotation, as the signer last observed it."""
+        self.rotation_closed = self.run / "rotation-closed.json"
+        """The newest signing record of which the signer has said that no rotation is open."""
         self.restart = self.run / "restart.json"
         """The time since which this node has been asking for permission to restart etcd."""
         self.disk_age_counted = self.run / "lived-counted"

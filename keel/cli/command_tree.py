@@ -87,6 +87,7 @@ ETCD = GroupWithHeadings(
         _entry("tend", "etcd.tend.tend", "run the periodic maintenance now (normally automatic)"),
         _entry("form", "etcd.form.form", "start the cluster if it has not started automatically"),
         _entry("signer", "etcd.signer.signer", "show, back up, move or replace the signer"),
+        _entry("renew", "etcd.renew.renew", "renew this member's intermediate certificate now"),
         _entry(
             "rotate-ca",
             "etcd.rotation.rotate_ca",
@@ -186,7 +187,7 @@ TREE = Group(
     summary="run a private mesh of Debian servers with an etcd cluster",
     description="keel connects Debian servers in a private WireGuard network, the mesh. A node is a "
     "server on which keel is installed, and a member is a node in the mesh. When at least three "
-    "members have the package keel-overlay-etcd, keel also starts a highly available etcd cluster."
+    "members have the package keel-overlay-etcd, keel also runs a highly available etcd cluster."
     "\n\n"
     "To start a mesh, run `keel mesh create`. To check a mesh, run `keel mesh status`. The guide "
     "is /usr/share/doc/keel/docs/mesh.md.",

@@ -8,6 +8,7 @@ from keel.cli import render
 from keel.cli.command_types import Report, flag, reads
 from keel.errors import Exit
 from keel.mesh.etcd.cluster.member_list import Source
+from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status as status_flow
 from keel.mesh.monitoring.etcd_status import ClusterPhase
@@ -58,13 +59,15 @@ def etcd_status(host: Host) -> Report:
     """
     found = collect_status(host)
     parts = [_etcd_text(found.etcd)]
+    if found.rotation is not None:
+        parts.append(_rotation_text(found.rotation, found.etcd.signer))
     rows = [
         (certificate.kind, codec.format_time(certificate.not_after), certificate.serial)
         for certificate in found.etcd.certificates
     ]
     if rows:
         parts.append(render.table(("CERTIFICATE", "EXPIRES", "SERIAL"), rows))
-    cluster = ClusterStatus(etcd=found.etcd, warnings=found.warnings)
+    cluster = ClusterStatus(etcd=found.etcd, rotation=found.rotation, warnings=found.warnings)
     return Report(text="\n\n".join(parts), document=to_json(cluster))
 
 
@@ -103,11 +106,24 @@ def status_text(found: Status) -> str:
     ]
     if found.etcd.phase is not ClusterPhase.NONE:
         parts.append(_etcd_text(found.etcd))
+    if found.rotation is not None:
+        parts.append(_rotation_text(found.rotation, found.etcd.signer))
     if node.name is not None:
         parts.append(_recovery_text(found.recovery))
     if found.warnings:
         parts.append(_warnings_text(found.warnings))
     return "\n\n".join(parts)
+
+
+def _rotation_text(rotation: RotationSummary, signer: str | None) -> str:
+    text = f"root rotation: {rotation.phase} since {codec.time_text(rotation.since)}"
+    if rotation.waits_for:
+        text += f", waiting for {', '.join(rotation.waits_for)}"
+    elif rotation.phase is RotationPhase.SWITCHED:
+        text += ", waiting for you"
+    if signer is None:  # The warning signer-lost has the next step.
+        return text
+    return f"{text}\n  hint: run `keel mesh etcd rotate-ca` on {signer} to see the next step"
 
 
 def _recovery_text(recovery: RecoverySummary) -> str:

@@ -151,6 +151,9 @@ class EtcdApi(Protocol):
     def accepts(self, *, timeout_seconds: float = ...) -> frozenset[bytes]:
         """The names (DER) of the CAs that the running etcd accepts on both ports."""
 
+    def peer_port_accepts(self, *, timeout_seconds: float = ...) -> frozenset[bytes]:
+        """The same for the peer port alone, which also responds while etcd waits for a quorum."""
+
 
 EtcdAt = Callable[[IPv6Address], EtcdApi]
 """Returns the etcd of the member with that overlay address. ::1 is this node's own etcd."""

@@ -40,6 +40,9 @@ class Files(Protocol):
     def access(self, path: Path) -> tuple[int, str] | None:
         """The mode and the owner, or None if the path does not exist."""
 
+    def owner_name(self, owner: str) -> str:
+        """How `access` reports this owner, which is a user name or a numeric user ID."""
+
     def remove(self, path: Path) -> None:
         """Remove a file or a whole directory atomically, if it exists."""
 

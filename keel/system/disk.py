@@ -14,7 +14,7 @@ from pathlib import Path
 
 
 class Disk:
-    """Raises the kernel's OSError. An owner that does not exist raises FileNotFoundError."""
+    """Raises the kernel's OSError. An unknown user name raises FileNotFoundError."""
 
     def create(self, path: Path, data: bytes, *, mode: int, owner: str | None) -> None:
         """Create a file. Raises FileExistsError if the name exists."""
@@ -51,11 +51,7 @@ class Disk:
     def access(self, path: Path) -> tuple[int, str]:
         """Return the mode and the owner's name. A symbolic link is followed only to a directory."""
         info = path.stat() if path.is_dir() else path.lstat()
-        try:
-            owner = pwd.getpwuid(info.st_uid).pw_name
-        except KeyError:
-            owner = str(info.st_uid)
-        return stat.S_IMODE(info.st_mode), owner
+        return stat.S_IMODE(info.st_mode), owner_name(str(info.st_uid))
 
     def sync_dir(self, path: Path) -> None:
         with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
@@ -72,8 +68,18 @@ def open_descriptor(path: Path, flags: int) -> Iterator[int]:
         os.close(descriptor)
 
 
+def owner_name(owner: str) -> str:
+    """Return the name of a numeric user ID that has an account. Other owners stay as they are."""
+    try:
+        return pwd.getpwuid(int(owner)).pw_name if owner.isdecimal() else owner
+    except KeyError:
+        return owner
+
+
 def _set_access(descriptor: int, mode: int, owner: str | None) -> None:
-    if owner is not None:
+    if owner is not None and owner.isdecimal():  # A container's user needs no account.
+        os.fchown(descriptor, int(owner), -1)
+    elif owner is not None:
         try:
             user = pwd.getpwnam(owner)
         except KeyError as error:

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import BinaryIO, Literal
 
 from keel.errors import DiskTrouble, StateCorrupt
-from keel.system.disk import Disk
+from keel.system.disk import Disk, owner_name
 
 _TEMPORARY = re.compile(r"\..+\.(\d+)-\d+\.keel-tmp")
 _DAMAGED = frozenset({errno.EIO, errno.EBADMSG, errno.EUCLEAN})
@@ -126,6 +126,9 @@ class DurableFiles:
                 return self._disk.access(path)
             except FileNotFoundError:
                 return None
+
+    def owner_name(self, owner: str) -> str:
+        return owner_name(owner)
 
     def remove(self, path: Path) -> None:
         """Remove a file or a directory tree, if it exists. A tree is first renamed to a temporary

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
-from keel.system.disk import Disk
+from keel.system.disk import Disk, owner_name
 from tests.fakes.effects import Effects
 
 
@@ -89,7 +89,7 @@ class RecordingDisk(Disk):
 
     def access(self, path: Path) -> tuple[int, str]:
         mode, _ = super().access(path)
-        return mode, self.owners.get(self._below(path), "root")
+        return mode, owner_name(self.owners.get(self._below(path), "root"))
 
     def sync_dir(self, path: Path) -> None:
         self._happen("sync_dir", path)

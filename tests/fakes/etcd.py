@@ -770,6 +770,12 @@ class FakeGateway:
         return shown[0], shown[1]
 
     def accepts(self, *, timeout_seconds: float = 20.0) -> frozenset[bytes]:
+        process = self._reached(timeout_seconds)
+        if not process.published:  # the client port completes no handshake before the first leader
+            self._fail(GrpcCode.UNAVAILABLE, f"no etcd answers at {self._address}", 0)
+        return process.accepts or frozenset()
+
+    def peer_port_accepts(self, *, timeout_seconds: float = 20.0) -> frozenset[bytes]:
         return self._reached(timeout_seconds).accepts or frozenset()
 
     @contextmanager

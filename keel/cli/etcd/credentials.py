@@ -26,7 +26,11 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
 @changes(
     "keel mesh etcd credentials patroni --owner postgres",
     argument("name", "NAME", "a name of your choice for the program", nargs="?"),
-    argument("--owner", "USER", "install the files on this node, readable only by this user"),
+    argument(
+        "--owner",
+        "USER",
+        "install the files on this node, readable only by this user (a name or a numeric ID)",
+    ),
     argument("--run", "COMMAND", "with --owner: run this command as root after each renewal"),
     argument(
         "--out", "DIR", "write the files to a new directory, for use elsewhere", type=absolute
@@ -70,10 +74,11 @@ def credentials(
     certificate gives full access to etcd.
 
     For a program on this node, use --owner. The certificate, its key and the root certificates are
-    installed in /etc/keel/credentials/NAME, and keel renews them every month.
+    installed in /etc/keel/credentials/NAME, and keel renews them every month. For a container, give
+    the numeric ID of its user, and mount that whole directory.
 
-    For a program in a container or on another machine, use --out. That certificate is valid for a
-    year, and is not renewed.
+    For a program on another machine, use --out. That certificate is valid for a year, and is not
+    renewed.
 
     A certificate belongs to the member on which you create it. Run --revoke on that member. When a
     member is removed, all its certificates are revoked.

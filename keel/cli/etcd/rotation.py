@@ -7,7 +7,7 @@ from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import LockHeld, Refused, UsageError
-from keel.mesh.etcd.rotation import fixed_progress, progress, signer
+from keel.mesh.etcd.rotation import fixed_progress, progress, refused_clients, signer
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate.state import State
@@ -16,7 +16,8 @@ from keel.mesh.node import store
 from keel.mesh.reconcile import tend
 from keel.outcome import Plan, Planned
 from keel.ports import Host
-from keel.record_types import replace
+from keel.record_types import fields_of, replace
+from keel.types import LOCALHOST
 
 START = "start"
 DROP_OLD = "drop-old"
@@ -144,9 +145,13 @@ def _report(
         "waiting": rows,
     }
     if rotation.phase is RotationPhase.IDLE:
-        text, hint = _describe_idle(rotation, just_finished=plan is None)
+        text, hint = _describe_idle(host, rotation, just_finished=plan is None)
     else:
         text, hint = _describe_open(rotation), _hint(host, rotation)
+    if rotation.phase is RotationPhase.SWITCHED and plan is None:
+        lines, refused = _refused_clients(host)
+        text += f"\n{lines}"
+        fields |= refused
     if plan is not None:
         preview = f"`keel mesh etcd rotate-ca start` would:\n{render.plan_list(plan)}"
         text += f"\n{render.plan_text(plan) if dry_run else preview}"
@@ -155,7 +160,29 @@ def _report(
     return report("keel.rotation/1", text, phase=rotation.phase, **fields, notes=notes)
 
 
-def _describe_idle(rotation: RotationStatus, *, just_finished: bool) -> tuple[str, str]:
+def _refused_clients(host: Host) -> tuple[str, dict[str, Any]]:
+    """Return the text and the JSON fields about the clients that etcd has refused."""
+    node = store.require(host)
+    lists = refused_clients.gather(host, node)
+    names = {member.address: member.display for member in node.view.members}
+    lines = []
+    rows = []
+    for member, clients in lists.items():
+        for client in clients or ():
+            source = member if client.address == LOCALHOST else names.get(client.address)
+            times = "once" if client.count == 1 else f"{client.count} times"
+            lines.append(
+                f"  {member} refused a client on {source or client.address} {times}, last at"
+                f" {codec.time_text(client.last)}: {client.error}"
+            )
+            rows.append({"member": member, "from": source, **fields_of(client)})
+    unknown = [member for member, clients in lists.items() if clients is None]
+    heading = "refused clients since the switch:" + ("" if lines else " none found")
+    lines += [f"  {member} sent no list. Check `journalctl -u etcd` there" for member in unknown]
+    return "\n".join([heading, *lines]), {"refused_clients": rows, "not_checked": unknown}
+
+
+def _describe_idle(host: Host, rotation: RotationStatus, *, just_finished: bool) -> tuple[str, str]:
     """Return the text and the hint for a mesh without an open rotation."""
     record = rotation.record
     signs = f"Root g{1 if record is None else record.signs} signs all certificates."
@@ -165,7 +192,8 @@ def _describe_idle(rotation: RotationStatus, *, just_finished: bool) -> tuple[st
         return f"No rotation is in progress. The last rotation was rolled back. {signs}", ""
     if just_finished:
         hint = "back up the new root's key with `keel mesh etcd signer export FILE`"
-        return f"Replaced the root certificate. {signs}", hint
+        has_recovery_key = store.require(host).view.recovery_key is not None  # keel makes the copy
+        return f"Replaced the root certificate. {signs}", "" if has_recovery_key else hint
     return f"No rotation is in progress. {signs}", ""
 
 

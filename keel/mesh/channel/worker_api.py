@@ -31,6 +31,7 @@ class WorkerRequest(StrEnum):
     MARKER = "marker"  # Return the Marker of etcd's data, if there is one.
     LOG = "log"  # Return the position of etcd's raft log.
     TYPED = "typed"  # Return the log of the operator's commands.
+    REFUSED_CLIENTS = "refused-clients"  # Return the clients that etcd has refused.
     HALT = "halt"  # Stop an etcd that never had a leader, and keep it from starting.
 
 

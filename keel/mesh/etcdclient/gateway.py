@@ -265,6 +265,11 @@ class GatewayClient:
         _, peer = self._handshake(self._ports.peer, self._files.member, deadline)
         return client & peer
 
+    def peer_port_accepts(self, *, timeout_seconds: float = 20.0) -> frozenset[bytes]:
+        """The same for the peer port alone, which also responds while etcd waits for a quorum."""
+        deadline = Deadline.after(self._clock, timeout_seconds)
+        return self._handshake(self._ports.peer, self._files.member, deadline)[1]
+
     def _handshake(
         self, port: int, credential: Path, deadline: Deadline
     ) -> tuple[bytes, frozenset[bytes]]:

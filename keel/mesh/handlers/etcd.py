@@ -21,6 +21,7 @@ from keel.mesh.etcd.credentials import programs as credentials, signing as crede
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member
+from keel.mesh.etcd.rotation.refused_clients import RefusedAnswer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
@@ -32,10 +33,12 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import (
     PACKAGE,
     RECOVERY_FILE,
+    REFUSED_CLIENTS,
     REPLACEMENT,
     RESET,
     RESTART,
     ROTATION,
+    ROTATION_PHASE,
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
@@ -70,6 +73,8 @@ def kinds() -> Mapping[str, Handler]:
         credentialmessages.LIST: Handler(Ask, _credentials),
         credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
         ROTATION: Handler(Ask, member.answer),
+        ROTATION_PHASE: Handler(Ask, _rotation_phase),
+        REFUSED_CLIENTS: Handler(Ask, _refused_clients),
         revocation.REVOKE: Handler(etcdmsg.Revoke, revocation.handle_revoke, STARTS_PASS),
         formmessages.RESERVE: Handler(formmessages.Reserve, _reserve),
         formmessages.ENROLMENT: Handler(Ask, _enrolment),
@@ -211,6 +216,19 @@ def _typed(request: Request) -> TypedAnswer:
     """Return the commands that were run on this node. Only the worker can read the journal."""
     reply = request.host.worker(WorkerRequest.TYPED)
     return codec.loads(TypedAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
+
+
+def _rotation_phase(request: Request) -> object:
+    from keel.mesh.etcd.rotation import overview  # most meshes never need it
+
+    signing.require_authority(request.host)
+    return overview.answer(request.host)
+
+
+def _refused_clients(request: Request) -> RefusedAnswer:
+    """Return the clients that etcd has refused. Only the worker can read the journal."""
+    reply = request.host.worker(WorkerRequest.REFUSED_CLIENTS)
+    return codec.loads(RefusedAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
 
 
 def _replace(request: Request) -> etcdmsg.ReplaceAnswer:

@@ -9,6 +9,7 @@ from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.rotation import refused_clients
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.monitoring import command_log
 from keel.mesh.node import store
@@ -37,6 +38,8 @@ def answer(host: Host, name: str) -> bytes:
             return codec.dumps(reset.inspect_own_data(host))
         case WorkerRequest.TYPED:
             return codec.dumps(command_log.TypedAnswer(commands=command_log.read(host)))
+        case WorkerRequest.REFUSED_CLIENTS:
+            return codec.dumps(refused_clients.read(host))
         case WorkerRequest.HALT:
             _halt(host)
         case WorkerRequest.READY:

@@ -44,6 +44,8 @@ RESTART = "restart"  # asks a voter whether this node may restart its etcd
 HANDOVER = "handover"  # moves the signer's keys to another member
 CREDENTIALS = "credentials"  # requests or revokes the certificate of a program
 ROTATION = "rotation"  # asks for a member's progress in a rotation of the root
+ROTATION_PHASE = "rotation-phase"  # asks the signer where a rotation stands
+REFUSED_CLIENTS = "refused-clients"  # asks which clients a member's etcd has refused
 TYPED = "typed"  # asks for a member's log of commands
 PACKAGE = "package"  # asks for the versions of a member's etcd package
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
@@ -389,7 +391,18 @@ exchanged again.
 UNKNOWN = RecordKind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
 """The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
-_MESSAGES = (RESTART, HANDOVER, CREDENTIALS, ROTATION, TYPED, PACKAGE, RECOVERY_FILE, REPLACEMENT)
+_MESSAGES = (
+    RESTART,
+    HANDOVER,
+    CREDENTIALS,
+    ROTATION,
+    ROTATION_PHASE,
+    REFUSED_CLIENTS,
+    TYPED,
+    PACKAGE,
+    RECOVERY_FILE,
+    REPLACEMENT,
+)
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))
 
 

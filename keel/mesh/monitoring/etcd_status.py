@@ -15,7 +15,7 @@ from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, status as local_status
 from keel.mesh.etcd.local.status import LocalStatus
-from keel.mesh.etcd.rotation.member import load_summary
+from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd.signer import export as signer_export
 from keel.mesh.etcdmsg.credentialmessages import Program
@@ -202,7 +202,9 @@ def _collect(
     waiting += enrol.pending_requests(state)
     if not (waiting or gone) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
-    if known.leader:  # The role already shows that a learner is waiting for its promotion.
+    # Members that have a leader are not at fault, even if their etcd rejects this node's
+    # certificate. The role already shows that a learner is waiting for its promotion.
+    if known.leader or (voters and stage is Stage.FORMED):
         obsolete = (local_plan.A_LEADER, local_plan.A_VOTE)
         waiting = [wait for wait in waiting if wait.what not in obsolete]
     # If the successor was removed, this node's copy of the root key may be the last one.
@@ -222,7 +224,7 @@ def _collect(
         first_expiry=signer_view.first_expiry(state, with_etcd) if gone else None,
         successor=signer_name if has_successor and host.files.names(host.paths.roots) else None,
         root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
-        rotation=load_summary(host),
+        rotation=_rotation(state, roles),
         certificates=tuple(certificates(state)),
         programs=credentials.report_programs(host).programs,
         crl_number=crl.number if crl else 0,
@@ -235,6 +237,14 @@ def _collect(
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
         package=etcd_package.recorded(host, unit) if stage is Stage.FORMED else None,
     )
+
+
+def _rotation(state: State, roles: Roles) -> RotationSummary | None:
+    if not may_be_open(state):
+        return None
+    from keel.mesh.etcd.rotation import overview  # an idle status must stay cheap
+
+    return overview.fetch(state, responding=roles)
 
 
 def _identify(node: Node, known: MemberList) -> tuple[ClusterMember, ...]:

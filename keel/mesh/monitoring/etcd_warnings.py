@@ -88,7 +88,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
         if not is_reported:
             yield of_failure(failure)
     yield from _certificates(etcd, now)
-    if etcd.rotation is not None:
+    if etcd.rotation is not None and etcd.signer == mesh.node.name:  # One alert is enough.
         yield from _rotation(etcd.rotation, now)
     if etcd.package is not None and etcd.in_cluster:
         yield from _update(etcd.package)

@@ -36,12 +36,16 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
     for kind, expiry in expiries.items():
         name = "keel_etcd_certificate_not_after_timestamp_seconds"
         yield gauge(name, "When a certificate of this node expires.", expiry.timestamp(), kind=kind)
-    if etcd.rotation is not None:  # Only the signer knows about a rotation in progress.
+    if etcd.rotation is not None:
         name = "keel_etcd_rotation_since_timestamp_seconds"
         text = "When the current phase of the root rotation began."
         yield gauge(name, text, etcd.rotation.since.timestamp(), phase=etcd.rotation.phase.value)
         text = "The number of members that the root rotation is waiting for."
         yield gauge("keel_etcd_rotation_waits_for_members", text, len(etcd.rotation.waits_for))
+        text = "1 for each member that the root rotation is waiting for."
+        names = {member.display for member in mesh.node.view.members}
+        for awaited in sorted(names.intersection(etcd.rotation.waits_for)):
+            yield gauge("keel_etcd_rotation_blocked_by", text, 1, member=awaited)
     if etcd.crl_next_update is not None:
         text = "The sequence number of the certificate revocation list in use."
         yield gauge("keel_crl_number", text, etcd.crl_number)

@@ -154,6 +154,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
 
     schema: str = SCHEMA
     etcd: EtcdSummary
+    rotation: RotationSummary | None = None
     warnings: tuple[WarningRow, ...]
 
 

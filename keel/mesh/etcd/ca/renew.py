@@ -11,10 +11,13 @@ Invariants:
 (N3) The leaves are renewed when they are due, even while the signer is offline.
 (N4) Old keys are removed only after etcd has presented the newest member certificate in a TLS
      handshake.
+(N5) Renewals on demand leave room below the signer's limit, so that a new root can still sign.
 """
 
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
+
+from cryptography import x509
 
 from keel import codec
 from keel.errors import EtcdError, Refused
@@ -23,13 +26,18 @@ from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
 from keel.mesh.etcdstate import Stage, files, numbered
-from keel.mesh.etcdstate.signer import algorithm, lost, signing_root
+from keel.mesh.etcdstate.signer import algorithm, lost, lost_refusal, signing_root
 from keel.mesh.etcdstate.state import State
+from keel.mesh.node import store
 from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Host
 
 WHAT = "the renewal of this node's certificates"
 KEPT = 2  # the previous certificate stays, because another process may be about to read it
 HANDSHAKE_SECONDS = 8.0
+FREE_RENEWALS = 6
+RENEWAL_PAUSE = timedelta(days=60)
+"""After its first six certificates, a member gets about six a year. The signer allows 16 (N5)."""
 
 
 def renew(state: State) -> StepResult:
@@ -61,6 +69,44 @@ def renew(state: State) -> StepResult:
     if lost(State(host, node)) is not None:
         return waits(waiting)  # status has its own warning for a lost signer
     return _wait_or_fail(_view_chain(State(host, node)) or view, waiting, now)
+
+
+def renew_now(host: Host) -> x509.Certificate | Waiting:
+    """Replace the intermediate certificate before it is due. The next pass issues new leaves."""
+    with store.between_passes(host):
+        state = State(host, store.require(host))
+        _check_renewable(state)
+        host.begin(
+            (True, "renew", "intermediate", "get an intermediate certificate for a new key"),
+            (True, "renew", "leaves", "issue and install new certificates for this node's etcd"),
+        )
+        with state.locked() as current:  # With this key on disk, the tend continues (N1).
+            files.next_key(host, "intermediate", algorithm(current))
+        waiting = local_etcd.until_clock_trusted(host, state.node, WHAT)
+        waiting = waiting or enrol.enrol(host, state.node, WHAT)
+        granted = files.load_intermediate(host)
+    assert granted is not None  # noqa: S101  # _check_renewable has checked this
+    return waiting or granted[1].certificate
+
+
+def _check_renewable(state: State) -> None:
+    if state.intermediate is None:
+        raise Refused(
+            "no-intermediate",
+            "this node has no intermediate certificate to renew",
+            "run this command on a member that runs etcd",
+        )
+    if refusal := lost_refusal(state):
+        raise refusal
+    number, authority = state.intermediate
+    allowed = authority.certificate.not_valid_before_utc + RENEWAL_PAUSE
+    if number >= FREE_RENEWALS and state.host.clock.now() < allowed:
+        raise Refused(
+            "renewal-too-often",
+            f"this node has already had {number} intermediate certificates, and the signer issues"
+            " only a limited number",
+            f"run this command again after {codec.time_text(allowed)}",
+        )
 
 
 def _view_chain(state: State) -> ChainView | None:

@@ -7,10 +7,10 @@ Invariants:
      once the operator has acknowledged them with the fingerprint of the remaining root.
 (G3) An acknowledgment is reset when the program gets a certificate of another root.
 (G4) The program's member stores these facts, so they survive the loss of the signer.
+(G5) keel never prints the fingerprint that it asks for. The operator has to read it from the files.
 """
 
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes
 
 from keel.errors import Refused
 from keel.mesh.etcd.credentials import programs as credentials
@@ -25,12 +25,12 @@ from keel.ports import Host
 from keel.record_types import replace
 
 COMMAND = "keel mesh etcd credentials"
+READ_FINGERPRINT = "openssl x509 -noout -fingerprint -sha256 -in ca.pem"
 
 
 def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Waiting, ...]:
     """Return the programs that may still use a certificate of the root that is being retired."""
-    root = _remaining_root(record)
-    target = certs.generation_of(root)
+    target = certs.generation_of(_remaining_root(record))
     retiring = set(map(certs.generation_of, signer.roots(record))) - {target}
     valid = ledger.valid_credentials(files.load_ledger(host), host.clock.now())
     affected = {(line.ed25519, line.name or "") for line in valid if line.generation in retiring}
@@ -54,9 +54,11 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
         elif key not in reports:
             why = f'{member} has not reported which certificate "{name}" uses'
         elif renewed:
-            why = f'install the new files of "{name}", then acknowledge them on {member}'
-            shown = root.fingerprint(hashes.SHA256()).hex(":").upper()  # as openssl prints it
-            remedy = f"{COMMAND} {name} --acknowledge {shown}"
+            why = (
+                f'install the new files of "{name}". In their directory, read the FINGERPRINT with'
+                f" `{READ_FINGERPRINT}`. Then acknowledge the files on {member}"
+            )
+            remedy = f"{COMMAND} {name} --acknowledge FINGERPRINT"  # (G5)
         else:
             why = (
                 f'create new credentials for "{name}" on {member}, because the newest ones are from'
@@ -111,7 +113,7 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.Cre
             "credential-root",
             f"the given fingerprint is not that of root g{number}",
             "install the new files where the program runs. Get the fingerprint there with"
-            " `openssl x509 -noout -fingerprint -sha256 -in ca.pem`",
+            f" `{READ_FINGERPRINT}`",
         )
     return note
 

@@ -14,6 +14,7 @@ Invariants:
 
 import hashlib
 import os
+import re
 from collections.abc import Container, Iterable, Mapping
 from datetime import timedelta
 from pathlib import Path
@@ -47,6 +48,7 @@ KEY = "key.pem"
 TRUST = "ca.pem"
 COMMAND = "command"
 MODE = 0o400
+MAX_UID = 2**32 - 2  # chown takes the next number to mean "no change"
 COMMAND_SECONDS = 30.0
 MAX_COMMANDS = 3  # per pass, so that hanging commands leave time for the other steps
 RENEW_AFTER = timedelta(days=30)  # The signer may then be offline for eleven months.
@@ -221,19 +223,22 @@ def _install(host: Host, name: str, leaf: x509.Certificate, owner: str) -> None:
     for file, raw in contents.items():
         path = directory / file
         intact = set_aside.readable(host, path) == raw
-        if not intact or host.files.access(path) != (MODE, owner):
+        if not intact or host.files.access(path) != (MODE, host.files.owner_name(owner)):
             require_user(host, name, owner)  # the account may have been deleted
             host.files.write(path, raw, mode=MODE, owner=owner)
 
 
 def require_user(host: Host, name: str, owner: str) -> None:
-    is_number = owner.removeprefix("+").isdigit()  # `id` accepts a UID, but files need a name
+    """Accept the name of an account, or a numeric user ID with or without an account."""
+    if re.fullmatch(r"0|[1-9][0-9]{0,9}", owner) and int(owner) <= MAX_UID:
+        return
+    is_number = owner.removeprefix("+").isdigit()  # `id` accepts more spellings of a number
     if is_number or host.proc.run(["id", "-u", "--", owner], check=False).returncode:
         raise Refused(
             "no-such-user",
             f"this machine has no user named {owner}",
             f"run `keel mesh etcd credentials {name} --owner USER` with a user name that"
-            " `getent passwd` lists",
+            " `getent passwd` lists, or with a numeric user ID such as 1000",
         )
 
 

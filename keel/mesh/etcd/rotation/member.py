@@ -9,12 +9,15 @@ Invariants:
 (E3) A rollback needs no restart, because every etcd still trusts the old root. The abandoned root
      stays loaded until the next restart. Its certificates are revoked and its key is removed.
 (E4) A member is not done while the command of one of its programs has yet to succeed.
+(E5) An etcd that started with outdated roots is restarted even if it has never served. The other
+     members reject such an etcd, so it would wait for a quorum forever.
 """
 
 import itertools
 from ipaddress import IPv6Address
 
 from cryptography import x509
+from msgspec import Struct
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
@@ -39,6 +42,12 @@ from keel.ports import Deadline, Host
 
 WHAT = "the rotation of etcd's root"
 OTHER_ROOTS = "the running etcd has not loaded the current roots"
+
+
+class Closed(Struct, frozen=True, kw_only=True):
+    """The content of /run/keel/rotation-closed.json: this epoch leaves no rotation open."""
+
+    epoch: int
 
 
 def follow(state: State) -> StepResult:
@@ -91,6 +100,18 @@ def load_summary(host: Host) -> RotationSummary | None:
     return store.load_hint(host, RotationSummary, host.paths.rotation_seen)
 
 
+def may_be_open(state: State) -> bool:
+    """Return False if this node knows, without asking the signer, that no rotation is open."""
+    record = state.signing_record
+    # A member without etcd follows no signing record, but has the records in its roster.
+    records = (record,) if record else state.node.roster.bodies(SigningRecord)
+    epoch = max((record.epoch for record in records), default=None)
+    if epoch is None:
+        return False
+    closed = store.load_hint(state.host, Closed, state.host.paths.rotation_closed)
+    return closed is None or closed.epoch < epoch
+
+
 def answer(request: Request) -> RotationAnswer:
     """Handle the message `rotation`."""
     if load_summary(request.host) is not None:  # on the signer, during a rotation
@@ -113,13 +134,22 @@ def _roots_match(record: SigningRecord, accepted: frozenset[bytes]) -> bool:
     return accepted == {root.subject.public_bytes() for root in roots(record)}
 
 
+def _has_loaded_roots(host: Host, node: Node, record: SigningRecord) -> bool:
+    """Check the peer port first, because the client port responds only after a quorum (E5)."""
+    etcd = host.etcd_at(node.address)
+    return all(
+        _roots_match(record, accepted_by(timeout_seconds=renew.HANDSHAKE_SECONDS))
+        for accepted_by in (etcd.peer_port_accepts, etcd.accepts)
+    )
+
+
 def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     """Do what this member still has to do for the record. Return None when it is done."""
     etcd = host.etcd_at(node.address)
     root = numbered_root(record, record.signs)
     old = _stale_on_disk(State(host), root)
     try:
-        if not _roots_match(record, etcd.accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)):
+        if not _has_loaded_roots(host, node, record):
             waiting = None
             if record.direction is not Direction.NOW:
                 waiting = _await_turn(host, node, record) or restart.restart(host, node)
@@ -127,10 +157,10 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
                 waiting = restart.restart_now(host)
             if waiting is not None:
                 return waiting
-        served = etcd.served(timeout_seconds=renew.HANDSHAKE_SECONDS)
+        if old is None:
+            old = _stale_in_use(host, root, etcd.served(timeout_seconds=renew.HANDSHAKE_SECONDS))
     except EtcdError as error:
         return Waiting(what=WHAT, waiting_for="etcd", why=error.summary())
-    old = old or _stale_in_use(host, root, served)
     if old is not None:
         return Waiting(
             what=WHAT, waiting_for="the signer", why=f"{old} is not from root g{record.signs} yet"

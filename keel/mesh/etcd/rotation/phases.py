@@ -68,6 +68,10 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
     since: datetime  # the time of the signing record
     waits_for: tuple[str, ...] = ()
 
+    def __post_init__(self) -> None:
+        if not all(map(str.isprintable, self.waits_for)):  # other members display these names
+            raise ValueError("a name is not printable")
+
 
 def assess(
     record: SigningRecord,

@@ -61,7 +61,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
     """Return the rotation's status. While a rotation is open, this asks every member of etcd."""
     signing.require_authority(host)
     record = files.load_signing_record(host)
-    if record is None or not _is_open(host, record):
+    if record is None or not is_open(host, record):
         return RotationStatus(phase=RotationPhase.IDLE, record=record)
     return phases.assess(
         record,
@@ -71,7 +71,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
     )
 
 
-def _is_open(host: Host, record: SigningRecord) -> bool:
+def is_open(host: Host, record: SigningRecord) -> bool:
     both_trusted = len(record.roots) > 1
     return bool(both_trusted or _retired_keys(host, record) or member.load_summary(host))
 
@@ -82,7 +82,7 @@ def advance(state: State) -> StepResult:
     if state.authority is None:
         host.files.remove(host.paths.rotation_seen)  # this node may have been the signer before
         return nothing("this node is not the signer")
-    if state.signing_record is None or not _is_open(host, state.signing_record):
+    if state.signing_record is None or not is_open(host, state.signing_record):
         return nothing(NO_ROTATION)
     status = fetch_status(host, state.node)
     record = status.record

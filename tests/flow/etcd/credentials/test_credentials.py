@@ -516,8 +516,8 @@ def test_a_user_that_does_not_exist_and_a_node_outside_the_cluster_are_refused(w
     world.net.nodes["b"].proc.answers["id", "-u"] = Completed(returncode=1, stdout=b"", stderr=b"")
     assert rule_of(lambda: provide(world, "b")) == "no-such-user"
     del world.net.nodes["b"].proc.answers["id", "-u"]
-    status, _, err = typed(world, "b", "mesh etcd credentials patroni --owner 1000")
-    assert (status, err[0]) == (3, "keel: error: this machine has no user named 1000")
+    status, _, err = typed(world, "b", "mesh etcd credentials patroni --owner +1000")
+    assert (status, err[0]) == (3, "keel: error: this machine has no user named +1000")
     world.create("e")
     host = world.host("e")
     host.files.remove(host.paths.etcd / "intermediate")

@@ -293,10 +293,9 @@ def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
     assert programs(world) == [("the certificate of copies", "b", out)]
     assert refused(lambda one: acknowledge(one, old), world) == "credential-old"
     use_elsewhere(world, "second")
-    new = fingerprint(world, "second")
     world.timers(seconds=7.0)
     ((_, _, wanted),) = programs(world)
-    assert wanted == f"keel mesh etcd credentials copies --acknowledge {new.partition('=')[2]}"
+    assert wanted == "keel mesh etcd credentials copies --acknowledge FINGERPRINT"
     assert refused(lambda one: acknowledge(one, old), world) == "credential-root"
     assert issuer(world, "c") == 1
     assert typed(world, "a", "mesh etcd rotate-ca --follow")[1].splitlines()[-1] == f"  b# {wanted}"

@@ -1,0 +1,103 @@
+"""Lists the clients whose TLS handshake with etcd has failed since the switch to the new root.
+
+etcd logs each failed handshake as one line of JSON. Each member reads its own journal.
+"""
+
+import json
+from contextlib import suppress
+from datetime import UTC, datetime
+from ipaddress import IPv6Address
+
+from msgspec import Struct
+
+from keel.errors import KeelError
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.ca.health_probe import capable_others
+from keel.mesh.etcdmsg import Ask
+from keel.mesh.etcdstate import files
+from keel.mesh.membership.records import REFUSED_CLIENTS, check_length
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.record_types import replace
+from keel.unit_names import ETCD_UNIT
+
+MAX_LINES = 2000  # the newest lines about rejected connections
+MAX_CLIENTS = 20  # for each member
+MAX_ERROR_LENGTH = 200
+JOURNAL_SECONDS = 5.0
+REJECTED = "rejected connection"
+"""Newer versions of etcd append "on client endpoint" or "on peer endpoint"."""
+OF_PEER = f"{REJECTED} on peer endpoint"
+
+
+class RefusedClient(Struct, frozen=True, kw_only=True):
+    """The failed handshakes from one address. `error` is etcd's reason for the `last` one."""
+
+    address: IPv6Address
+    count: int
+    last: datetime
+    error: str
+
+    def __post_init__(self) -> None:
+        if len(self.error) > MAX_ERROR_LENGTH or not self.error.isprintable():
+            raise ValueError("the error is too long or not printable")
+
+
+class RefusedAnswer(Struct, frozen=True, kw_only=True):
+    """`clients` is None if the journal could not be read."""
+
+    clients: tuple[RefusedClient, ...] | None = None
+
+    def __post_init__(self) -> None:
+        check_length(self.clients or (), MAX_CLIENTS, "clients")
+
+
+def gather(host: Host, node: Node) -> dict[str, tuple[RefusedClient, ...] | None]:
+    """Return the refused clients by member name. None means that the member sent no list."""
+    others = capable_others(node)
+    asked = [member for member in others if member.speaks(REFUSED_CLIENTS)]
+    replies = rpc.poll(host, node, asked, Ask(), REFUSED_CLIENTS, RefusedAnswer)
+    answers = {member.display: replies.get(member, RefusedAnswer()) for member in others}
+    answers[node.name] = read(host)
+    return {name: answers[name].clients for name in sorted(answers)}
+
+
+def read(host: Host) -> RefusedAnswer:
+    """Return the clients that this node's etcd has refused since the newest signing record."""
+    record = files.load_signing_record(host)
+    if record is None:
+        return RefusedAnswer()
+    argv = (
+        *("journalctl", "--quiet", f"--unit={ETCD_UNIT}", "--reverse", f"--lines={MAX_LINES}"),
+        *(f"--since=@{int(record.time.timestamp())}", f"--grep={REJECTED}"),
+        *("--output=json", "--output-fields=MESSAGE"),
+    )
+    try:
+        result = host.proc.run(argv, timeout_seconds=JOURNAL_SECONDS, check=False)
+    except KeelError:
+        return RefusedAnswer()
+    if result.returncode and result.stderr:  # The status is also 1 if no line matches.
+        return RefusedAnswer()
+    clients: dict[IPv6Address, RefusedClient] = {}
+    for client in filter(None, map(_parse, result.stdout.splitlines())):
+        newer = clients.get(client.address)
+        clients[client.address] = replace(newer, count=newer.count + 1) if newer else client
+    return RefusedAnswer(clients=tuple(clients.values())[:MAX_CLIENTS])
+
+
+def _parse(line: bytes) -> RefusedClient | None:
+    """Return None unless the journal entry is about a client's failed TLS handshake."""
+    with suppress(ValueError, KeyError, TypeError):
+        entry = json.loads(line)
+        logged = json.loads(entry["MESSAGE"])
+        message, error = str(logged["msg"]), str(logged["error"])
+        is_client = message.startswith(REJECTED) and message != OF_PEER
+        # etcd logs the same message for a connection that was merely closed.
+        if is_client and ("tls:" in error or "certificate" in error):
+            return RefusedClient(
+                address=IPv6Address(str(logged["remote-addr"]).rpartition(":")[0].strip("[]")),
+                count=1,
+                last=datetime.fromtimestamp(int(entry["__REALTIME_TIMESTAMP"]) // 10**6, UTC),
+                error="".join(filter(str.isprintable, error))[:MAX_ERROR_LENGTH],
+            )
+    return None
