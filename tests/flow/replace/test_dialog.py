@@ -1,0 +1,138 @@
+"""What `keel mesh replace` shows, asks and prints."""
+
+import io
+
+import pytest
+
+from keel.mesh.invite.token import parse_token
+from tests.cli.typed import Typed, streams
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.replace.replace_kit import (
+    die,
+    five,
+    key,
+    machines,
+    member_names,
+    replace,
+    signer_dead,
+    two_dead,
+)
+
+pytestmark = pytest.mark.lives
+world = given(signer_dead)
+
+
+class Slow(Typed):
+    """An operator who takes a minute for each answer. `meanwhile` happens before the first."""
+
+    def __init__(self, world, answers, meanwhile=None):
+        super().__init__(answers)
+        self.clock = world.net.clock
+        self.meanwhile = meanwhile
+
+    def readline(self):
+        if self.meanwhile and self.tell() == 0:
+            self.meanwhile()
+        self.clock.sleep(60)
+        return super().readline()
+
+
+def asked(world, terminal, at="b", names="a"):
+    """Return the exit status, the output, and the number of questions."""
+    screen = io.StringIO()
+    with streams(terminal, screen):
+        status, out, err = typed(world, at, f"mesh replace {names} --key {key(world)}")
+    return status, "\n".join((out, *err)), screen.getvalue().count("Continue? [y/N]")
+
+
+def test_the_dry_run_shows_the_plan_and_changes_nothing(tmp_path):
+    world = two_dead(tmp_path)
+    before = machines(world)
+    status, plan = document(world, "c", f"mesh replace a b --key {key(world)} --dry-run")
+    assert (status, plan["schema"]) == (0, "keel.plan/1")
+    assert [(step["action"], step["subject"]) for step in plan["steps"]] == [
+        ("sign-removal", "a"),
+        ("sign-removal", "b"),
+        ("sign", "this node"),
+        ("reset", "etcd"),
+        ("etcd-member", "a"),
+        ("etcd-member", "b"),
+        ("make-invite", "a"),
+        ("make-invite", "b"),
+    ]
+    switch_off, last_writes, old_disk = plan["cautions"]
+    assert switch_off.startswith("Switch a and b off permanently.")
+    assert last_writes.startswith("The last writes to etcd may have reached only a and b.")
+    assert "`keel mesh etcd rotate-ca`" in old_disk
+    assert machines(world) == before
+
+
+@pytest.mark.parametrize(
+    ("terminal", "questions"),
+    [(Typed("n\n"), 1), (Typed("\n"), 1), (io.StringIO("y\n"), 0)],
+    ids=["no", "only Enter", "no terminal"],
+)
+def test_nothing_changes_without_a_yes(world, terminal, questions):
+    before = machines(world)
+    status, output, count = asked(world, terminal)
+    assert (status, count) == (3, questions)
+    assert "the replacement was not confirmed" in output
+    assert machines(world) == before
+
+
+def test_a_yes_to_the_plan_prints_a_labelled_token(world):
+    status, output, count = asked(world, Typed("y\n"))
+    assert (status, count) == (0, 1)
+    assert world.net.nodes["b"].console.said[-3].startswith("This command will:\n")
+    token, hint = output.splitlines()
+    assert parse_token(token.removeprefix("a: ")).mesh == world.loaded("b").mesh
+    assert token.startswith("a: keel1.")
+    assert hint.startswith("keel: hint: run `keel mesh join` on the new a before ")
+
+
+def test_a_slow_operator_is_asked_once_if_the_plan_still_holds(world):
+    status, _, count = asked(world, Slow(world, "y\n"))
+    assert (status, count) == (0, 1)
+
+
+def test_a_member_that_returns_during_the_question_is_not_replaced(world):
+    status, output, _ = asked(world, Slow(world, "y\n", lambda: world.boot("a")))
+    assert status == 3
+    assert "can still reach a" in output
+    assert member_names(world, "b") == "abc"
+
+
+def test_a_plan_that_changes_during_the_question_is_shown_again(tmp_path):
+    world = five(tmp_path)
+    die(world, "de")
+
+    def remove_e():
+        assert typed(world, "a", "mesh remove e")[0] == 0
+
+    status, _, count = asked(world, Slow(world, "y\nn\n", remove_e), names="d e")
+    assert (status, count) == (3, 2)
+    assert member_names(world, "b") == "abcd"
+
+
+def test_the_json_document_says_what_was_done(world):
+    result = replace(world, "b", "a")
+    (token,) = result.pop("tokens")
+    assert sorted(token) == ["expires", "invite", "name", "token"]
+    assert (token["name"], token["invite"]) == ("a", parse_token(token["token"]).invite)
+    assert result == {
+        "schema": "keel.replace/1",
+        "removed": ["a"],
+        "joined": [],
+        "took_over_signing": True,
+        "reset": False,
+        "not_yet": [],
+    }
+
+
+def test_a_revocation_that_waits_for_an_offline_signer_is_reported(tmp_path):
+    world = five(tmp_path)
+    die(world, "ae")
+    status, out, err = typed(world, "b", f"mesh replace e --key {key(world)} --yes")
+    assert (status, out[:8]) == (0, "e: keel1")
+    assert err[0].startswith("keel: not finished yet: the revocation ")

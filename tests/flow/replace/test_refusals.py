@@ -1,0 +1,142 @@
+"""`keel mesh replace` refuses as its dry run does, and a refusal changes no machine."""
+
+import pytest
+
+from keel.mesh.membership.records import BALLOT, KEY_REMOVAL, RECOVERY_KEY, REPLACEMENT
+from tests.fakes import age as fake_age
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.rotation.rotation_kit import age
+from tests.flow.growing import three_voters
+from tests.flow.replace.replace_kit import (
+    command,
+    die,
+    five,
+    key,
+    member_names,
+    refused,
+    replace,
+    run,
+    signer_dead,
+    three,
+    tokens,
+    two_dead,
+    without_etcd,
+)
+
+pytestmark = pytest.mark.lives
+world = given(signer_dead)
+
+NOT_IN_0_2 = (BALLOT, KEY_REMOVAL, RECOVERY_KEY, REPLACEMENT)
+
+
+@pytest.mark.parametrize(
+    ("names", "rule"),
+    [
+        ("b", "replace-self"),
+        ("a b", "replace-self"),
+        ("q", "member-unknown"),
+        ("a~0000", "member-unknown"),
+        ("a c", "replace-answers"),
+    ],
+)
+def test_only_dead_members_can_be_named(world, names, rule):
+    assert refused(world, "b", f"mesh replace {names} --key {key(world)}")["rule"] == rule
+
+
+def test_a_member_that_only_another_survivor_reaches_is_not_dead(tmp_path):
+    world = three(tmp_path)
+    world.net.cut("a", "b")
+    error = refused(world, "b", f"mesh replace a --key {key(world)}")
+    assert error["rule"] == "replace-answers"
+    assert error["summary"] == "cannot replace a: c can still reach a"
+
+
+def test_another_key_is_refused(world, tmp_path):
+    other = tmp_path / "other.key"
+    other.write_bytes(fake_age.key_file(bytes(32)))
+    assert refused(world, "b", f"mesh replace a --key {other}")["rule"] == "recovery-key-wrong"
+
+
+@pytest.mark.parametrize(("dead", "rule"), [("a", "replace-no-signer"), ("c", "replace-no-right")])
+def test_a_mesh_with_a_recovery_key_asks_for_that_key(tmp_path, dead, rule):
+    world = three(tmp_path)
+    die(world, dead)
+    error = refused(world, "b", f"mesh replace {dead}")
+    assert error["rule"] == rule
+    assert "`--key FILE`" in error["remedy"]
+
+
+def test_a_reset_needs_every_offline_voter_to_be_named(tmp_path):
+    world = two_dead(tmp_path)
+    error = refused(world, "c", f"mesh replace a --key {key(world)}")
+    assert error["rule"] == "reset-silent"
+    run(world, "c", f"{command(error['remedy'], 'mesh replace')} --key {key(world)} --yes")
+    assert member_names(world, "c") == "c"
+
+
+def test_a_new_signer_needs_most_of_the_other_members(tmp_path):
+    """d and e have lost keel's channel, while their etcds still count for the quorum."""
+    world = five(tmp_path)
+    die(world, "a")
+    world.net.shut |= {"d", "e"}
+    error = refused(world, "b", f"mesh replace a --key {key(world)}")
+    assert error["rule"] == "replace-too-few"
+    assert error["remedy"].startswith("bring d, e online")
+
+
+def test_a_pending_network_change_comes_first(world):
+    world.open_window("b", "c")
+    assert refused(world, "b", f"mesh replace a --key {key(world)}")["rule"] == "window-open"
+
+
+def test_there_must_be_room_for_the_invites(tmp_path):
+    world = without_etcd(tmp_path)
+    for _ in range(16):
+        world.invite("b")
+    world.settle()
+    die(world, "c")
+    assert refused(world, "b", "mesh replace c")["rule"] == "invite-too-many"
+
+
+def test_the_recovery_key_needs_this_release_on_every_survivor(world):
+    for told in "bc":
+        age(world, "c", NOT_IN_0_2, told=told)
+    error = refused(world, "b", f"mesh replace a --key {key(world)}")
+    assert error["rule"] == "recovery-too-old"
+    assert error["remedy"].startswith("upgrade keel on c ")
+
+
+def test_a_survivor_with_0_2_is_not_asked_for_its_consent(tmp_path):
+    world = three_voters(tmp_path)
+    die(world, "c")
+    age(world, "b", NOT_IN_0_2, told="a")
+    world.net.nodes["b"].new_life()
+    assert list(tokens(replace(world, "a", "c", ""))) == ["c"]
+    assert member_names(world, "b") == "ab"
+    assert [one for one in world.net.nodes["b"].effects.done if "replace.json" in one] == []
+
+
+def test_a_survivor_that_fails_to_consent_stops_the_command(world):
+    survivor = world.net.nodes["c"]
+    survivor.effects.crash_on = lambda text: "replace.json" in text
+    status, error = document(world, "b", f"mesh replace a --key {key(world)} --yes")
+    assert (status, error["rule"]) == (3, "replace-no-consent")
+    assert member_names(world, "b") == "abc"
+    assert not world.host("b").paths.replace_consent.exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        ("a --passphrase-file f", "--passphrase-file can only be used with --from"),
+        (" ".join("abcdefghijklmnopq"), "at most 16 members"),
+        ("''", "the value is blank"),
+    ],
+    ids=["a passphrase", "too many", "no name"],
+)
+def test_a_wrong_command_line_is_a_usage_error(fresh, arguments, problem):
+    fresh.node("a")
+    status, _, err = typed(fresh, "a", f"mesh replace {arguments}")
+    assert status == 2
+    assert problem in err[0]
