@@ -104,11 +104,14 @@ class SpecError(KeelError):
     exit = Exit.USAGE
     for_others = "/etc/keel/spec.yaml is not valid"
 
-    def __init__(self, where: str, problem: str, *, file: Path | None = None) -> None:
+    def __init__(
+        self, where: str, problem: str, *, file: Path | None = None, remedy: str = ""
+    ) -> None:
         places = [str(place) for place in (file, where) if place]
         super().__init__(
             ": ".join((*places, problem)),
-            "fix the file, then run `keel spec check`. `man keel.spec` describes every setting",
+            remedy
+            or "fix the file, then run `keel spec check`. `man keel.spec` describes every setting",
         )
         self.where = where
         self.problem = problem
@@ -168,8 +171,8 @@ class PkiRejected(KeelError):
     def __init__(self, check: str, *, got: str, expected: str) -> None:
         super().__init__(
             f"certificate check {check} failed: got {got}, expected {expected}",
-            "keep the current certificates. Run `keel mesh status` to find the signer, and check"
-            " the warnings on that member",
+            "keep the current certificates. Run `keel mesh status` to find the signer, and follow"
+            " the hints of `keel mesh status` on that member",
         )
         self.check = check
         self.got = got
@@ -199,7 +202,7 @@ class PeerError(KeelError):
     ) -> None:
         super().__init__(
             f"{member}: {text}",
-            remedy or f"run `keel mesh status` on {member} to find the cause, then try again",
+            remedy or f"run `keel mesh status` on {member} and follow its hints, then try again",
         )
         self.signed_at = signed_at
         self.shut = shut
@@ -225,8 +228,8 @@ class EtcdError(KeelError):
         where = f" on {member}" if member else ""
         super().__init__(
             f"{request} failed: {self.message}",
-            f"run `keel mesh etcd status` and `journalctl -u etcd`{where} to find the cause, then"
-            " try again",
+            f"run `keel mesh etcd status` and `journalctl -u etcd`{where}. Fix the problem that"
+            " they show, then try again",
         )
 
 
@@ -257,7 +260,7 @@ class ProcFailed(KeelError):
             failure = f"{argv[0]} failed with exit status {returncode}"
         super().__init__(
             summary or (f"{failure}: {lines[-1]}" if lines else failure),
-            f"find the cause in the output of `{' '.join(argv)}`",
+            f"fix the cause that the output of `{' '.join(argv)}` shows, then try again",
         )
         self.returncode = returncode
         self.stderr_tail = stderr_tail

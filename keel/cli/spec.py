@@ -1,12 +1,13 @@
 """`keel spec show|check|apply` and `keel diff`."""
 
 import errno
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
-from keel.errors import DiskTrouble, Exit, NotRoot
+from keel.errors import DiskTrouble, Exit, NotRoot, SpecError
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
 from keel.ports import Host
@@ -64,7 +65,16 @@ def check(host: Host, *, file: Path | None) -> Report:
     WireGuard interface, which is not allowed while the node is in a mesh.
     """
     path = Path("/dev/stdin") if file == Path("-") else file or host.paths.spec
-    spec = _read_spec(host, path, needed=True)
+    try:
+        spec = _read_spec(host, path, needed=True)
+    except SpecError as error:
+        if file is None or error.problem == spec_file.NO_SUCH_FILE:
+            raise
+        remedy = (
+            f"fix the file, then run `keel spec check {shlex.quote(str(file))}`. `man keel.spec`"
+            " describes every setting"
+        )
+        raise SpecError(error.where, error.problem, file=path, remedy=remedy) from error
     if host.machine.is_root() and store.load(host) is not None:
         apply_flow.refuse_interface(host, spec)
     return report("keel.check/1", f"{path} is valid.", valid=True)

@@ -166,5 +166,8 @@ def open_reply(raw: bytes, cls: type[T], *, request: bytes, member: str) -> Answ
 
 
 def _bad(rule: str, text: str) -> Refused:
-    remedy = "run `keel mesh status` and `keel --version` on both nodes, and compare the output"
+    remedy = (
+        "run `keel --version` on both nodes, and upgrade keel if the versions differ. Otherwise"
+        " run `keel mesh status` on both nodes, and follow the hints"
+    )
     return Refused(rule, text, remedy)

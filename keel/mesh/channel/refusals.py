@@ -14,7 +14,8 @@ from keel.errors import BadValue, KeelError, Refused
 _RULE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 _MAX_TEXT = 600
 _DEFAULT_REMEDY = (
-    "run `keel mesh status` and `journalctl -u keel-channel` on that member for details"
+    "run `keel mesh status` and `journalctl -u keel-channel` on that member. Fix the problem that"
+    " they show, then try again"
 )
 
 

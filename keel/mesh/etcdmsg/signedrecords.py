@@ -113,7 +113,7 @@ class ClusterRecord:
 
     def __post_init__(self) -> None:
         if self.replaces is not None and self.state is RecordState.NEW:
-            raise ValueError("the record of a bootstrap cannot replace a member")
+            raise ValueError("the list for the first start of etcd cannot replace a member")
         if self.members != tuple(sorted(set(self.members))):
             raise ValueError("members must be listed once, in order of address")
         records.in_range(self.epoch, "epoch")

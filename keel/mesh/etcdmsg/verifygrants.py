@@ -47,7 +47,10 @@ ASK_AGAIN = (
     "check that both nodes run compatible versions of keel, then run `keel mesh etcd tend` on the"
     " node that sent the message"
 )
-SEE_STATUS = "compare the output of `keel mesh etcd status` on the signer and on the other member"
+SEE_STATUS = (
+    "run `keel mesh etcd tend` on the signer. If the error remains, run `keel mesh status` on the"
+    " signer and on the member that refused, and follow the hints"
+)
 
 
 class Rules(Struct, frozen=True):
@@ -66,8 +69,8 @@ RULES: Mapping[str, Rules] = {
     KIND_REVOCATION: Rules("revocation-malformed", "revocation-signature", "revocation-other-mesh"),
 }
 SUBJECTS: Mapping[str, str] = {
-    KIND_CLUSTER: "the cluster record",
-    HOLDER: "the statement that names the signer",
+    KIND_CLUSTER: "the signer's list of etcd members",
+    HOLDER: "the announcement of the signer",
     RESET: "the record of the reset",
     KIND_ENROLMENT: "the certificate request",
     KIND_REVOCATION: "the revocation request",
@@ -147,16 +150,18 @@ def check_signer(
     if current and statement.epoch < current.epoch:
         raise Refused(
             "holder-old",
-            f"the statement that names the signer is outdated: it has epoch {statement.epoch}, and"
-            f" epoch {current.epoch} was already accepted",
-            "the signer may have moved, or its disk may have been restored. Run"
-            " `keel mesh etcd status` on each member to see which signer the member accepts",
+            "the members disagree about the signer or its root certificate: the message has"
+            f" version {statement.epoch} of that information, and version {current.epoch} was"
+            " already accepted",
+            "run `keel mesh etcd tend` on the node that sent the message. If the error remains,"
+            " the signer may have moved, or its disk may have been restored. `keel mesh etcd"
+            " status` on each member shows which signer the member accepts",
         )
     if current and statement.epoch == current.epoch and statement.ed25519 != current.ed25519:
         raise Refused(
             "holder-tie",
-            f"two nodes claim to be the signer in epoch {current.epoch}. The receiver accepts only"
-            " the node that it knew first",
+            "the members disagree about which member is the signer: two nodes act as the signer."
+            " The receiver accepts only the node that it knew first",
             "one of the two nodes has a copy of the root's key. Run `keel mesh etcd status` on each"
             " member to see which signer the member accepts, and shut down the copy",
         )
@@ -188,7 +193,9 @@ def check_record(
     _check_cluster_id(record, cluster)
     if address not in record.members:
         raise Refused(
-            "record-not-for-me", "the cluster record does not list the receiver", SEE_STATUS
+            "record-not-for-me",
+            "the signer's list of etcd members does not include the receiver",
+            SEE_STATUS,
         )
     again = dsse.record_hash(_decode(KIND_CLUSTER, raw)) == cluster.record
     if not again:
@@ -236,40 +243,51 @@ def is_signed_by(envelope: dsse.Envelope, root: x509.Certificate) -> bool:
 def _check_cluster_id(record: ClusterRecord, cluster: Cluster) -> None:
     """The cluster ID follows from the bootstrap. A different ID would mean a second cluster."""
     if record.token != cluster_token(record.mesh, record.formation):
-        raise Refused("record-token", "the cluster record has a wrong cluster token", ASK_SIGNER)
+        raise Refused(
+            "record-token",
+            "the signer's list of etcd members has a wrong cluster token",
+            ASK_SIGNER,
+        )
     expected = [cluster.cluster_id] if cluster.formation == record.formation else []
     if record.state is RecordState.NEW:
         if len(record.members) != BOOTSTRAP_SIZE:
             raise Refused(
                 "record-size",
-                f"the cluster record lists {len(record.members)} members, but a new cluster must"
-                f" have exactly {BOOTSTRAP_SIZE}",
+                f"the signer's list of etcd members has {len(record.members)} entries, but a new"
+                f" cluster must have exactly {BOOTSTRAP_SIZE}",
                 ASK_SIGNER,
             )
         expected.append(bootstrap_cluster_id(record.members, record.token))
     if any(cluster_id not in (None, record.cluster_id) for cluster_id in expected):
-        raise Refused("record-cluster-id", "the cluster record has a wrong cluster ID", ASK_SIGNER)
+        raise Refused(
+            "record-cluster-id",
+            "the signer's list of etcd members has a wrong cluster ID",
+            ASK_SIGNER,
+        )
 
 
 def _check_dates(record: ClusterRecord, now: datetime) -> None:
     if record.expires - record.issued != RECORD_LIFE:
         raise Refused(
-            "record-life", "the cluster record is not valid for exactly one hour", ASK_SIGNER
+            "record-life",
+            "the signer's list of etcd members is not valid for exactly one hour",
+            ASK_SIGNER,
         )
     if record.issued > now + clock_skew.LIMIT:
         raise Refused(
             "record-from-future",
-            f"the cluster record was signed at {codec.format_time(record.issued)}, but the"
-            f" receiver's clock shows {codec.format_time(now)}",
+            f"the signer's list of etcd members was signed at {codec.format_time(record.issued)},"
+            f" but the receiver's clock shows {codec.format_time(now)}",
             "check the clocks of the signer and the receiver with `timedatectl`, and correct them."
             " The etcd timer retries automatically",
         )
     if record.expires <= now:
         raise Refused(
             "record-expired",
-            f"the cluster record expired at {codec.format_time(record.expires)}",
-            "wait for the etcd timer on the signer to send a new record, or run"
-            " `keel mesh etcd tend` on the signer",
+            "the list of etcd members that the signer sent expired at"
+            f" {codec.format_time(record.expires)}",
+            "run `keel mesh etcd tend` on the signer to send a new list, or wait up to five"
+            " minutes for the etcd timer to do so",
         )
 
 
@@ -277,14 +295,16 @@ def _check_stage(record: ClusterRecord, cluster: Cluster, change_pending: bool) 
     if record.formation in cluster.given_up:
         raise Refused(
             "record-given-up",
-            "the cluster record belongs to a cluster that the receiver has abandoned",
+            "the signer's list of etcd members belongs to a cluster that the receiver has"
+            " abandoned",
             SEE_STATUS,
         )
     formed = cluster.stage is Stage.FORMED
     if formed and record.formation != cluster.formation:
         raise Refused(
             "record-other-cluster",
-            "the receiver is already in a different etcd cluster than the cluster record describes",
+            "the receiver is already in a different etcd cluster than the signer's list of etcd"
+            " members describes",
             "only if the receiver should change to the other cluster, run `keel mesh leave` on the"
             " receiver, then join again with a new invite",
         )
@@ -297,21 +317,23 @@ def _check_stage(record: ClusterRecord, cluster: Cluster, change_pending: bool) 
     if record.epoch <= cluster.epoch:
         raise Refused(
             "record-not-newer",
-            f"the cluster record is outdated: it has epoch {record.epoch}, and epoch"
-            f" {cluster.epoch} was already accepted",
+            f"the signer's list of etcd members is outdated: it has version {record.epoch}, and"
+            f" version {cluster.epoch} was already accepted",
             SEE_STATUS,
         )
     if formed and record.state is RecordState.NEW:
         raise Refused(
             "record-second-birth",
-            "the cluster record would bootstrap a cluster that already exists",
+            "the signer's list of etcd members is for the first start of etcd, but the cluster"
+            " already exists",
             SEE_STATUS,
         )
     if change_pending:
         raise Refused(
             "record-window",
             "a network change on the receiver is not confirmed yet",
-            "wait until the change is confirmed or undone. The etcd timer retries automatically",
+            "wait up to two minutes until the change is confirmed or undone. The etcd timer"
+            " retries automatically",
         )
 
 
@@ -332,7 +354,7 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
             kind,
             "the signature is not from a trusted root",
             "compare the root's fingerprint in `keel mesh etcd status` on the signer and on the"
-            " other member",
+            " other member. If the fingerprints differ, run `keel mesh etcd tend` on both",
         )
     try:
         body = codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
@@ -345,13 +367,14 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
         case SignerRecord() if signed_by not in body.generations:
             raise Refused(
                 "holder-roots",
-                "the statement that names the signer does not list the root that signed it",
+                "the announcement of the signer does not list the root that signed it",
                 SEE_STATUS,
             )
         case ClusterRecord() if body.root != signed_by.root:
             raise Refused(
                 "record-root",
-                "the cluster record names a different root than the root that signed it",
+                "the signer's list of etcd members names a different root than the root that"
+                " signed it",
                 ASK_SIGNER,
             )
     return body

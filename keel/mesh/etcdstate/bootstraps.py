@@ -108,7 +108,7 @@ def attempt_of(log: BootstrapLog, formation: FormationId | None) -> BootstrapAtt
     for attempt in log.formations:
         if attempt.formation == formation:
             return attempt
-    raise Internal(f"formation {formation} is not in the signer's log")
+    raise Internal(f"attempt {formation} to start etcd is not in the signer's log")
 
 
 def _newest(log: BootstrapLog) -> BootstrapAttempt | None:

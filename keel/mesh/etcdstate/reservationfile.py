@@ -56,7 +56,8 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
         raise Refused(
             "reserve-in-cluster",
             f"{node.name} is already in an etcd cluster",
-            f"run `keel mesh etcd status` on {node.name} to see that cluster",
+            f"run `keel mesh etcd status` on {node.name} to see that cluster. If that cluster is"
+            " in use, do not form another one",
         )
     if (state.authority is not None and by != node.key) or signer_of(state) not in (None, by):
         raise Refused(
@@ -71,7 +72,7 @@ def reserve(host: Host, spec: Spec, node: Node, by: SigningKey) -> Reservation:
         other = node.name_of(existing.by)
         raise Refused(
             "reserve-taken",
-            f"{other} is already forming the cluster, and has reserved {node.name}",
+            f"{other} is already forming the cluster with {node.name}",
             f"wait for the command on {other} to finish. If that command was interrupted, run it"
             " there again, or run this command again in ten minutes",
         )

@@ -176,8 +176,10 @@ def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
     if not is_known and len(cluster.given_up) >= MAX_GIVEN_UP:
         raise Refused(
             "give-up-limit",
-            f"the limit of {MAX_GIVEN_UP} abandoned bootstrap attempts is reached",
-            "run `keel mesh etcd status` on the signer to see the state of the bootstrap",
+            f"the first start of etcd was already abandoned {MAX_GIVEN_UP} times, which is the"
+            " limit",
+            "run `keel mesh etcd status` on the signer to see what the first start of etcd is"
+            " waiting for, and fix that",
         )
     statement = savereceived.give_up(host, request.node, formation)
     return etcdmsg.GiveUpAnswer(statement=statement)
@@ -201,7 +203,8 @@ def _log(request: Request) -> LogAnswer:
         raise Refused(
             "reset-has-leader",
             "etcd has a leader, so the cluster needs no reset",
-            "run `keel mesh etcd status` to see the state of the cluster",
+            "do not reset the cluster. Run `keel mesh status`, and follow its hints for the"
+            " members that are down",
         )
     reply = request.host.worker(WorkerRequest.LOG)
     return codec.loads(LogAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
@@ -281,6 +284,7 @@ def _authorize_form(host: Host, node: Node, sender: SigningKey) -> None:
     if signer_of(State(host, node)) != sender and (reservation is None or reservation.by != sender):
         raise Refused(
             "form-not-reserved",
-            f"{node.name} is not reserved for the cluster that {sender_name} is forming",
+            f"{node.name} is not expecting {sender_name} to form the cluster. `keel mesh etcd"
+            " form` may have been interrupted, or may have taken too long",
             f"run `keel mesh etcd form` on {sender_name} again",
         )

@@ -55,7 +55,9 @@ def _halt(host: Host) -> None:
     if formed or local_status.had_leader(host, store.require(host).address):
         raise Refused(
             "formation-alive",
-            "the bootstrap cannot be abandoned, because etcd has already elected a leader",
-            "run `keel mesh etcd status` to see the state of the cluster",
+            "the first start of etcd cannot be abandoned, because etcd has already elected a"
+            " leader",
+            "no action is needed, because the cluster exists. `keel mesh etcd status` shows its"
+            " members",
         )
     host.overlay.stop()

@@ -113,9 +113,9 @@ def _why_closed(invite: InviteState, key: SigningKey, now: datetime) -> Refused 
     if claim and claim.ed25519 != key:
         return Refused(
             "join-claimed",
-            f"the invite was already claimed by {_claimant(claim, key)}",
-            f"{NEW_INVITE}. If the claim is from a discarded join of the same machine, first run"
-            f" `keel mesh invite --cancel {invite.invite}` on the inviter",
+            f"{_claimant(claim, key)} has already started to join with this invite",
+            "if that was a discarded join of the same machine, run `keel mesh invite --cancel"
+            f" {invite.invite}` on the inviter. In any case, {NEW_INVITE}",
         )
     return None
 
@@ -165,7 +165,7 @@ def _check_conflicts(
     if key in view.removed:
         raise Refused(
             "join-key-removed",
-            "this node's key was removed from the mesh, and cannot be admitted again",
+            "this node's key was removed from the mesh, and cannot be used to join again",
             # Only a node without a mesh prints this. A former member replaces the remedy.
             "run `keel mesh join --discard-pending` on the new node to discard the key, then join"
             " again with the same token",
@@ -192,7 +192,8 @@ def _name_taken(name: NodeName, invite: InviteId | None, *, has_recovery_key: bo
     if invite is not None:
         return Refused(
             "join-name",
-            f"another node named {name} has claimed invite {invite}, and has not joined yet",
+            f"another node named {name} has started to join with invite {invite}, and has not"
+            " finished yet",
             f"{rename}. If that node was this machine before a reinstall or a discarded join, run"
             f" `keel mesh invite --cancel {invite}` on the inviter instead",
         )

@@ -176,7 +176,9 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
         if removes and node.me is None:
             text = f"cannot remove {claimant}: this node was removed from the mesh"
             raise Refused("signer-not-live", text, removed.refusal(host).remedy())
-        remove = f"remove {claimant}, which has claimed the invite but has not finished its join"
+        remove = (
+            f"remove {claimant}, which has started to join with the invite but has not finished"
+        )
         notify = f"send the removal to {join_names(member.display for member in others)}"
         host.begin(
             (True, "cancel-invite", state.invite, f"cancel invite {state.invite}"),
@@ -294,7 +296,7 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
     if node.is_removed:
         raise Refused(
             "join-inviter-removed",
-            f"the inviter, {node.name}, was removed from the mesh and cannot admit new nodes",
+            f"the inviter, {node.name}, was removed from the mesh and cannot add new nodes",
             checks.NEW_INVITE,
         )
     if invite.claim is not None:

@@ -28,7 +28,8 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
         raise Refused(
             "other-mesh",
             f"this node is in mesh {node.mesh}, but the token is for mesh {token.mesh}",
-            "to move this node to the other mesh, run `keel mesh leave` first",
+            "to move this node to the other mesh, run `keel mesh leave`, then run this command"
+            " again",
         )
     if token.endpoints and all(at.host in prefix_of(token.mesh) for at in token.endpoints):
         raise Refused(

@@ -100,10 +100,11 @@ def check_may_leave(host: Host) -> Node:
             raise Refused(
                 "leave-holder",
                 f"cannot leave: {node.name} is the signer, which issues etcd's certificates",
-                "first run `keel mesh etcd signer move NAME` to make another member the signer. If"
-                " `keel mesh status` on another member does not list this node, this node was"
-                " already removed. Only in that case, run `keel mesh invite` on that member and"
-                " `keel mesh join` on this node, and then leave",
+                "run `keel mesh etcd signer move NAME`, where NAME is the member that becomes the"
+                " signer. Then run this command again. If `keel mesh status` on another member"
+                " does not list this node, this node was already removed. Only in that case, run"
+                " `keel mesh invite` on that member and `keel mesh join` on this node, and then"
+                " leave",
             )
     return node
 

@@ -55,19 +55,22 @@ def decide(view: RemovalView, mode: Mode) -> Means:
         )
     if view.right is Right.RECOVERY_KEY:
         return Means.REMOVAL  # even the signer, whose keys the recovery key can restore
-    move_signer = f"run `keel mesh etcd signer move NAME` on {name}"
+    move_signer = (
+        f"run `keel mesh etcd signer move NAME` on {name}, where NAME is the member that becomes"
+        " the signer"
+    )
     if view.is_signer and view.answers and mode is Mode.LOST:
         raise Refused(
             "remove-holder",
             f"cannot remove {name} as lost: {name} is responding, and is the signer",
-            f"to remove {name} anyway, first {move_signer} to make another member the signer",
+            f"to remove {name} anyway, {move_signer}. Then remove {name}",
         )
     if view.is_signer and mode is not Mode.LOST:
         raise Refused(
             "remove-holder",
             f"cannot remove {name}: {name} is the signer, which issues etcd's certificates",
-            f"first {move_signer} to make another member the signer. If {name} is permanently"
-            f" lost, run `{replace_command(name, view.has_recovery_key)}` instead",
+            f"{move_signer}. Then run this command again. If {name} is permanently lost, run"
+            f" `{replace_command(name, view.has_recovery_key)}` instead",
         )
     if mode is Mode.LOST and view.answers:
         other_way = "--key FILE " if view.has_recovery_key else "--vote "

@@ -101,7 +101,7 @@ def remove(
     if view.is_signer:
         host.console.say(
             f"{view.name} is the signer. Until the signer is replaced, no etcd certificate can be"
-            " granted, renewed or revoked, and etcd fails when its certificates expire. If the disk"
+            " issued, renewed or revoked, and etcd fails when its certificates expire. If the disk"
             f" of {view.name} is readable, consider starting another machine from it instead"
         )
     needs_name = mode is Mode.LOST or view.is_signer or consent not in (None, Override())

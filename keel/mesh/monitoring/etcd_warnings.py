@@ -51,8 +51,8 @@ DAMAGED = (
     " docs/trouble.md), run `keel mesh etcd recover --replace`"
 )
 UNRENEWED = (
-    "the certificate cannot be renewed without a signer. Replace the signer first; see signer-lost"
-    " in docs/trouble.md"
+    "replace the signer, because the certificate cannot be renewed without a signer. See"
+    " signer-lost in docs/trouble.md"
 )
 
 
@@ -186,8 +186,9 @@ def _alarms(etcd: EtcdReport) -> Iterator[StatusWarning]:
         if not etcd.corrupt_ids:
             remedy = (
                 "start any voters that are offline, so that keel can find the corrupt member. With"
-                " only two voters, run `keel mesh etcd compare NAME` and decide which data is"
-                " wrong; see etcd-corrupt in docs/trouble.md"
+                " only two voters, run `keel mesh etcd compare NAME` on one voter, where NAME is"
+                " the other voter, and decide which data is wrong. See etcd-corrupt in"
+                " docs/trouble.md"
             )
             yield warn("etcd-corrupt", subject="a member", remedy=remedy)
     for member, alarm in alarms:
@@ -272,7 +273,10 @@ def _signer(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
         if etcd.first_expiry is not None:
             when, whose = etcd.first_expiry
             detail = f"The certificate of {whose} expires first, at {codec.format_time(when)}"
-        with_key = f"run `keel mesh replace {etcd.lost_signer} --key FILE` on an etcd member"
+        with_key = (
+            f"run `keel mesh replace {etcd.lost_signer} --key FILE` on an etcd member to make that"
+            " member the signer. FILE is the recovery key"
+        )
         remedy = with_key if mesh.recovery.recipient else ""
         yield warn("signer-lost", subject=etcd.lost_signer, detail=detail, remedy=remedy)
     if etcd.root_unexported:

@@ -68,7 +68,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         raise Refused(
             "alert-not-told",
             f"alerts may not have been sent, because {ALERT_UNIT} failed",
-            f"check `journalctl -u {ALERT_UNIT}`, then run `keel mesh etcd alert --test`",
+            f"fix the error that `journalctl -u {ALERT_UNIT}` shows, then run `keel mesh etcd"
+            " alert --test`",
         )
     if alerts.failing:
         first = alerts.failing[0]

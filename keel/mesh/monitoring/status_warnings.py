@@ -32,7 +32,7 @@ COPIED_KEY = (
     " Then join again"
 )
 REPAIR_INTERFACE = (
-    "repair this node's WireGuard interface first with `keel mesh up`. Then run `keel mesh status`"
+    "run `keel mesh up` to repair this node's WireGuard interface. Then run `keel mesh status`"
     " again"
 )
 CHECK_OWN_NETWORK = (
@@ -204,7 +204,7 @@ def _remedy_for_block(mesh: MeshReport, blocked: Member) -> str:
     if mesh.node.view.recovery_key is not None:
         removal = f"run `keel mesh remove {name} --key FILE` with the recovery key"
     elif remover is not None:
-        removal = f"run `keel mesh remove {name}` on {remover.display}, which admitted it"
+        removal = f"run `keel mesh remove {name}` on {remover.display}, which invited it"
         if majority_is_possible:
             removal += f", or {by_votes}"
     elif majority_is_possible:

@@ -69,10 +69,10 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "clone": _critical(
         "two machines are running with the keys of {subject}",
-        "shut down the copy. This warning clears five minutes later. If etcd on {subject} is not"
-        " serving by then, run `keel mesh etcd recover --replace` on the original. Erase"
-        " /var/lib/keel and /var/lib/keel-etcd on the copy before it joins as a new member. Do not"
-        " run `keel mesh leave`: it would remove both machines",
+        "do not run `keel mesh leave`: it would remove both machines. Shut down the copy. This"
+        " warning clears five minutes later. If etcd on {subject} is not serving by then, run"
+        " `keel mesh etcd recover --replace` on the original. Erase /var/lib/keel and"
+        " /var/lib/keel-etcd on the copy before it joins as a new member",
     ),
     "wireguard-key-twice": _critical(
         "{subject} cannot connect to the mesh: {detail}",
@@ -163,8 +163,8 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "etcd-starting": _warning(
         "etcd on this node is starting, and is not serving yet",
-        "run `keel mesh status` again in 30 seconds. If etcd is still starting, check `journalctl"
-        " -u etcd`",
+        "run `keel mesh status` again in 30 seconds. If etcd is still starting, fix the error that"
+        " `journalctl -u etcd` shows",
     ),
     "etcd-unguarded": _critical(
         "etcd on this node was started without keel's safety checks. It may be running outside the"
@@ -172,8 +172,8 @@ KINDS: Mapping[str, WarningKind] = {
         "run `systemctl restart etcd`",
     ),
     "etcd-unit-changed": _critical(
-        "etcd.service has an unsafe change: {detail}",
-        "remove the change from etcd.service or its drop-in, then run `systemctl daemon-reload`",
+        "etcd's configuration is unsafe: {detail}",
+        "remove the change from the file that contains it, then run `systemctl daemon-reload`",
     ),
     "etcd-setting-ignored": _warning(
         "the setting {detail} in etcd.service has no effect, because keel overrides it",
@@ -205,7 +205,9 @@ KINDS: Mapping[str, WarningKind] = {
         " --replace`. If the removal was intended, run `keel mesh leave` to leave the mesh as well",
     ),
     "etcd-voter-silent": _warning(
-        "etcd on {subject} {detail}", "run `keel mesh status` and `journalctl -u etcd` on {subject}"
+        "etcd on {subject} {detail}",
+        "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
+        " {subject} shows etcd's errors",
     ),
     "etcd-no-fault-tolerance": _warning(
         "the etcd cluster has no fault tolerance: {detail}",
@@ -224,13 +226,12 @@ KINDS: Mapping[str, WarningKind] = {
         " etcd timer, to complete the removal",
     ),
     "etcd-stranger": _warning(
-        "etcd has a member that is not in the mesh: {subject}, with ID {detail}",
+        "etcd has a member that is not in the mesh: {subject}",
         "keel did not add this member. If it is not needed, run"
         ' `eval "$(keel mesh etcd env)"; etcdctl member remove {detail}`',
     ),
     "etcd-unknown-here": _warning(
-        "etcd has a member that this node does not know: {subject}, with ID {detail}. It may have"
-        " joined recently",
+        "etcd has a member that this node does not know: {subject}. It may have joined recently",
         "run `keel mesh sync` to update this node's list of members",
     ),
     "etcd-update": _warning(
@@ -269,8 +270,10 @@ KINDS: Mapping[str, WarningKind] = {
     "signer-lost": _critical(
         "the signer, {subject}, was removed from the mesh. Until it is replaced, no node can join"
         " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}",
-        "run `keel mesh replace {subject} --from PATH` on an etcd member. PATH is an export of the"
-        " signer's keys, or /var/lib/keel/etcd from its disk. If you have neither, omit --from",
+        "run `keel mesh replace {subject} --from PATH` on an etcd member. Besides replacing"
+        " {subject}, that command makes the member the signer. The mesh has no recovery key, so"
+        " the signer's keys must come from PATH: an export, or /var/lib/keel/etcd from the disk of"
+        " {subject}. If you have neither, omit --from, and the command prints the further steps",
     ),
     "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "snapshot-not-copied": _warning("{detail}", "run `keel mesh etcd backup copy` to retry"),
@@ -301,8 +304,8 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "rotation-waits": _warning(
         "the root rotation is waiting for {subject}. Its current phase began at {detail}",
-        "run `keel mesh etcd rotate-ca` to see the reason. If a member is permanently lost, run"
-        " `keel mesh remove NAME`",
+        "run `keel mesh etcd rotate-ca` to see the reason, and bring offline members online. If a"
+        " member is permanently lost, run `keel mesh remove NAME` with that member's name",
     ),
     "rotation-open": _warning(
         "the root rotation is not finished. The new root has been in use since {detail}, and etcd"

@@ -90,7 +90,12 @@ def judge(
     verdict = Verdict(heard=len(offsets.ahead), differ=differ)
     if 2 * differ <= verdict.heard:
         return verdict
-    why = f"the clock differs from {differ} of {verdict.heard} members by five minutes or more"
+    others = f"the clocks of {differ} of the {verdict.heard} members that responded"
+    if verdict.heard == 1:
+        others = "the clock of the only member that responded"
+    elif differ == verdict.heard:
+        others = f"the clocks of all {differ} members that responded"
+    why = f"the clock differs by five minutes or more from {others}"
     return replace(verdict, why=why, remedy=CORRECT_CLOCK)
 
 

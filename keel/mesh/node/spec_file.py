@@ -31,6 +31,7 @@ from keel.text_input import UnreadableFile, read_file
 from keel.types import Mode
 
 MAX_FILE_BYTES = 1 << 20
+NO_SUCH_FILE = "no such file"
 NEW_SPEC = b"# This node's spec; keel.spec(5) describes it. Check it with `keel spec check`.\n"
 
 
@@ -77,7 +78,8 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
     file = path or host.paths.spec
     raw = _read(host, file) if file == host.paths.spec else _read_named(file)
     if raw is None and needed:
-        raise SpecError("", "no such file", file=file)
+        remedy = "create the file, or run `keel spec check FILE` with the path of an existing file"
+        raise SpecError("", NO_SUCH_FILE, file=file, remedy=remedy)
     cached = _load_cached(host, raw) if path is None and raw else None
     spec = cached or parse.parse_spec(raw or b"", file=file)
     if path is None:

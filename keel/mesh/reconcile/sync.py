@@ -108,7 +108,7 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     if errors:
         missing = tuple(errors[name].summary() for name in sorted(errors))
-        remedy = "run `keel mesh status` for details. The timer retries every minute"
+        remedy = "run `keel mesh status`, and follow its hints. The timer retries every minute"
         return Incomplete(value=synced, missing=missing, remedy=remedy)
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))

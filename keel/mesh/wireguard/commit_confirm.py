@@ -177,8 +177,8 @@ def undo(host: Host, spec: Spec) -> Done[None]:
         if stage_of(host) == "confirmed":
             raise Refused(
                 "window-confirmed",
-                "cannot undo the network change, because it is already confirmed",
-                "run `keel network confirm` to complete the change",
+                "cannot undo the network change: it is confirmed but not finished",
+                "to finish the change, run `keel network confirm`",
             )
         host.begin(_plan_undo(host))
         what = _undo(host, spec)

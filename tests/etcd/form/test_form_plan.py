@@ -121,7 +121,7 @@ PLANS: dict[str, tuple[FormView, list[str], list[str]]] = {
     "the bootstrap is under way": (
         signer(enrolled("b"), enrolled("d"), begun=True),
         [],
-        ["the bootstrap of the cluster"],
+        ["the first start of etcd"],
     ),
     "one who cannot is left alone": (
         view(peer("b"), peer("d"), peer("e", says(capability=Capability.NONE, trusts_you=False))),
@@ -198,7 +198,7 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     "a silent one": (
         view(peer("b"), silent("d")),
         "form-silent",
-        ("from d (no answer in time)", "--without d"),
+        ("could not check d (no answer in time)", "--without d"),
     ),
     "a second silent one": (
         view(peer("b"), silent("d"), silent("e"), without=frozenset({key("d")})),
@@ -248,7 +248,7 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
     "reserved for another": (
         view(reserved_for="b"),
         "form-reserved",
-        ("b is already forming the cluster, and has reserved this node",),
+        ("b is already forming the cluster with this node",),
     ),
     "too few": (view(peer("b")), "form-too-few", ("2 of the 3", "m, b")),
     "too few without the silent one": (

@@ -127,9 +127,9 @@ def _name_claimed(world):
         "spent": (_spent, "join-spent", "already used by node c"),
         "expired": (_expired, "join-expired", "expired at 2026-01-02"),
         "cancelled": (_cancelled, "join-cancelled", "was cancelled"),
-        "claimed by another": (_claimed, "join-claimed", "claimed by node c"),
+        "claimed by another": (_claimed, "join-claimed", "node c has already started to join"),
         "name of a member": (_name_taken, "join-name", "already has a member named c"),
-        "name claimed": (_name_claimed, "join-name", "another node named c has claimed"),
+        "name claimed": (_name_claimed, "join-name", "another node named c has started to join"),
     },
 )
 def test_the_inviter_says_why_and_nothing_changes(world, arrange, rule, says):
@@ -147,12 +147,12 @@ def test_a_claim_of_a_discarded_join_is_refused_with_the_command_that_cancels_it
     joiner.discard_pending(world.host("b"), world.spec("b"))
     refusal = refuse(world, "b", token)
     assert refusal.rule == "join-claimed"
-    assert "from a discarded join of the same machine" in refusal.remedy()
+    assert "if that was a discarded join of the same machine" in refusal.remedy()
     end = f"keel mesh invite --cancel {token.invite}"
     assert f"`{end}`" in refusal.remedy()
     another = refuse(world, "b", world.invite("a"))
     assert another.rule == "join-name"
-    assert f"claimed invite {token.invite}, and has not joined yet" in another.summary()
+    assert f"with invite {token.invite}, and has not finished yet" in another.summary()
     assert f"`{end}`" in another.remedy()
 
 

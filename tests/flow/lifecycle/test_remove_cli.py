@@ -58,7 +58,7 @@ def test_a_block_is_reported_with_the_ways_to_remove_the_member(world):
     again = typed(world, "b", "mesh remove c")
     assert again[:2] == (6, "Nothing to do: c is already blocked on this node.")
     blocked = document(world, "b", "mesh status")[1]["warnings"][0]
-    assert "run `keel mesh remove c` on a, which admitted it, or" in blocked["remedy"]
+    assert "run `keel mesh remove c` on a, which invited it, or" in blocked["remedy"]
 
 
 def test_the_dry_run_of_a_block_names_the_member_with_the_right_to_remove(world):

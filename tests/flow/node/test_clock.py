@@ -177,7 +177,7 @@ def test_a_damaged_time_file_is_rewritten_once_ntp_confirms_the_clock(alone):
 def test_a_clock_that_the_members_contradict_is_not_accepted(world):
     set_clock(world, "b", WRONG)
     before = load_highest_time(world.host("b"))
-    assert "differs from 1 of 1 members" in clock_check.explain_clock(world.host("b"))[0]
+    assert "from the clock of the only member" in clock_check.explain_clock(world.host("b"))[0]
     with raises(Refused, "clock-contradicted"):
         clock_check.accept_clock(world.host("b"))
     assert load_highest_time(world.host("b")) == before

@@ -145,8 +145,9 @@ def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> Ta
         if reserved is not None and reserved.by != sender and not files.load_roots(host):
             raise Refused(
                 "reserved-for-another",
-                f"{node.name} is reserved by another member that is forming the cluster",
-                "wait until `keel mesh etcd form` has finished. keel retries automatically",
+                f"another member is already forming the cluster with {node.name}",
+                "wait until `keel mesh etcd form` has finished on that member. keel retries"
+                " automatically",
             )
         checked = savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, sender))
     return TakeGrantAnswer(intermediate=certs.serial_of(checked.intermediate))

@@ -140,7 +140,7 @@ def _wait_or_fail(view: ChainView, waiting: Waiting, now: datetime) -> StepResul
     expiry = min(late)
     expires = "expires" if expiry > now else "expired"
     if waiting.waiting_for in (local_plan.CLOCK, local_plan.CLOCK_CONFIRMATION):
-        first = "check the clock with `keel mesh doctor`"
+        first = "correct the clock if `keel mesh doctor` reports that it is wrong"
     else:
         first = "make sure that the signer is online"
     raise Refused(

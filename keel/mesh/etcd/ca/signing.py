@@ -115,7 +115,10 @@ def not_signing(state: State) -> Refused:
     name = state.node.name
     member = signer.signer_member(state)
     if member is None:
-        remedy = "run `keel mesh etcd status` to check whether the mesh has a signer"
+        remedy = (
+            "run `keel mesh etcd signer` to find the signer, and run this command there. If the"
+            " mesh has no signer yet, run `keel mesh etcd form`"
+        )
         return Refused("not-the-holder", f"{name} is not the signer", remedy)
     if member.key == state.node.key:
         text = f"{name} is the signer, but the root's key is not installed there"
@@ -201,7 +204,7 @@ def check_enrolment(
         raise Refused(
             "enrolment-removed",
             "the certificate request is from a member that was removed",
-            "run `keel mesh invite`, and join the node again with that token",
+            "run `keel mesh invite` on a member, and join the node again with that token",
         )
     if key not in admitted:
         raise Refused(

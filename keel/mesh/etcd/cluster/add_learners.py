@@ -170,7 +170,7 @@ def _version_obstacle(
 def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
     """Send cluster records, disarm obsolete alarms, and report a learner that blocks the queue."""
     told = cluster_record.spread(state, snapshot.etcd.members, snapshot.answers)
-    notes = [f"sent the cluster record to {', '.join(sorted(told))}"] if told else []
+    notes = [f"sent the etcd member list to {', '.join(sorted(told))}"] if told else []
     for gone in member_list.disarm_gone(state.host, snapshot.etcd):
         if gone == NAMELESS:
             notes.append("disarmed the corruption alarm because all voters have the same data")
@@ -227,7 +227,7 @@ def refuse_replacing(host: Host, *, serves: bool) -> None:
         raise Refused(
             "replace-serves",
             "the member does not need to be replaced: its etcd is serving",
-            "run `keel mesh etcd status` to check the member",
+            "no action is needed if `keel mesh etcd status` shows the member as healthy",
         )
     commit_confirm.refuse_pending(host, "replace-window")
 
@@ -246,7 +246,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     plan = Plan.of(
         (True, "remove-member", name, f"remove the old member ID of {name} from etcd"),
         (True, "add-learner", name, f"add {name} to etcd again as a learner"),
-        (True, "send-record", name, f"send {name} a cluster record that lets its etcd start"),
+        (True, "send-record", name, f"send {name} the member list that lets its etcd start"),
     )
     answer = ReplaceAnswer(steps=plan.steps, newest_of_you=self_record.newest_of(node, asker.key))
     if dry_run:
@@ -291,7 +291,7 @@ def replace_learner(host: Host, node: Node, name: str) -> str:
         raise Refused(
             "replace-learner-unknown",
             f"cannot replace {name}: {name} is not a learner",
-            "run `keel mesh etcd status` to see which member is a learner",
+            "name the learner that `keel mesh etcd status` shows",
         )
     if learner.health:
         raise Refused(
@@ -363,7 +363,7 @@ def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:
             raise Refused(
                 "replace-no-cluster",
                 f"there is no member to replace: {NO_CLUSTER}",
-                "run `keel mesh etcd status` to see what the cluster is waiting for",
+                "fix what the cluster is waiting for. `keel mesh etcd status` shows what that is",
             )
         raise _no_quorum(f"the signer cannot reach the leader of etcd ({snapshot.why})")
     return snapshot
@@ -410,7 +410,7 @@ def _check_replacement(
                 "replace-not-listed",
                 f"there is nothing to replace: {asker.display} is not a member of etcd, and has no"
                 " valid certificate",
-                f"run `keel mesh etcd status` on {asker.display} to see what it is waiting for",
+                f"run `keel mesh etcd status` on {asker.display}, and fix what it is waiting for",
             )
         return None
     if old.healthy:

@@ -140,7 +140,10 @@ def _advance(host: Host, node: Node) -> StepResult:
             log = files.load_bootstrap_log(host)
             log = bootstraps.note_given_up(log, decision.formation, node.key)
             host.save(host.paths.bootstrap_log, log)
-        return done("abandoned a bootstrap whose other members were removed", is_open=True)
+        return done(
+            "abandoned the first start of etcd, because its other members were removed",
+            is_open=True,
+        )
     told: tuple[str, ...] = ()
     if record is not None:
         epoch = savereceived.parse_record(record).epoch
@@ -153,8 +156,8 @@ def _advance(host: Host, node: Node) -> StepResult:
 
 def _result(names: tuple[str, ...]) -> StepResult:
     if names:
-        return done(f"sent the cluster record to {', '.join(sorted(names))}", is_open=True)
-    return nothing("no bootstrap is due")
+        return done(f"sent the etcd member list to {', '.join(sorted(names))}", is_open=True)
+    return nothing("the first start of etcd is not due")
 
 
 def candidates(state: State, answers: Answers) -> list[Candidate]:
@@ -263,7 +266,7 @@ def _bootstrap_at_admission(host: Host, node: Node, view: BootstrapView) -> Etcd
         case NoBootstrap():
             note = decision.why
         case AbandonBootstrap():
-            note = "the signer must first abandon an earlier bootstrap"
+            note = "the signer must first abandon an earlier attempt to start etcd"
     return EtcdPart(state=EtcdHint.RUNNING if view.log.formed else EtcdHint.WAITING, note=note)
 
 

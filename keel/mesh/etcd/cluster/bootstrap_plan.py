@@ -27,7 +27,7 @@ from keel.outcome import Waiting
 from keel.record_types import replace
 from keel.types import FormationId, MeshId, Nonce, SigningKey
 
-BOOTSTRAP = "the bootstrap of the cluster"
+BOOTSTRAP = "the first start of etcd"
 
 
 class Candidate(Struct, frozen=True, kw_only=True):
@@ -77,8 +77,8 @@ def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
     if forgotten:  # (B5)
         return _waiting(
             "the other members",
-            "the signer's formation.json is an old copy, and lacks a cluster that may be running"
-            f" (formation {', '.join(sorted(forgotten))})",
+            "the signer's file formation.json is an old copy, and lacks an etcd cluster that may"
+            f" be running (attempt {', '.join(sorted(forgotten))})",
         )
     attempt = bootstraps.current_attempt(view.log, now)
     if attempt is not None and not bootstraps.is_given_up(attempt, view.removed):

@@ -142,7 +142,8 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
         raise Refused(
             "space-no-leader",
             f"cannot reach the leader of etcd: {listed.why}",
-            "run `keel mesh etcd status` to see which voters are down, and start them",
+            "run `keel mesh etcd status` to see which voters are down. Start those voters, then"
+            " run this command again",
         )
     databases = []
     for member in listed.members:
@@ -155,7 +156,7 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
             status = None
         if status is None or not status.leader:
             summary = f"every member of etcd must be healthy, but etcd on {name} is not serving"
-            remedy = "run `keel mesh etcd status` to see why"
+            remedy = f"run `keel mesh status` on {name} and follow its hints, then try again"
             if live is not None and live.key != node.key:
                 remedy += f". If {name} is permanently lost, run `keel mesh remove {name}`"
             raise Refused("space-unhealthy", summary, remedy)

@@ -19,7 +19,8 @@ def move(host: Host, node: Node, name: str) -> bool:
         raise Refused(
             "leader-none",
             f"cannot reach the leader of etcd: {listed.why}",
-            "run `keel mesh etcd status` to see which voters are down",
+            "run `keel mesh etcd status` to see which voters are down. Start those voters, then"
+            " run this command again",
         )
     target = member_list.by_address(listed.members, address)
     if target is None or target.learner or address not in serving:

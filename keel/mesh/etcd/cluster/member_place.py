@@ -141,7 +141,7 @@ def resume_replacement(state: State) -> StepResult:
 def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
     answer = _ask_signer(host, node, dry_run=False)
     if answer.record is None:
-        why = answer.why or "the signer has not sent a cluster record yet"
+        why = answer.why or "the signer has not sent the list of etcd members yet"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with store.locked(host):
         # Adopt the disk age that other members remember, or the guard would reject this disk.

@@ -294,7 +294,8 @@ def _remove_one_of_two(host: Host, members: Sequence[ClusterMember], subject: Me
             raise Refused(
                 "removal-not-taken-out",
                 f"cannot remove {subject.display} from etcd: {result.why}",
-                "check `keel mesh etcd status`, then run this command again",
+                "run this command again once `keel mesh etcd status` shows a leader and the other"
+                " voters as healthy",
             )
         host.console.waiting(f"Removing {subject.display} from etcd")
         host.clock.sleep(PAUSE_SECONDS)

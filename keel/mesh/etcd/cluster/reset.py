@@ -153,8 +153,8 @@ def _refuse_answers(
         options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
         raise Refused(
             "reset-silent",
-            f"cannot reset the cluster: {list_names(silent)} did not respond, and may only be"
-            " offline",
+            f"cannot reset the cluster: {list_names(silent)} did not respond, and may be"
+            " temporarily offline rather than lost",
             "start as many members as you can. etcd recovers automatically once most voters are"
             f" running. If the members are permanently lost, run `keel mesh etcd reset {options}`",
         )

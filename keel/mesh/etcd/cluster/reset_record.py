@@ -110,7 +110,8 @@ def refuse_living(with_leader: Iterable[Member]) -> None:
         raise Refused(
             "reset-has-leader",
             f"cannot reset a running cluster: etcd has a leader, as reported by {names}",
-            "run `keel mesh etcd status` to see which members need attention",
+            "do not reset the cluster. Run `keel mesh status`, and follow its hints for the"
+            " members that are down",
         )
 
 
@@ -136,8 +137,8 @@ def _refuse_older(
         raise Refused(
             "reset-begun",
             f"the cluster has already been reset, and the new cluster is on {names}",
-            f"run this command on {names} instead. If the data on {names} is lost, first switch"
-            f" {names} off",
+            f"run this command on {names} instead. If the data on {names} is lost, switch {names}"
+            " off, then run this command again on this node",
         )
 
 

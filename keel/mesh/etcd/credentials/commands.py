@@ -82,7 +82,8 @@ def provide(
             raise Refused(
                 "credential-elsewhere",
                 f"the name {name} belongs to a certificate that was created with --out",
-                f"choose another name, or first run `keel mesh etcd credentials {name} --revoke`",
+                f"choose another name. To reuse the name, run `keel mesh etcd credentials {name}"
+                " --revoke`, then run this command again",
             )
         directory = host.paths.installed_credential(name)
         old_run = credentials.load_command(host, name)
@@ -163,7 +164,8 @@ def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str
         raise Refused(
             "credential-not-now",
             f"a test request to the local etcd with the new certificate failed: {error.summary()}",
-            "check `keel mesh etcd status`, then run the same command again. No files were written",
+            "run the same command again once `keel mesh etcd status` shows this node as healthy."
+            " No files were written",
         ) from error
     host.files.remove(file)
     return ""

@@ -305,7 +305,8 @@ def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
         raise Refused(
             "credential-command",
             f"{name} has new certificate files, but its --run command {failure}",
-            f"read the command's output with `journalctl -u {unit}`. keel retries automatically",
+            f"read the command's output with `journalctl -u {unit}`, and fix the cause. keel"
+            " retries every five minutes",
         )
     _mark_in_use(host, name, note)
 

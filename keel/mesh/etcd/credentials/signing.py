@@ -93,8 +93,8 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
             "credential-too-many",
             f"{member.display} has certificates for {len(names)} programs, and the limit is"
             f" {MAX_NAMES}",
-            "let programs of the same user share a certificate, or free a name with"
-            f" `keel mesh etcd credentials NAME --revoke` on {member.display}",
+            "let programs of the same user share a certificate, or run `keel mesh etcd credentials"
+            f" NAME --revoke` on {member.display}, where NAME is a program that is no longer used",
         )
     if len(unexpired) >= MAX_UNEXPIRED:
         raise Refused(

@@ -135,7 +135,7 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
                     reservationfile.reserve(host, spec_file.load(host), node, node.key)
         except (Refused, PeerError) as error:
             _release(host, node, asked, finished=False)
-            summary = f"cannot reserve {name}: {error.text}"
+            summary = f"cannot form the cluster with {name}: {error.text}"
             if isinstance(error, PeerError) and error.reason in ("unreachable", "timeout"):
                 raise Refused(
                     "form-silent",

@@ -35,7 +35,7 @@ MAKE_CAPABLE = (
 )
 NEVER = datetime.max.replace(tzinfo=UTC)
 UNDER_WAY = Waiting(
-    what="the bootstrap of the cluster",
+    what="the first start of etcd",
     waiting_for="the first three members",
     why="the cluster exists once these members have started etcd and elected a leader",
 )
@@ -241,9 +241,9 @@ def _check_silent(view: FormView) -> None:
         options = " ".join(f"--without {peer.name}" for peer in left_out)
         raise Refused(
             "form-silent",
-            f"cannot form the cluster without a response from {reasons}",
-            f"check {names} with `keel mesh status`, {AGAIN}. To form the cluster without {names},"
-            f" use `{options}`",
+            f"cannot form the cluster: keel could not check {reasons}",
+            f"check that `keel mesh status` shows {names} as up. Wait a few seconds, {AGAIN}. To"
+            f" form the cluster without {names}, use `{options}`",
         )
 
 
@@ -259,8 +259,8 @@ def _refuse_rivals(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> N
         raise Refused(
             "form-lost",
             f"another node has already created an etcd root, which is trusted on {rivals}",
-            "run `keel mesh etcd tend` to get a certificate from the signer. After a dry run, first"
-            " run `keel mesh etcd form` once, which moves this node's unused root aside",
+            "if this was a dry run, run `keel mesh etcd form` once, which moves this node's unused"
+            " root aside. Then run `keel mesh etcd tend` to get a certificate from the signer",
         )
 
 
@@ -297,7 +297,7 @@ def _check_peers(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> Non
     if view.reserved_for is not None:
         raise Refused(
             "form-reserved",
-            f"{view.reserved_for} is already forming the cluster, and has reserved this node",
+            f"{view.reserved_for} is already forming the cluster with this node",
             f"wait for the command on {view.reserved_for} to finish. If that command was"
             " interrupted, run it there again, or run this command again in ten minutes",
         )
@@ -342,7 +342,7 @@ def _change_pending(names: str) -> Refused:
     return Refused(
         "form-window",
         f"a network change on {names} is not confirmed yet",
-        f"wait until the change is confirmed or undone, {AGAIN}",
+        f"wait up to two minutes until the change is confirmed or undone, {AGAIN}",
     )
 
 

@@ -186,7 +186,7 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
         raise Refused(
             "etcd-other-cluster",
             "the etcd that runs on this node belongs to a different cluster than keel expects",
-            "run `systemctl stop etcd`, then check `keel mesh etcd status`",
+            "run `systemctl stop etcd`. Then run `keel mesh status`, and follow its hints",
         )
     return () if formed or view.running.leader else (_until_quorum(view),)
 
@@ -296,7 +296,11 @@ def _start_blocker(view: MemberView, now: datetime) -> tuple[Waiting, ...]:
         (not view.confirmed, "the inviter", "this node's join is not confirmed yet"),
         (view.change_pending, CHANGE, UNCONFIRMED),
         (view.clock_off, CLOCK, CLOCK_DIFFERS),
-        (view.record is None, "the signer", "this node has no cluster record"),
+        (
+            view.record is None,
+            "the signer",
+            "this node has not received the list of etcd members yet",
+        ),
     )
     for applies, awaited, why in reasons:
         if applies:

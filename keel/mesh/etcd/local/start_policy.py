@@ -143,7 +143,7 @@ def _start_with_data(view: StartView) -> Allowed:
         raise Refused(
             "start-data-foreign",
             "cannot start etcd: the data in /var/lib/keel-etcd belongs to another cluster, or to"
-            " another attempt to join this cluster. Its marker.json names formation"
+            " another attempt to join this cluster. Its marker.json names cluster"
             f" {view.marker.formation}, attempt {view.marker.attempt}",
             "run `keel mesh etcd tend`. That command moves abandoned data aside, and otherwise"
             " shows what to do",
@@ -161,8 +161,8 @@ def _start_without_data(view: StartView) -> Allowed:
     if record is None:
         raise Refused(
             "start-no-record",
-            "cannot start etcd: this node has no valid cluster record, which lists etcd's members",
-            "run `keel mesh etcd tend` on the signer, which sends the record again",
+            "cannot start etcd: this node has no valid list of etcd members from the signer",
+            "run `keel mesh etcd tend` on the signer, which sends the list again",
         )
     if view.served:
         raise Refused("start-data-missing", f"cannot start etcd: {DATA_MISSING}", DATA_LOST)
@@ -170,9 +170,9 @@ def _start_without_data(view: StartView) -> Allowed:
         running = ", ".join(sorted(view.names.get(peer, peer.compressed) for peer in view.leaders))
         raise Refused(
             "start-cluster-exists",
-            f"cannot start etcd: a cluster has already started on {running}, and this node's"
-            " cluster record is not sufficient to join it",
-            "run `keel mesh etcd tend` on the signer, which sends a current record",
+            f"cannot start etcd: a cluster has already started on {running}, and this node's list"
+            " of etcd members is not sufficient to join it",
+            "run `keel mesh etcd tend` on the signer, which sends a current list",
         )
     state = RecordState.EXISTING if view.leaders else record.state
     return Allowed(

@@ -100,9 +100,9 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
         raise Refused(
             "no-certificate",
             "this node cannot run etcd, so it has no certificate for etcdctl",
-            "run this command on a member that runs etcd. To use etcd from this node, run"
-            " `keel mesh etcd credentials NAME --out DIR` on such a member, and copy the directory"
-            " to this node",
+            "run this command on a member that runs etcd. To use etcd from this node, run `keel"
+            " mesh etcd credentials NAME --out DIR` on such a member, with a NAME of your choice,"
+            " and copy DIR to this node",
         )
     if leaves is None:
         raise Refused(

@@ -200,9 +200,11 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
         raise Refused(
             "signer-newer",
-            f"{newer[0]} follows a newer signing record than this node",
+            f"{newer[0]} knows of a change of the signer or of the root certificate that this node"
+            " has not accepted",
             f"run `keel mesh etcd signer` on {newer[0]} to see which member is the signer. To"
-            " accept that signer, run `keel mesh trust add --root NAME` on this node",
+            " accept that signer, run `keel mesh trust add --root NAME` on this node, where NAME"
+            " is that signer",
         )
     offline = [member.display for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]

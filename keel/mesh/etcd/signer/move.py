@@ -186,7 +186,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
             if signer_state.collect(host, node).files != state.files:
                 continue  # A certificate that the new ledger lacks could never be revoked (H3).
             if not _is_plain_takeover(host, node, to, raw):
-                problem = "sent a signing record that does not match the requested move"
+                problem = "sent a confirmation that does not match the requested move"
                 raise PeerError(to.display, "bad-answer", problem)
             host.files.write(host.paths.signing, raw)
             store.merge_locked(host, node, (raw,))

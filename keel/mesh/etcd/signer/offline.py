@@ -76,6 +76,6 @@ def _choose_root(
         "bundle-old",
         f"{source} has the key of root g{certs.generation_of(exported[0].certificate)}, but"
         f" according to this machine root g{certs.generation_of(signs)} signs",
-        "use a newer export. If the signer is online, you can instead run"
-        " `keel mesh etcd credentials NAME --out DIR` on a member",
+        "use a newer export. If the signer is online, you can instead run `keel mesh etcd"
+        " credentials NAME --out DIR` on a member, where NAME is the program's name",
     )

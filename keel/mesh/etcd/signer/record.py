@@ -97,10 +97,10 @@ def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
     if epoch >= limit:
         raise Refused(
             "signer-epoch",
-            f"cannot change the signer or the root: the current signing record has epoch {epoch},"
-            " which leaves no higher epoch to use",
-            "treat the signer as stolen, because keel does not sign such a record. Create a new"
-            " mesh as SECURITY.md describes",
+            f"cannot change the signer or the root: the counter of such changes is at {epoch}, and"
+            " cannot go higher",
+            "treat the signer as stolen, because keel itself never sets the counter that high."
+            " Create a new mesh as SECURITY.md describes",
         )
     return epoch + 1
 

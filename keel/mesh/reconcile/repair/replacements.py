@@ -189,10 +189,10 @@ REPLACEMENTS: dict[str, tuple[Rebuild | None, str]] = {
     "keel/etcd/leaf/*/*.pem": (None, "keel issues a new certificate"),
     "keel/etcd/cluster.json": (
         _cluster,
-        "keel rebuilds the file if the cluster record and the data marker exist",
+        "keel rebuilds the file if the signer's list of etcd members and the data marker exist",
     ),
     "keel/etcd/reset.json": (_reset, RESET_AGAIN),
-    "keel/etcd/record": (None, "The signer sends the cluster record again"),
+    "keel/etcd/record": (None, "The signer sends the list of etcd members again"),
     "keel/etcd/lived": (_disk_age, "keel uses the spare copy, if there is one"),
     "keel/etcd/queue.json": (
         None,

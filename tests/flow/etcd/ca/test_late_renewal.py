@@ -11,7 +11,7 @@ from tests.raises import raises
 
 world = given(three_in_a_cluster)
 
-CHECK_CLOCK = "check the clock with `keel mesh doctor`"
+CHECK_CLOCK = "correct the clock if `keel mesh doctor` reports that it is wrong"
 
 
 def hint(world, name):

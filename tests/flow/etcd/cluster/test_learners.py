@@ -325,7 +325,7 @@ def test_a_signer_outside_the_cluster_signs_the_new_record_only_once(world):
     world.host("b").etcd_at(LOCALHOST).remove(mine)
     world.net.nodes["a"].units.stop(UNIT)
     world.net.clock.sleep(20)
-    assert world.tend_step("a", "membership").text == "sent the cluster record to b, c"
+    assert world.tend_step("a", "membership").text == "sent the etcd member list to b, c"
     before = files.load_bootstrap_log(host).epoch
     assert world.tend_step("a", "membership").result is Result.NOTHING
     assert files.load_bootstrap_log(host).epoch == before

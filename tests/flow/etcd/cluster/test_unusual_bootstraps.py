@@ -104,7 +104,7 @@ def test_new_members_wait_until_an_attempt_without_a_quorum_is_abandoned(world):
         world.node(name)
         notes.append(world.join(name, world.invite("a")).etcd.note)
         world.kicks.clear()
-    assert "the signer must first abandon an earlier bootstrap" in notes
+    assert "the signer must first abandon an earlier attempt to start etcd" in notes
     world.rest(*"ade")
     (cluster,) = world.etcd.births()
     assert len(cluster.voters()) == 3

@@ -199,7 +199,7 @@ def test_a_refused_reservation_releases_all_members_and_names_the_member(tmp_pat
     name = reserved_for_b(world, "c")
     with raises(Refused, "reserve-taken") as refused:
         world.form(name)
-    assert refused.value.text.startswith("cannot reserve c: b is already forming the cluster")
+    assert refused.value.text.startswith("cannot form the cluster with c: b is already forming")
     assert reservationfile.load(world.host("a")) is None
     assert reservationfile.load(world.host("b")) is None
     assert State(world.host("a")).authority is None
@@ -471,7 +471,7 @@ def test_form_is_refused_until_a_rebooted_member_has_synchronized(tmp_path):
     with raises(Refused, "form-silent") as refused:
         world.form("a")
     assert refused.value.summary().startswith(
-        "cannot form the cluster without a response from c (the member has not synchronized"
+        "cannot form the cluster: keel could not check c (the member has not synchronized"
     )
     world.settle()
     world.sync("c")

@@ -134,7 +134,7 @@ def test_removing_the_signer_first_prints_the_consequences(fresh, option):
     before = fresh.loaded("b").roster
     typed(fresh, "b", f"mesh remove --lost a{option}")
     (text,) = [one for one in fresh.net.nodes["b"].console.said if "signer" in one]
-    assert "no etcd certificate can be granted, renewed or revoked" in text
+    assert "no etcd certificate can be issued, renewed or revoked" in text
     assert fresh.loaded("b").roster == before
 
 
@@ -264,7 +264,7 @@ def tell(world):
     status, _, err = typed(world, "a", f"mesh join --token-file {token_of(world, 'b')}")
     assert (status, err[0]) == (
         3,
-        "keel: error: this node's key was removed from the mesh, and cannot be admitted again",
+        "keel: error: this node's key was removed from the mesh, and cannot be used to join again",
     )
     assert "run `keel mesh leave` on this node" in err[1]
     assert "moves the keys and the state to /var/lib/keel/left" in err[1]

@@ -118,6 +118,9 @@ def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world)
     assert typed(world, "c", REPLACE)[0] == 0
     world.kicks.clear()
     _, _, err = typed(world, "b", REPLACE)
-    assert err[0] == "keel: error: c follows a newer signing record than this node"
+    assert err[0] == (
+        "keel: error: c knows of a change of the signer or of the root certificate that this node"
+        " has not accepted"
+    )
     world.tend("b")  # c is a trust root of b
     assert [obeyed(world, name) for name in "bc"] == ["c", "c"]
