@@ -7,7 +7,7 @@ from functools import cache, partial
 from pathlib import Path
 
 from keel import codec
-from keel.cli import prompt, render, values
+from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
 from keel.errors import Refused, UsageError
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
@@ -68,18 +68,11 @@ def replace(
     read_export = None
     if source is not None:  # cached, so that a repeated survey does not prompt again
         read_export = cache(partial(_read_export, host, source, passphrase_file))
-    order = Order(names=_read_names(names), key_file=key, read_export=read_export)
+    order = Order(names=tuple(names), key_file=key, read_export=read_export)
     spec = spec_file.load(host)
     if dry_run:
         return _dry_run(replace_survey.survey(host, spec, order))
     return _replaced(replace_flow.replace(host, spec, order, partial(_confirm, host, yes=yes)))
-
-
-def _read_names(names: Sequence[str]) -> tuple[str, ...]:
-    try:
-        return tuple(map(values.read_name, names))
-    except ValueError as error:
-        raise UsageError(str(error)) from error
 
 
 def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:

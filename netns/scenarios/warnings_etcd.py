@@ -102,8 +102,8 @@ def signer_lost(lab: Lab, report: Report) -> None:
         hints.expect_raised(lab, report, name, "member-down")
         lab.exec(name, ["keel", "mesh", "remove", "--lost", A, "--confirm", A])
     warnings = [hints.expect_raised(lab, report, name, "signer-lost") for name in (B, C)]
-    replace = warnings[0].command("keel mesh etcd signer replace").replace("PATH", EXPORT)
-    hints.on_terminal(lab, B, replace, answer=PASSPHRASE)
+    replace = warnings[0].command(f"keel mesh replace {A} --from").replace("PATH", EXPORT)
+    hints.on_terminal(lab, B, f"{replace} --yes", answer=PASSPHRASE)
     for warning in warnings:
         warning.expect_cleared()
     report.expect(mesh.status(lab, C)["etcd"]["holder"] == B, "b is the signer")

@@ -85,11 +85,13 @@ def decide(view: RemovalView, mode: Mode) -> Means:
     if mode is Mode.PLAIN:
         return Means.BLOCK
     if view.has_recovery_key:
-        command = "replace" if view.is_signer else "remove"
+        command = f"keel mesh remove {name} --key FILE"
+        if view.is_signer:
+            command = replace_command(name, has_recovery_key=True)
         raise Refused(
             "vote-recovery-key",
             f"cannot vote on {name}: votes do not count in a mesh that has a recovery key",
-            f"run `keel mesh {command} {name} --key FILE`, where FILE is the recovery key",
+            f"run `{command}`, where FILE is the recovery key",
         )
     return Means.VOTE
 
