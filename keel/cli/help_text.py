@@ -2,7 +2,6 @@
 
 import os
 import re
-import textwrap
 from collections.abc import Iterator, Mapping
 
 from keel.cli.command_types import Group
@@ -53,6 +52,8 @@ def wrap(text: str, line_length: int) -> list[str]:
         return command[0].replace(" ", _NO_BREAK_SPACE) if fits else command[0]
 
     protected = QUOTED_COMMAND.sub(keep_together, text)
+    import textwrap  # slow to import, and seldom needed
+
     lines = textwrap.wrap(protected, line_length, break_on_hyphens=False, break_long_words=False)
     return [line.replace(_NO_BREAK_SPACE, " ") for line in lines]
 

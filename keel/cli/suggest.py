@@ -1,7 +1,6 @@
 """Finds the suggestion ("did you mean") for a command line that does not parse."""
 
-from collections.abc import Mapping, Sequence
-from difflib import get_close_matches
+from collections.abc import Iterable, Mapping, Sequence
 
 from keel.cli.command_types import Group
 from keel.errors import UsageError
@@ -93,12 +92,18 @@ def option(path: str, words: Sequence[str], options: Sequence[str]) -> str:
         if f"--{name}" in options and f"--{name}" not in CONSENTS:
             return f"{path} --{name}"
         if name.startswith("--"):
-            close = get_close_matches(name, options, n=1, cutoff=VERY_SIMILAR)
+            close = _closest(name, options, VERY_SIMILAR)
             return f"{path} {close[0]}" if close and close[0] not in CONSENTS else ""
     return ""
 
 
 def _closest(word: str, names: Mapping[str, str], cutoff: float) -> str:
-    close = get_close_matches(word, names.values(), n=1, cutoff=cutoff)
+    close = _closest(word, names.values(), cutoff)
     path = next((path for path, name in names.items() if name in close), "")
     return "" if path in NEVER_GUESSED else path
+
+
+def _closest(word: str, candidates: Iterable[str], cutoff: float) -> list[str]:
+    from difflib import get_close_matches  # only a mistyped command needs it
+
+    return get_close_matches(word, candidates, n=1, cutoff=cutoff)

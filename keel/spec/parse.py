@@ -6,7 +6,6 @@ line. The message quotes the value, unless the value may be a secret.
 
 import json
 import re
-import textwrap
 from collections.abc import Callable, Mapping
 from enum import StrEnum
 from functools import lru_cache, partial
@@ -105,6 +104,8 @@ def _quote(value: object) -> str:
         text = json.dumps(value, default=str, skipkeys=True)
     except ValueError:  # Python does not print a number of more than 4300 digits
         return "a huge number"
+    import textwrap  # slow to import, and seldom needed
+
     return textwrap.shorten(text, 80, placeholder="...")
 
 

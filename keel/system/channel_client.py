@@ -12,7 +12,7 @@ from ipaddress import IPv6Address
 from keel.errors import PeerError
 from keel.parallel import in_parallel
 from keel.ports import CHANNEL_PORT, Clock, Deadline, Meanwhile
-from keel.system.http_answer import TooLarge, read_answer
+from keel.system.http_answer import TooLarge, connect, read_answer
 
 MAX_ANSWER_BYTES = 1 << 20
 CONNECT_SECONDS = 10.0
@@ -99,7 +99,7 @@ class HttpChannel:
             raise _no_answer(address, late=True)
         if peer.sock is None:
             within = min(CONNECT_SECONDS, deadline.remaining(self._clock))
-            peer.sock = socket.create_connection((address.compressed, self._port), within)
+            peer.sock = connect(address, self._port, within)
             peer.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MILLISECONDS)
             peer.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         peer.sock.settimeout(deadline.remaining(self._clock))

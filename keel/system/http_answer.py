@@ -5,6 +5,7 @@ http.client is not used, because it limits only single reads and is slow to impo
 
 import re
 import socket
+from ipaddress import IPv6Address
 
 from keel.ports import Clock, Deadline
 
@@ -15,6 +16,18 @@ LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*([0-9]{1,9})[ \t]*\r\n", re.IGNO
 
 class TooLarge(Exception):
     """The response exceeds the size limit."""
+
+
+def connect(address: IPv6Address, port: int, timeout_seconds: float) -> socket.socket:
+    """Open a TCP connection. `socket.create_connection` would load the IDNA codec for this."""
+    sock = socket.socket(socket.AF_INET6, socket.SOCK_STREAM)
+    try:
+        sock.settimeout(timeout_seconds)
+        sock.connect((address.compressed, port))
+    except OSError:
+        sock.close()
+        raise
+    return sock
 
 
 def read_answer(

@@ -16,7 +16,6 @@ Invariants:
      without a subject alternative name.
 """
 
-import socket
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -51,7 +50,7 @@ from keel.ports.etcd import (
     KeyValue,
 )
 from keel.record_types import public_record, replace
-from keel.system.http_answer import TooLarge, read_answer
+from keel.system.http_answer import TooLarge, connect, read_answer
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
@@ -285,10 +284,9 @@ class GatewayClient:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         context._msg_callback = trace  # type: ignore[attr-defined]  # `ssl` has no public API
-        address = (self._address.compressed, port)
         with (
             _network_errors("the TLS handshake"),
-            socket.create_connection(address, deadline.timeout(self._clock)) as plain,
+            connect(self._address, port, deadline.timeout(self._clock)) as plain,
             context.wrap_socket(plain) as secured,
         ):
             leaf = secured.getpeercert(binary_form=True) or b""
@@ -319,8 +317,8 @@ class GatewayClient:
         with _network_errors("the connection"):
             timeout = min(CONNECT_SECONDS, deadline.timeout(self._clock))
             with (
-                socket.create_connection((address, port), timeout=timeout) as plain,
-                context.wrap_socket(plain, server_hostname=address) as secured,
+                connect(self._address, port, timeout) as plain,
+                context.wrap_socket(plain, server_hostname=address.encode()) as secured,
             ):
                 yield secured
 

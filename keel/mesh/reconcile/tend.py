@@ -40,9 +40,9 @@ from keel.mesh.node.store import Node
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.recovery import signer_copy
 from keel.outcome import Result, StepResult, done, nothing, waits
-from keel.ports import Deadline, Host
+from keel.ports import Deadline, Host, UnitState
 from keel.record_types import replace
-from keel.unit_names import FAST_TIMER
+from keel.unit_names import ETCD_UNIT, FAST_TIMER
 
 STAGES = {
     etcdstate.Stage.IDLE: "this node is not in an etcd cluster yet",
@@ -72,6 +72,11 @@ class Pass:
     def local_status(self) -> local_status.LocalStatus:
         return local_status.ask_local(self.host)
 
+    @cached_property
+    def etcd_unit(self) -> UnitState:
+        """Several steps need this state, and a call of systemctl costs as much CPU as a step."""
+        return self.host.units.state(ETCD_UNIT)
+
     def run(self, name: str) -> StepResult:
         """Run one step, and record or clear its failure (P3)."""
         try:
@@ -89,6 +94,7 @@ class Pass:
         if result.result is Result.DONE:
             self._read_again()
             vars(self).pop("local_status", None)
+            vars(self).pop("etcd_unit", None)
         return replace(result, name=name)
 
     def _call(self, name: str) -> StepResult:
@@ -190,7 +196,7 @@ def _reconcile_etcd(current: Pass) -> StepResult:
         member_removal.refuse_unlisted(host, state.node)
     is_repair = False
     if state.cluster.stage is etcdstate.Stage.FORMED:
-        plan = local_etcd.plan(state, local)
+        plan = local_etcd.plan(state, local, current.etcd_unit)
         if not plan.steps and not plan.waiting:
             return nothing(STAGES[state.cluster.stage])
         is_repair = bool(plan.steps)
@@ -270,7 +276,9 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
     ),
     "lived": lambda current: disk_age.count_disk_age(current.state),
     "snapshot": lambda current: daily.snapshot_daily(current.state),
-    "updates": lambda current: etcd_package.check_for_update(current.state),
+    "updates": lambda current: etcd_package.check_for_update(
+        current.state, lambda: current.etcd_unit
+    ),
     "recovery": lambda current: signer_copy.maintain(current.state),
     "alerts": lambda current: notify.raise_alerts(current.state, current.failures),
 }

@@ -11,7 +11,7 @@ Invariants:
      keel never downloads an index.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from msgspec import Struct
 
@@ -51,9 +51,9 @@ class PackageAnswer(Struct, frozen=True, kw_only=True):
     versions: Versions | None = None  # None before the first pass, or if etcd is not packaged.
 
 
-def check_for_update(state: State) -> StepResult:
+def check_for_update(state: State, unit: Callable[[], UnitState]) -> StepResult:
     """Check for an update of etcd. A step of the tend; the status reports what it finds."""
-    record = refresh(state.host) if state.cluster.stage is Stage.FORMED else None
+    record = refresh(state.host, unit()) if state.cluster.stage is Stage.FORMED else None
     if record is None:
         return nothing(f"this node runs no cluster member from the package {SERVER}")
     if not record.apt_stamp:
@@ -62,10 +62,10 @@ def check_for_update(state: State) -> StepResult:
     return nothing(f"{SERVER} {installed} is installed, and apt offers {available or 'no update'}")
 
 
-def refresh(host: Host) -> PackageRecord | None:
+def refresh(host: Host, unit: UnitState | None = None) -> PackageRecord | None:
     """Bring the record up to date. The caller holds the tend's lock."""
     before = _load(host)
-    record = _observe(host, before)
+    record = _observe(host, before, unit)
     if record is not None and record != before:
         store.save_hint(host, host.paths.etcd_package, record)
     return record
@@ -100,10 +100,12 @@ def _load(host: Host) -> PackageRecord | None:
     return store.load_hint(host, PackageRecord, host.paths.etcd_package)
 
 
-def _observe(host: Host, before: PackageRecord | None) -> PackageRecord | None:
+def _observe(
+    host: Host, before: PackageRecord | None, unit: UnitState | None = None
+) -> PackageRecord | None:
     # The order matters. apt installs a package before it restarts etcd, so a new start that is read
     # first is never paired with an old version.
-    invocation_id = host.units.state(ETCD_UNIT).invocation_id
+    invocation_id = (unit or host.units.state(ETCD_UNIT)).invocation_id
     stamp = host.machine.apt_stamp()
     if before is not None and before.apt_stamp == stamp:  # (P2)
         installed, available = before.versions.installed, before.versions.available
