@@ -50,9 +50,13 @@ def nothing_expired(world, name):
 
 
 def renewal_alerts(world, name):
-    """Return the alerts in the node's journal that mention a renewal."""
+    """Return the alerts in the node's journal that mention a renewal.
+
+    `tend-silent` is left out. Every leap of the clock raises it, because no timer runs in a leap.
+    """
     lines = world.net.nodes[name].console.said
-    return [line for line in lines if line.startswith("alert: ") and "renew" in line]
+    alerts = [line for line in lines if line.startswith("alert: ")]
+    return [line for line in alerts if "renew" in line and "(tend-silent)" not in line]
 
 
 @pytest.mark.slow
