@@ -1,0 +1,83 @@
+"""The recovery key's seed, encrypted and decrypted by the real age."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from keel.errors import BadSignature, BadValue, Refused
+from keel.mesh.etcd.backup import encryption
+from keel.ports import Completed
+from keel.spec.recipient import parse_recipient
+from keel.types import Secret
+from tests.flow.commands import typed
+from tests.raises import raises
+
+pytestmark = pytest.mark.programs
+
+SEED = Secret(bytes(range(32)))
+
+
+def really(call):
+    """Run the program without a terminal, so that age cannot ask for a passphrase."""
+    done = subprocess.run(
+        call.argv, input=call.stdin, capture_output=True, check=False, start_new_session=True
+    )
+    return Completed(returncode=done.returncode, stdout=done.stdout, stderr=done.stderr)
+
+
+def output_of(*argv):
+    return subprocess.run(argv, input="", capture_output=True, text=True, check=True).stdout
+
+
+@pytest.fixture
+def host(world):
+    node = world.node("a", mode="cloud")
+    node.proc.answers["age",] = node.proc.answers["age-keygen",] = really
+    return node.host
+
+
+def ssh_key(file, passphrase=""):
+    output_of("ssh-keygen", "-t", "ed25519", "-a", "1", "-N", passphrase, "-f", file)
+    return parse_recipient(file.with_suffix(".pub").read_text())
+
+
+def age_key(file):
+    output_of("age-keygen", "-o", file)
+    return output_of("age-keygen", "-y", file).strip()
+
+
+@pytest.mark.parametrize("make", [age_key, ssh_key])
+def test_only_the_right_key_decrypts_an_intact_secret(host, tmp_path, make):
+    file, key = tmp_path / "secret", tmp_path / "key"
+    file.write_bytes(encryption.encrypt_secret(host, SEED, make(key)))
+    assert SEED.reveal() not in file.read_bytes()
+    assert encryption.decrypt_secret(host, file, key).reveal() == SEED.reveal()
+    for make_other in (age_key, ssh_key):
+        make_other(other := tmp_path / make_other.__name__)
+        with pytest.raises(BadSignature, match="cannot be decrypted with the key"):
+            encryption.decrypt_secret(host, file, other)
+    with pytest.raises(BadValue, match="wrong type of key"):
+        encryption.decrypt_secret(host, file, tmp_path / "ssh_key.pub")
+    file.write_bytes(file.read_bytes()[:-1])
+    with pytest.raises(BadSignature, match="truncated or damaged"):
+        encryption.decrypt_secret(host, file, key)
+
+
+def test_an_ssh_key_with_a_passphrase_is_refused_and_a_copy_without_one_works(host, tmp_path):
+    file, key = tmp_path / "secret", tmp_path / "key"
+    file.write_bytes(encryption.encrypt_secret(host, SEED, ssh_key(key, "four random words")))
+    with raises(Refused, "key-needs-terminal"):
+        encryption.decrypt_secret(host, file, key)
+    copy = shutil.copy(key, tmp_path / "copy")
+    output_of("ssh-keygen", "-p", "-P", "four random words", "-N", "", "-f", copy)
+    assert encryption.decrypt_secret(host, file, copy).reveal() == SEED.reveal()
+
+
+def test_the_command_writes_a_file_that_age_accepts_as_a_key(world, host):
+    world.create("a")
+    key = host.paths.root / "recovery.key"
+    assert typed(world, "a", f"mesh recovery-key {key}")[0] == 0
+    recipient = world.loaded("a").view.recovery_key.recipient
+    assert output_of("age-keygen", "-y", key).strip() == recipient
+    assert typed(world, "a", f"mesh recovery-key --check {key}")[0] == 0

@@ -1,0 +1,171 @@
+"""What status says about recovery, and about duties that ended with a member."""
+
+import pytest
+
+from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership.records import SIGNER_COPY, VERSIONS
+from keel.mesh.recovery import signer_copy
+from tests.cases import cases
+from tests.factories_mesh import nonce
+from tests.flow.arranged import given
+from tests.flow.commands import typed
+from tests.flow.etcd.rotation.rotation_kit import until
+from tests.flow.growing import days, three_in_a_cluster
+from tests.flow.held import codes, says, status_json, warned
+from tests.flow.monitoring.warning_causes_kit import hint_of
+from tests.flow.recovery.key_kit import (
+    key_file,
+    keyed_cluster,
+    newest,
+    recipient_in,
+    type_first,
+)
+from tests.flow.threats.threats_kit import keep, run, three_with_an_export, three_without_etcd
+from tests.records import replace
+
+pytestmark = pytest.mark.lives
+
+plain = given(three_without_etcd)
+cluster = given(three_in_a_cluster)
+exported = given(three_with_an_export)
+world = given(keyed_cluster)
+
+READY = "recovery: ready, `keel mesh replace` can replace any dead member"
+AFTER_GRACE = 11 * 60
+DUTIES = {
+    "copies": ("backup: {copies: [{type: command, argv: [/bin/far]}]}\n", "copies-ended"),
+    "alerts": ("monitor: {channels: [{type: command, argv: [/bin/tell]}]}\n", "alerts-ended"),
+}
+
+
+def recovery(world, name):
+    return status_json(world.host(name))["recovery"]
+
+
+def test_without_a_key_the_status_names_the_command_and_the_senior_member(plain):
+    _, text, _ = typed(plain, "c", "mesh status")
+    assert "recovery: not ready, because the mesh has no recovery key" in text
+    assert "`keel mesh recovery-key FILE` on a," in text
+    summary = recovery(plain, "a")
+    assert (summary["recoverable"], summary["recipient"]) == (False, None)
+    assert codes(plain, "a") == []
+    type_first(plain, "a", summary["remedy"], "mesh recovery-key")
+    assert READY in typed(plain, "c", "mesh status")[1]
+
+
+def test_with_a_key_every_member_is_ready_and_no_export_is_asked_for(world):
+    days(world, 8)
+    world.timers(rounds=2)
+    for name in "abc":
+        summary = recovery(world, name)
+        assert summary.pop("signer_copy").endswith("Z")
+        recipient = recipient_in(key_file(world))
+        assert summary == {"recoverable": True, "recipient": recipient, "why": None, "remedy": None}
+        assert codes(world, name) == []
+
+
+def test_a_signer_that_was_off_when_the_key_was_created_is_reported(cluster):
+    run(cluster, "a", "mesh etcd signer move b")
+    cluster.timers(seconds=7, rounds=2)
+    cluster.off("b")
+    run(cluster, "a", f"mesh recovery-key {key_file(cluster)}")
+    assert "the signer b has not encrypted its keys" in recovery(cluster, "c")["why"]
+    assert "recovery-outdated" not in codes(cluster, "c")
+    cluster.net.clock.sleep(AFTER_GRACE)
+    hint = hint_of(cluster, "c", "recovery-outdated")
+    assert hint.endswith(" on b")
+    cluster.boot("b")
+    cluster.settle()
+    type_first(cluster, "b", hint, "mesh etcd tend")
+    assert recovery(cluster, "c")["recoverable"]
+    assert "recovery-outdated" not in codes(cluster, "c")
+
+
+def test_a_deleted_file_is_reported_until_the_hint_fetches_it(world):
+    world.net.clock.sleep(AFTER_GRACE)
+    (world.host("c").paths.recovery / newest(world, "c").file.digest).unlink()
+    assert "not ready, because this node lacks" in typed(world, "c", "mesh status")[1]
+    type_first(world, "c", hint_of(world, "c", "recovery-outdated"), "mesh etcd tend")
+    assert recovery(world, "c")["recoverable"]
+
+
+def test_a_copy_of_another_root_is_reported(world):
+    copy = newest(world, "c")
+    other = replace(copy, counter=copy.counter + 1, root="ab" * 32)
+    keep(world, "c", [world.loaded("a").seal(SIGNER_COPY, other)])
+    assert "older than the root certificate" in recovery(world, "c")["why"]
+
+
+def test_a_member_with_an_older_keel_is_reported(world):
+    versions = tuple(version for version in VERSIONS if not version.startswith("recovery"))
+    keep(world, "a", [says(world, "c", versions=versions)])
+    assert recovery(world, "a")["remedy"] == "upgrade keel on c"
+
+
+def test_an_export_that_a_new_root_made_useless_is_reported_at_once(exported):
+    assert codes(exported) == []
+    run(exported, "a", "mesh etcd replace-ca-now --confirm a")
+    until(exported, RotationPhase.IDLE)
+    type_first(exported, "a", hint_of(exported, "a", "signer-unexported"), "mesh recovery-key")
+    assert "signer-unexported" not in codes(exported)
+
+
+def configure(world, name, text):
+    spec = world.net.nodes[name].paths.spec
+    spec.write_text(spec.read_text() + text)
+    run(world, name, "mesh sync")
+
+
+@cases("setting, code", DUTIES)
+def test_a_duty_that_ended_with_a_member_is_reported_until_another_has_it(cluster, setting, code):
+    configure(cluster, "c", setting)
+    assert code not in codes(cluster, "b")
+    run(cluster, "c", "mesh leave --yes")
+    (warning,) = (warning for warning in warned(cluster, "b") if warning["code"] == code)
+    assert warning["text"].endswith("ended with the removal of c")
+    configure(cluster, "a", setting)
+    assert code not in codes(cluster, "b")
+
+
+def test_an_ended_duty_is_forgotten_after_a_month(plain):
+    setting, code = DUTIES["alerts"]
+    configure(plain, "c", setting)
+    run(plain, "a", "mesh remove c")
+    days(plain, 29)
+    assert code in codes(plain, "b")
+    assert "copies-ended" not in codes(plain, "b")
+    days(plain, 2)
+    assert code not in codes(plain, "b")
+
+
+def test_a_member_of_0_2_may_have_the_duty(plain):
+    setting, code = DUTIES["alerts"]
+    configure(plain, "c", setting)
+    run(plain, "a", "mesh remove c")
+    keep(plain, "a", [says(plain, "b", versions=())])
+    assert code not in codes(plain, "a")
+
+
+def test_a_removed_node_warns_of_no_duty(plain):
+    setting, code = DUTIES["alerts"]
+    configure(plain, "c", setting)
+    keep(plain, "c", [own_removal(plain, "c")])
+    assert "node-removed" in codes(plain, "c")
+    assert code not in codes(plain, "c")
+
+
+def test_a_mesh_without_members_has_no_senior_member(fresh):
+    fresh.mesh("a", mode="cloud")
+    keep(fresh, "a", [own_removal(fresh, "a")])
+    assert recovery(fresh, "a")["remedy"] == "create a new mesh"
+    assert signer_copy.wanted(State(fresh.host("a"))) == []
+
+
+def own_removal(world, name):
+    node, now = world.loaded(name), world.net.clock.now()
+    own = node.identity.signing
+    return dsse.encode(
+        record_builder.new_removal(node.roster, own, node.key, now=now, nonce=nonce())
+    )
