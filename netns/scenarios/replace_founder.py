@@ -1,0 +1,50 @@
+"""The founder, which is also the signer, dies while a client writes. One command replaces it.
+
+A machine with another host name joins under the old name. No write is lost, and a program on the
+survivor keeps its credentials. The dead machine and its certificates are locked out.
+"""
+
+import json
+
+from netns import mesh, replacing
+from netns.lab import Lab
+from netns.scenario import Report
+from netns.topology import names
+from netns.writer import Writer
+
+NAME = "replace_founder"
+LINK = "5ms,0ms,0%"
+MEMBERS = 4
+
+A, B, C, D = names(4)
+
+
+def run(lab: Lab, report: Report) -> None:
+    mesh.join_all(lab, (A, B, C))
+    replacing.provide(lab, B, replacing.SURVIVING_PROGRAM)
+    key = replacing.create_key(lab, A, report.note)
+    certificates = replacing.certificates_that_die(lab, report, A, (A, B, C), signer=A)
+    replacing.bring_key(lab, B, key)
+    writer = Writer(lab, B)
+    refused_while_alive(lab, report)
+    replacing.wait_for_a_write(lab, writer)
+
+    lab.kill(A)
+    tokens = replacing.replace(lab, B, [A], report.note)
+    mesh.join(lab, D, tokens[A])
+    report.note("d has joined as a")
+
+    machines = {A: D, B: B, C: C}
+    replacing.expect_whole(lab, report, machines)
+    replacing.wait_for_a_write(lab, writer)
+    report.note(f"longest pause in writing: {writer.longest_pause():.1f} s")
+    writer.judge(report, (B, C, D))
+    replacing.expect_program_works(lab, report, B)
+    replacing.expect_revoked(lab, report, (B, C, D), certificates)
+    replacing.expect_locked_out(lab, report, [A], machines)
+
+
+def refused_while_alive(lab: Lab, report: Report) -> None:
+    done = lab.exec(B, [*replacing.command([A]), "--json"], check=False)
+    refusal = json.loads(done.stdout)
+    report.expect(refusal.get("rule") == "replace-answers", f"a responds: {refusal}")
