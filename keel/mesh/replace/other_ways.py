@@ -8,13 +8,20 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node.store import Node
 
 ADD_KEY = "run the same command with `--key FILE`, where FILE is the mesh's recovery key"
+NO_QUORUM = "--without-quorum --end-cluster"
+"""Both options, because the one that is needed depends on how many voters are already removed."""
 
 
 def for_reset(refusal: Refused, names: Sequence[str], offline: Sequence[Member]) -> Refused:
     """A refusal of the reset, with a hint that names `replace` instead of `reset`."""
     if refusal.rule != "reset-silent":
         return refusal
-    everyone = " ".join(sorted([*names, *(member.display for member in offline)]))
+    # If an offline member's name is already on the command line, it meant the previous machine.
+    added = {
+        member.name: f"{member.name}~{member.key[:4]}" if member.name in names else member.display
+        for member in offline
+    }
+    everyone = " ".join(sorted([*(name for name in names if name not in added), *added.values()]))
     return Refused(
         refusal.rule,
         f"etcd has no quorum, and {list_names(offline)} did not respond either",
@@ -40,7 +47,7 @@ def without_signer_files(node: Node, signer: str, *, needs_reset: bool) -> Refus
         f"{problem}. etcd has also lost its quorum",
         f"{with_export}. Otherwise move the data into a new mesh, by these commands on this node:\n"
         "  `keel mesh etcd reset --only-snapshot` (prints the file SNAPSHOT)\n"
-        f"  `keel mesh leave --end-cluster --confirm {node.name}`\n"
+        f"  `keel mesh leave {NO_QUORUM} --confirm {node.name}`\n"
         "  `keel mesh create`\n"
         "  `keel mesh invite` (for each of two more machines)\n"
         "  `keel mesh etcd restore SNAPSHOT`",
@@ -54,6 +61,7 @@ def without_right(
     survivors: Sequence[Member],
     *,
     needs_reset: bool,
+    needs_signer: bool,
 ) -> Refused:
     """`foreign` are the dead members that this node may not remove."""
     problem = f"this node has no right to remove {list_names(foreign)} from the mesh"
@@ -65,7 +73,7 @@ def without_right(
             return Refused("replace-no-right", problem, remedy)
     voters = sorted([node.name, *(member.display for member in survivors)])
     if 2 * len(voters) > record_builder.electorate_size(node.roster, foreign[0].key):
-        option = " --end-cluster" if needs_reset else ""
+        option = f" {NO_QUORUM}" if needs_reset else ""
         lines = [
             f"  on {voter}: `keel mesh remove --lost {name}{option} --confirm {name}`"
             for name in sorted(member.display for member in foreign)
@@ -73,27 +81,27 @@ def without_right(
         ]
         remedy = "\n".join(("vote on each member, then run this command again:", *lines))
         return Refused("replace-no-right", problem, remedy)
-    return Refused(
-        "replace-no-right",
-        f"{problem}, and the surviving members are too few for a vote",
-        _without_majority(node, dead, survivors, needs_reset=needs_reset),
-    )
-
-
-def _without_majority(
-    node: Node, dead: Sequence[Member], survivors: Sequence[Member], *, needs_reset: bool
-) -> str:
     senior = record_builder.senior_member(node.roster)
     if senior in (node.key, *(member.key for member in survivors)):
-        return (
+        remedy = (
             f"run `keel mesh recovery-key FILE` on {node.name_of(senior)}. Then run this command"
             " again with `--key FILE`"
         )
-    invite = (
+    else:
+        remedy = _gain_majority(dead, needs_reset=needs_reset, needs_signer=needs_signer)
+    problem += ", and the surviving members are too few for a vote"
+    return Refused("replace-no-right", problem, remedy)
+
+
+def _gain_majority(dead: Sequence[Member], *, needs_reset: bool, needs_signer: bool) -> str:
+    steps = []
+    if needs_signer:
+        steps.append("make this node the signer with `keel mesh etcd signer replace --from PATH`")
+    if needs_reset:
+        options = " ".join(sorted(f"--dead {member.display}" for member in dead))
+        steps.append(f"restart etcd with `keel mesh etcd reset {options}`")
+    steps.append(
         "add machines under new names with `keel mesh invite`, until the living members are a"
-        " majority. Then run this command again"
+        " majority"
     )
-    if not needs_reset:
-        return invite
-    options = " ".join(sorted(f"--dead {member.display}" for member in dead))
-    return f"restart etcd with `keel mesh etcd reset {options}`. Then {invite}"
+    return ". Then ".join((*steps, "run this command again"))

@@ -54,9 +54,11 @@ def replace(host: Host, spec: Spec, order: Order, confirm: Callable[[Survey], No
     """`confirm` shows the plan, and raises unless the operator accepts it."""
     with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
         found = replace_survey.begin(host, order.names)
-        if all(target.newcomer and not target.member for target in found.targets):
+        if found.is_finished:
             return Replaced(found=found)
         sync.exchange_rosters(host, spec, found.node)
+        if signer_record.find_newer(State(host)) is not None:
+            signer_record.follow(host)  # the signer may have moved since the last tend
         found = _confirmed_survey(host, spec, order, confirm)
         asked = [member for member in found.survivors if member.speaks(REPLACEMENT)]
         consent.collect(host, found.node, asked, found.request(consent.Stage.CONSENT))  # R1

@@ -21,9 +21,9 @@ from keel.mesh.etcdstate.signer import signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import inviter
-from keel.mesh.membership import record_builder
+from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.members import Member, list_names
-from keel.mesh.membership.records import REPLACEMENT, SignerCopy
+from keel.mesh.membership.records import REPLACEMENT, SignerCopy, SigningRecord
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import consent, key as recovery_key, signer_copy
@@ -66,6 +66,11 @@ class Survey(Struct, frozen=True, kw_only=True):
         """The members that are still to be removed."""
         return [target.member for target in self.targets if target.member]
 
+    @property
+    def is_finished(self) -> bool:
+        """Whether each member is removed, and its new machine has joined."""
+        return all(target.newcomer and not target.member for target in self.targets)
+
     def request(self, stage: consent.Stage) -> consent.AskReplacement:
         dead = tuple(member.key for member in self.dead)
         names = tuple(target.name for target in self.targets if target.newcomer is None)
@@ -91,6 +96,8 @@ def begin(host: Host, names: Sequence[str]) -> Survey:
 
 def survey(host: Host, spec: Spec, order: Order) -> Survey:
     found = begin(host, order.names)
+    if found.is_finished:
+        return found
     node = found.node
     uninvited = [one for one in found.targets if one.invite is None and one.newcomer is None]
     inviter.check_may_invite(host, spec, count=len(uninvited))
@@ -99,13 +106,13 @@ def survey(host: Host, spec: Spec, order: Order) -> Survey:
     found = replace(found, survivors=_ask_members(host, found))
     if found.keys is not None:
         recovery_key.refuse_older_members(host, node, found.survivors)
-    found = replace(found, needs_reset=_needs_reset(host, found))
+    found = replace(found, needs_reset=_needs_reset(host, found, order))
     found = _find_signer_files(host, found, order)
     _refuse_without_right(found)
     return replace(found, credentials=_lost_credentials(host, found))
 
 
-def _needs_reset(host: Host, found: Survey) -> bool:
+def _needs_reset(host: Host, found: Survey, order: Order) -> bool:
     """Whether etcd has lost its quorum permanently. Refused if this node cannot reset it."""
     node = found.node
     if not any(member_removal.was_capable(node, target.key) for target in found.targets):
@@ -121,8 +128,7 @@ def _needs_reset(host: Host, found: Survey) -> bool:
         return False
     if refusal.rule == "reset-no-signer" and _signer_is_dead(state, found):
         return True
-    names = [target.name for target in found.targets]
-    raise other_ways.for_reset(refusal, names, _offline(found))
+    raise other_ways.for_reset(refusal, order.names, _offline(found))
 
 
 def _lost_credentials(host: Host, found: Survey) -> tuple[tuple[str, str], ...]:
@@ -186,7 +192,10 @@ def _refuse_outside_cluster(state: State) -> None:
 
 
 def _signer_is_dead(state: State, found: Survey) -> bool:
-    return signer_of(state) in {target.key for target in found.targets}
+    """A signer that was removed earlier counts too: the new machines need their certificates."""
+    newer = signer_record.find_newer(state)  # a dry run has not followed that record
+    signer = signer_of(state) if newer is None else dsse.reopen(SigningRecord, newer).ed25519
+    return signer in {*found.node.view.removed, *(target.key for target in found.targets)}
 
 
 def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
@@ -233,5 +242,10 @@ def _refuse_without_right(found: Survey) -> None:
     }
     if foreign := [member for member in rights if rights[member] is record_builder.Right.NONE]:
         raise other_ways.without_right(
-            node, foreign, found.dead, found.survivors, needs_reset=found.needs_reset
+            node,
+            foreign,
+            found.dead,
+            found.survivors,
+            needs_reset=found.needs_reset,
+            needs_signer=found.signer_files is not None,
         )

@@ -54,11 +54,11 @@ def _earlier_meaning(
 ) -> SigningKey | None:
     """The key that this name stood for, if this command repeats an earlier one or a part of it."""
     newest_first = sorted(invites, key=lambda invite: invite.made, reverse=True)
-    successors = (invite.successor for invite in newest_first)
-    last = next((one for one in successors if one is not None and one.name == text), None)
-    if last is None or not set(texts) <= set(last.typed):
+    successors = [invite.successor for invite in newest_first if invite.successor]
+    # A command may have reused the invite of another command, so all invites are compared.
+    if not any(set(texts) <= set(one.typed) for one in successors):
         return None
-    return last.replaces
+    return next((one.replaces for one in successors if one.name == text), None)
 
 
 def _find(roster: Roster, view: members.View, text: str) -> SigningKey:
