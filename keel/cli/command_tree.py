@@ -185,8 +185,8 @@ SPEC = Group(
 TREE = Group(
     name="keel",
     summary="run a private mesh of Debian servers with an etcd cluster",
-    description="keel connects Debian servers in a private WireGuard network, the mesh. A node is a "
-    "server on which keel is installed, and a member is a node in the mesh. When at least three "
+    description="keel connects Debian servers in a private WireGuard network, the mesh. A node is "
+    "a server on which keel is installed, and a member is a node in the mesh. When at least three "
     "members have the package keel-overlay-etcd, keel also runs a highly available etcd cluster."
     "\n\n"
     "To start a mesh, run `keel mesh create`. To check a mesh, run `keel mesh status`. The guide "

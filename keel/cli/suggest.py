@@ -92,18 +92,18 @@ def option(path: str, words: Sequence[str], options: Sequence[str]) -> str:
         if f"--{name}" in options and f"--{name}" not in CONSENTS:
             return f"{path} --{name}"
         if name.startswith("--"):
-            close = _closest(name, options, VERY_SIMILAR)
+            close = _best_match(name, options, VERY_SIMILAR)
             return f"{path} {close[0]}" if close and close[0] not in CONSENTS else ""
     return ""
 
 
 def _closest(word: str, names: Mapping[str, str], cutoff: float) -> str:
-    close = _closest(word, names.values(), cutoff)
+    close = _best_match(word, names.values(), cutoff)
     path = next((path for path, name in names.items() if name in close), "")
     return "" if path in NEVER_GUESSED else path
 
 
-def _closest(word: str, candidates: Iterable[str], cutoff: float) -> list[str]:
+def _best_match(word: str, candidates: Iterable[str], cutoff: float) -> list[str]:
     from difflib import get_close_matches  # only a mistyped command needs it
 
     return get_close_matches(word, candidates, n=1, cutoff=cutoff)

@@ -17,6 +17,7 @@ Invariants:
 """
 
 from collections.abc import Callable
+from ipaddress import IPv6Address
 
 from msgspec import Struct
 
@@ -24,7 +25,6 @@ from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
-from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.etcd.local import start_guard, status as local_status
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
@@ -182,10 +182,14 @@ def _ask_voters(host: Host, node: Node, own: EtcdStatus, what: str) -> Waiting |
         peer = next((peer for peer in peers if peer.address == address), None)
         if peer is None:
             why = "that voter is not a reachable member of the mesh"
-            member = node.view.by_address(address)
-            removed = quorum_policy.removed_addresses(node.roster, node.view)
-            key = member.key if member else removed.get(address)
-            return Waiting(what=what, waiting_for=node.name_of(key) if key else name, why=why)
+            return Waiting(what=what, waiting_for=_mesh_name(node, address) or name, why=why)
         if (reason := reasons.get(peer, "that member does not respond")) is not None:
             return Waiting(what=what, waiting_for=peer.display, why=reason)
     return None
+
+
+def _mesh_name(node: Node, address: IPv6Address | None) -> str | None:
+    """Return the name of a blocked or removed member. etcd knows it only by its address."""
+    keys = (*(member.key for member in node.view.members), *node.view.removed)
+    key = next((key for key in keys if node.roster.founding.address_of(key) == address), None)
+    return node.name_of(key) if key else None
