@@ -36,7 +36,7 @@ from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
-from keel.mesh.etcdstate.signer import lost_refusal, signer_member
+from keel.mesh.etcdstate.signer import lost_refusal, signer_member, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find, list_names
 from keel.mesh.membership.records import RESET
@@ -103,7 +103,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
         reset_record.refuse_living(leaders)
         _refuse_answers(me, listed, gone, answers, logs)
         _refuse_logs(me, {m: log for m, log in logs.items() if log is not None})
-        _refuse_without_signer(State(host, node), answers)
+        _refuse_without_signer(State(host, node), answers, gone)
     except Refused as refusal:
         return Survey(states=states, logs=logs, refusal=refusal)
     sign = (True, "sign-record", "the signer", "have the signer replace the old cluster")
@@ -392,7 +392,7 @@ def _read_logs(
     return logs
 
 
-def _refuse_without_signer(state: State, answers: Answers) -> None:
+def _refuse_without_signer(state: State, answers: Answers, gone: Collection[Member]) -> None:
     signer = signer_member(state)
     if signer is not None and (signer in answers or signer.key == state.node.key):
         return
@@ -400,8 +400,10 @@ def _refuse_without_signer(state: State, answers: Answers) -> None:
         "run `keel mesh etcd reset --only-snapshot` to save this member's data. Then create a new"
         " mesh, and run `keel mesh etcd restore` in that mesh"
     )
+    dead = {member.display for member in gone}
     if (lost := lost_refusal(state)) is not None:
-        raise Refused("reset-no-signer", lost.summary(), start_over)
+        dead.add(state.node.name_of(signer_of(state) or state.node.key))
+        raise Refused("reset-no-signer", lost.summary(), _use_replace(state.node, dead))
     if signer is None:
         raise Refused(
             "reset-no-signer",
@@ -412,6 +414,11 @@ def _refuse_without_signer(state: State, answers: Answers) -> None:
     raise Refused(
         "reset-no-signer",
         f"cannot reset the cluster: the signer {name} does not respond",
-        f"bring {name} online. If {name} is permanently lost, use `keel mesh replace {name}`"
-        " instead, and name all other dead members too",
+        f"bring {name} online. If {name} is permanently lost,"
+        f" {_use_replace(state.node, {name, *dead})}",
     )
+
+
+def _use_replace(node: Node, dead: Collection[str]) -> str:
+    option = "" if node.view.recovery_key is None else " --key FILE"
+    return f"run `keel mesh replace {' '.join(sorted(dead))}{option}` instead"
