@@ -23,6 +23,7 @@ from tests.flow.arranged import arranged
 from tests.flow.faults import (
     stories_credentials,
     stories_removal,
+    stories_replace,
     stories_reset,
     stories_rotation,
     stories_signer,
@@ -478,6 +479,7 @@ STORIES = {
     **stories_credentials.STORIES,
     **stories_removal.STORIES,
     **stories_rotation.STORIES,
+    **stories_replace.STORIES,
     **stories_reset.STORIES,
     **stories_signer.STORIES,
     **stories_window.STORIES,
