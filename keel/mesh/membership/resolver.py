@@ -19,9 +19,9 @@ Invariants:
 (S6) A majority of votes is applied before all removals. Otherwise a founder that was voted out
      could remove the voters. Which keys may vote is decided once, without regard to votes.
 (S7) A removal that a recovery key has signed is applied before everything else.
-(S8) Once the mesh has a recovery key, a member can no longer gain the power to remove by its own
-     records. Only the votes that the first key lists as settled count. Likewise, the right of a
-     removed admitter no longer passes to the next admitter (S4), except for settled removals.
+(S8) In a mesh with a recovery key, only the votes that the first key lists as settled count. The
+     right of a removed admitter does not pass to the next admitter (S4), except for settled
+     removals. So a member's own records cannot remove a member that is as near to the founder.
 (S9) The recovery keys form a chain. A key follows the previous key if that key has signed it, or if
      its author is the *senior* member according to the earlier keys. The senior member is the live
      member nearest to the founder, and among those the one that was admitted first. Of several
@@ -112,11 +112,16 @@ class Resolution:
         The author of a standing `removal` is a candidate even if it has been removed since.
         """
         author = removal.signer if removal else None
-        rooted = {entry.signer for entry in self._admissions_of(key)} & self._rooted.keys()
-        admitters = sorted(rooted, key=self._rank)
+        admissions = self._admissions_of(key)
         settled = self.recovery.settled
         right_passes_on = settled is None or (removal is not None and removal.record in settled)
-        candidates = admitters if right_passes_on else admitters[:1]
+        if right_passes_on:
+            rooted = {entry.signer for entry in admissions} & self._rooted.keys()
+            candidates = sorted(rooted, key=self._rank)
+        else:
+            # An admission that does not stand must not take the right away from the real admitter.
+            standing = {entry.signer for entry in admissions if self.stands(entry)}
+            candidates = sorted(standing, key=self._rank)[:1]
         return next((by for by in candidates if by == author or by not in self.removed), None)
 
     def seniority(self, key: SigningKey) -> Seniority:
