@@ -90,15 +90,18 @@ def create(
         return False
     previous = _authorize(host, node, replace=replace, old_key=old_key)
     refuse_older_members(host, node, store.others(node))
+    which = "the given key" if file is None else f"the key in {file}"
+    instead = "" if current is None else ", instead of the current key"
+    name_key = f"make {which} the recovery key of the mesh{instead}"
     host.begin(
         (recipient is None, "write", str(file), f"write a new private key to {file}"),
-        (True, "sign-recovery-key", "this node", "make that key the recovery key of the mesh"),
+        (True, "sign-recovery-key", "this node", name_key),
         (True, "tell-members", "all", "give every member the files that the key opens"),
     )
     if recipient is None:
         assert file is not None  # noqa: S101  # the command requires one of the two
         recipient = _write_key(host, node, file)
-    _publish(host, recipient, previous)
+    _publish(host, recipient, previous, replaces=current)
     return True
 
 
@@ -182,11 +185,19 @@ def _write_key(host: Host, node: Node, file: Path) -> str:
     return public[1]
 
 
-def _publish(host: Host, recipient: str, previous: Unlocked | None) -> None:
+def _publish(
+    host: Host, recipient: str, previous: Unlocked | None, *, replaces: RecoveryKey | None
+) -> None:
     seed = Secret(host.random.bytes(KEY_BYTES))
     keys = _derive(seed)
     encrypted = encryption.encrypt_secret(host, seed, recipient)
     with store.locked_node(host) as node:  # the lock keeps the tend from pruning the new file
+        if node.view.recovery_key != replaces:
+            raise Refused(
+                "recovery-key-overtaken",
+                "another command has just created a recovery key, so this key was not used",
+                "run `keel mesh log` to see where that key was created",
+            )
         envelope = record_builder.new_recovery_key(
             node.roster,
             node.identity.signing,

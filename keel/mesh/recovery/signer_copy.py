@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
+from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.signer import state as signer_state
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files as etcd_files
@@ -43,6 +44,9 @@ def maintain(state: State) -> StepResult:
     host = state.host
     if state.node.view.recovery_key is None:
         return nothing("the mesh has no recovery key")
+    if _may_be_restored(state):
+        why = "the signer lacks its newest copy, and must first compare its records with theirs"
+        return waits(Waiting(what="the recovery copy", waiting_for="the other members", why=why))
     published = _publish(state)
     state = State(host) if published else state
     node = state.node
@@ -136,6 +140,18 @@ def _publish(state: State) -> bool:
 def _may_be_behind(host: Host) -> bool:
     """C3."""
     return host.files.exists(host.paths.catching_up) or etcd_files.load_restored(host) is not None
+
+
+def _may_be_restored(state: State) -> bool:
+    """A signer stores each copy before it announces the copy. So a missing file is a sign of a
+    restored disk, until the signer has compared itself with the members after its boot (C3).
+
+    The signer must not fetch the file either, because that would remove the sign.
+    """
+    host, copy = state.host, newest(state)
+    if state.authority is None or copy is None or host.files.exists(host.paths.signer_compared):
+        return False
+    return files.load(host, copy.file) is None and bool(capable_others(state.node))
 
 
 def _has_changed(state: State, content: signer_state.SignerState) -> bool:
