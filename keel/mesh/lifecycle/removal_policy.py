@@ -7,7 +7,7 @@ Invariants:
      casts a vote.
 (R3) A signer that responds is neither removed nor blocked, because no other member can issue, renew
      or revoke certificates. A lost signer is removed only by votes, so that no single member
-     decides that.
+     decides that. The recovery key is exempt from R1 and R3: it may remove any other member.
 (R4) --lost is refused for a member that responds.
 """
 

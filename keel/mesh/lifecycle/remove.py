@@ -10,7 +10,8 @@ keel.mesh.lifecycle.removal_policy decides which. This module takes the steps, i
 
 Invariants:
 (V1) A signed record cannot be taken back. So nothing is signed until the pending change is
-     confirmed.
+     confirmed. The recovery key signs earlier, but its record stays in the pending change until
+     then, and is deleted if that change is undone.
 (V2) The record or the block is stored before the pending change is deleted. So a crash between the
      two leaves the member disconnected, and a second run signs nothing twice.
 (V3) The right to remove is checked again under the lock, just before signing. If the right is gone,
@@ -99,11 +100,7 @@ def remove(
         signed = record_builder.new_key_removal(node.roster, own, recovery, member.key, now=now)
         removing = replace(removing, record=dsse.encode(signed))
     if view.is_signer:
-        host.console.say(
-            f"{view.name} is the signer. Until the signer is replaced, no etcd certificate can be"
-            " issued, renewed or revoked, and etcd fails when its certificates expire. If the disk"
-            f" of {view.name} is readable, consider starting another machine from it instead"
-        )
+        host.console.say(_signer_notice(view))
     needs_name = mode is Mode.LOST or view.is_signer or consent not in (None, Override())
     if needs_name and not host.dry_run:
         removal_policy.require_typed_name(member.display, typed)
@@ -122,6 +119,17 @@ def remove(
             node, records = _sign_or_block(host, node, removing)
         return _announce(host, spec, node, removing, records)
     return _drop_peer(host, spec, removing)
+
+
+def _signer_notice(view: RemovalView) -> str:
+    name = view.name
+    advice = f"If the disk of {name} is readable, consider starting another machine from it instead"
+    if view.has_recovery_key:
+        advice = f"After the removal, run `{removal_policy.replace_command(name, True)}`"
+    return (
+        f"{name} is the signer. Until the signer is replaced, no etcd certificate can be granted,"
+        f" renewed or revoked, and etcd fails when its certificates expire. {advice}"
+    )
 
 
 def _drop_peer(

@@ -192,6 +192,8 @@ def _blocks(mesh: MeshReport) -> Iterator[StatusWarning]:
         if blocked := view.by_key(block.key):
             remedy = _remedy_for_block(mesh, blocked)
             votes = removal_policy.count_text(view.tallies.get(block.key))
+            if view.recovery_key is not None:
+                votes = "votes do not count in this mesh"
             yield warn("member-blocked", subject=blocked.display, detail=votes, remedy=remedy)
 
 
