@@ -10,11 +10,13 @@ SCENARIOS, FLOW_TESTS = REPOSITORY / "netns/scenarios", REPOSITORY / "tests/flow
 
 CAUSES = {
     # code: (the module in SCENARIOS or FLOW_TESTS, the cause)
+    "alerts-ended": ("recovery/test_status", "the only member with an alert channel leaves"),
     "all-silent": ("warnings_network", "a member boots after it was removed"),
     "certificate-ends": ("warnings_leaves", "no timer runs for 25 days"),
     "channel-down": ("warnings_node", "another program listens on the port"),
     "clock-off": ("monitoring/test_warning_causes", "a clock is two minutes ahead"),
     "clone": ("etcd_clone", "a copy of a member's disk boots"),
+    "copies-ended": ("recovery/test_status", "the only member that copies snapshots leaves"),
     "credential-command": ("etcd/credentials/test_credentials", "the command fails"),
     "credential-ends": ("etcd/credentials/test_credentials", "350 days pass after an export"),
     "crl-old": ("monitoring/test_warning_causes", "the signer is off for a month"),
@@ -57,6 +59,7 @@ CAUSES = {
     ),
     "node-removed": ("warnings_network", "a removed member tries to join"),
     "path-mtu": ("warnings_network", "the link drops large packets"),
+    "recovery-outdated": ("recovery/test_status", "the signer is off when the key is created"),
     "restored": ("etcd_life", "a member boots from an older disk"),
     "root-ends": ("monitoring/test_warning_hints", "almost ten years pass"),
     "root-not-valid": ("warnings_root", "the root expires while etcd serves"),

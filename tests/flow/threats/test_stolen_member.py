@@ -162,16 +162,16 @@ def test_keys_that_it_admits_after_its_removal_do_not_count(world):
 
 
 def test_keys_that_it_admitted_before_its_removal_stay_and_can_only_be_blocked(world):
-    """The electorate includes c, which links p to the founder: two votes of four are too few."""
-    deliver(world, "c", "a", [admit_key(world, "c", "p")])
+    """The thief's two keys are half of the electorate, so two votes of four are too few."""
+    deliver(world, "c", "a", [admit_key(world, "c", name) for name in "pq"])
     run(world, "a", "mesh remove c")
     world.timers("a", "b", seconds=1)
-    assert members_at(world, "b") == ["a", "b", "p"]
+    assert members_at(world, "b") == ["a", "b", "p", "q"]
     for name in "ab":
         run(world, name, "mesh remove --vote p")
     address = world.loaded("a").roster.founding.address_of(factories_mesh.key("p"))
     for name in "ab":
-        assert members_at(world, name) == ["a", "b", "p"]
+        assert members_at(world, name) == ["a", "b", "p", "q"]
         assert address not in world.peers(name)
 
 
