@@ -1,0 +1,105 @@
+"""Ballots leave removed members out of the electorate (V5)."""
+
+from keel.mesh.membership import dsse, members, record_builder
+from keel.mesh.membership.records import BALLOT, SELF, VERSIONS, VOTE
+from tests.factories_mesh import at, key, nonce, pair, seal
+from tests.membership.recovery_kit import MESH, ballot, names_key, outcome
+from tests.records import replace
+
+admits, removes = MESH.admission, MESH.removal
+A, B, C = (admits("f", name, minutes=minute) for minute, name in enumerate("abc", 1))
+X, Y = admits("a", "x"), admits("a", "y")
+ALL = [A, B, C, X, Y]
+LEFT = [removes("f", "f", standing=[A, B, C]), removes("a", "a", standing=[X, Y])]
+"""b, c, x and y remain. f and a are on their chains, so a vote lists six keys."""
+
+
+def announced(older=""):
+    """The self records of the four members. Those in `older` run 0.2."""
+    without = tuple(version for version in VERSIONS if version != f"{BALLOT}.v1")
+    return [
+        seal(SELF, replace(MESH.self_body(name), versions=without), name)
+        if name in older
+        else MESH.said(name)
+        for name in "bcxy"
+    ]
+
+
+def cast(raws, voters, subject="y"):
+    held = MESH.roster(*raws)
+    return [
+        dsse.encode(record_builder.new_vote(held, pair(by), key(subject), now=at(5), nonce=nonce()))
+        for by in voters
+    ]
+
+
+def tally(raws, subject="y"):
+    found = members.view(MESH.roster(*raws)).tallies[key(subject)]
+    return found.voters, found.electorate
+
+
+def kinds(raws):
+    return {MESH.entry(raw).kind for raw in raws}
+
+
+def test_three_of_four_members_are_a_majority_although_two_inviters_are_gone():
+    raws = [*ALL, *LEFT, *announced()]
+    votes = cast(raws, "bcx")
+    assert kinds(votes) == {BALLOT}
+    assert record_builder.majority_is_possible(MESH.roster(*raws), key("y"))
+    assert outcome(*raws, *votes[:2]) == ("bcxy", None)
+    assert outcome(*raws, *votes) == ("bcx", None)
+    assert tally([*raws, *votes]) == (3, 4)
+
+
+def test_while_a_voter_runs_0_2_the_votes_are_counted_as_0_2_counts_them():
+    raws = [*ALL, *LEFT, *announced(older="x")]
+    votes = cast(raws, "bcx")
+    assert kinds(votes) == {VOTE}
+    assert not record_builder.majority_is_possible(MESH.roster(*raws), key("y"))
+    assert outcome(*raws, *votes) == ("bcxy", None)
+    assert tally([*raws, *votes]) == (3, 6)
+
+
+def test_after_the_upgrade_the_members_vote_again():
+    raws = [*ALL, *LEFT, *announced(older="x")]
+    raws += cast(raws, "bcx")
+    assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) == raws[-3]
+    raws.append(MESH.said("x", counter=2))
+    assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) is None
+    raws += cast(raws, "b")
+    assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) == raws[-1]
+    assert outcome(*raws, *cast(raws, "cx")) == ("bcx", None)
+
+
+def test_the_version_of_the_subject_does_not_matter():
+    assert kinds(cast([*ALL, *LEFT, *announced(older="y")], "b")) == {BALLOT}
+
+
+def test_a_mesh_without_removed_inviters_casts_plain_votes():
+    assert kinds(cast([*ALL, *announced()], "b")) == {VOTE}
+
+
+def test_a_member_that_is_not_removed_counts_although_a_ballot_calls_it_departed():
+    votes = [ballot(voter, "y", ALL, departed="fax") for voter in "bc"]
+    assert tally([*ALL, *votes]) == (2, 6)
+    assert tally([*ALL, *LEFT, *votes]) == (2, 4)
+
+
+def test_a_removed_voter_counts_in_its_own_electorate():
+    votes = [ballot(voter, "y", ALL, departed="fa") for voter in "fab"]
+    assert outcome(*ALL, *LEFT, *votes) == ("bcxy", None)
+
+
+def test_a_member_that_was_voted_out_is_left_out_of_the_next_vote():
+    raws = [*ALL, *announced(), MESH.said("a")]
+    for subject, voters in (("f", "abcx"), ("a", "bcx"), ("y", "bcx")):
+        raws += cast(raws, voters, subject)
+    assert outcome(*raws) == ("bcx", None)
+
+
+def test_ballots_count_in_a_mesh_with_a_recovery_key_only_if_they_are_settled():
+    raws = [*ALL, *LEFT, *announced()]
+    votes = cast(raws, "bcx")
+    assert outcome(*raws, *votes, names_key("b", "K", settled=votes)) == ("bcx", "K")
+    assert outcome(*raws, *votes, names_key("b", "K")) == ("bcxy", "K")
