@@ -102,7 +102,7 @@ def status_text(found: Status) -> str:
         f"mesh {mesh.id} ({mesh.prefix}), roster {mesh.digest[:12]}\n"
         f"this node is {node.name or '<removed>'} at {node.address}, {node.mode}, WireGuard"
         f" {node.backend or '<missing>'}, MTU {node.mtu or '<unknown>'}{bound}",
-        members_text(found.members),
+        members_text(found.members) if found.members else _no_members_text(found.warnings),
     ]
     if found.etcd.phase is not ClusterPhase.NONE:
         parts.append(_etcd_text(found.etcd))
@@ -144,9 +144,14 @@ def members_text(members: Iterable[MemberRow]) -> str:
         )
         for member in members
     ]
-    if not rows:
-        return "There are no other members. Run `keel mesh invite` to add one."
     return render.table(("NAME", "STATE", "ADDRESS", "ENDPOINT", "HEARD", "CLOCK"), rows)
+
+
+def _no_members_text(warnings: Iterable[WarningRow]) -> str:
+    """The table leaves out a member that is blocked, or whose removal is pending."""
+    if any(warning.code in ("member-blocked", "window-open") for warning in warnings):
+        return "This node is not connected to any other member."
+    return "There are no other members. Run `keel mesh invite` to add one."
 
 
 def _etcd_text(etcd: EtcdSummary) -> str:

@@ -89,3 +89,12 @@ def test_a_former_signer_is_not_told_to_destroy_the_last_copy_of_the_root_key(wo
     vote_out(world, "b", "ac")
     assert "signer-lost" in codes(world, "a")
     assert "signer-moved" not in codes(world, "a")
+
+
+def test_a_node_that_blocks_its_only_other_member_is_not_said_to_be_alone(fresh):
+    fresh.mesh("ab", mode="cloud")
+    typed(fresh, "b", "mesh remove a")
+    assert typed(fresh, "b", "network confirm")[0] == 6
+    _, out, _ = typed(fresh, "b", "mesh status")
+    assert "a is blocked on this node, but is still a member" in out
+    assert "This node is not connected to any other member." in out.splitlines()
