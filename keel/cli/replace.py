@@ -112,6 +112,7 @@ def _cautions(found: Survey) -> Iterator[str]:
     if dead:
         yield (
             f"Switch {dead} off permanently.\nkeel cannot tell a dead machine from a broken link."
+            "\nErase a dead machine's disk before you give it away, because it still has keys."
         )
     if dead and found.needs_reset:
         yield (
