@@ -15,7 +15,18 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from netns import build, etcdcluster, mesh, sources
-from netns.benches import alone, bare, bootstrap, cuts, keys, reboot, rotation, weight, writes
+from netns.benches import (
+    alone,
+    bare,
+    bootstrap,
+    cuts,
+    keys,
+    reboot,
+    replacement,
+    rotation,
+    weight,
+    writes,
+)
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
 from netns.cli import EXPECTED
@@ -42,6 +53,7 @@ class Part(StrEnum):
     REJOIN = "rejoin"
     ROTATION = "rotation"
     REBOOT = "reboot"
+    REPLACE = "replace"
     KEYS = "keys"
 
 
@@ -58,6 +70,7 @@ parts:
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
   reboot     pause in writes while the leader reboots
+  replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
 """
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
@@ -128,6 +141,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             found += weighed()
         if Part.REBOOT in asked.parts:
             found.append(rebooted(asked))
+        if Part.REPLACE in asked.parts:
+            found.append(replaced(asked))
         if Part.KEYS in asked.parts:
             found += many_keys(asked)
         if set(asked.parts) & set(PAIRED):
@@ -221,6 +236,23 @@ def rebooted(asked: Wanted) -> Row:
             lab.set_link(name, STANDARD)
         describe(lab)
         return reboot.measure(lab, THREE, asked.rounds, out)
+
+
+def replaced(asked: Wanted) -> Row:
+    """Replace the dead founder of three members, over the standard link."""
+    lab = Lab(f"{_instance()}-replace")
+    snapshot = f"{lab.instance}-prepared"
+    try:
+        with lab:
+            lab.up(members=len(replacement.MACHINES), link=SHORT)
+            replacement.prepare(lab, out)
+            for name in replacement.MACHINES:
+                lab.set_link(name, STANDARD)
+            describe(lab)
+            lab.save(snapshot)
+            return replacement.measure(lab, snapshot, asked.rounds, out)
+    finally:
+        forget_snapshot(snapshot)
 
 
 def many_keys(asked: Wanted) -> list[Row]:
