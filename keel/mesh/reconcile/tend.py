@@ -235,8 +235,23 @@ def _switch_fast_timer(host: Host, node: Node, steps: tuple[StepResult, ...]) ->
         return
     host.units.stop(FAST_TIMER)
     # A message may have begun a change after the first check, while the timer was still running.
-    if _is_open(host, node):
+    if _is_open(host, node) or _missed_recovery_change(host, steps):
         host.units.start(FAST_TIMER, block=False)
+
+
+def _missed_recovery_change(host: Host, steps: tuple[StepResult, ...]) -> bool:
+    """Whether the step "recovery" completed its work, and has new work already.
+
+    The kick for that work met this pass. Without another pass, a signer that died within the next
+    five minutes would leave an outdated copy.
+    """
+    completed = (Result.NOTHING, Result.DONE)
+    if not any(step.name == "recovery" and step.result in completed for step in steps):
+        return False
+    try:
+        return signer_copy.is_due(State(host))
+    except KeelError:
+        return False  # The next pass reports the error.
 
 
 def _is_open(host: Host, node: Node) -> bool:

@@ -50,7 +50,7 @@ def maintain(state: State) -> StepResult:
     published = _publish(state)
     state = State(host) if published else state
     node = state.node
-    missing = [ref for ref in wanted(state) if files.load(host, ref) is None]
+    missing = _missing(state)
     for ref in missing:
         if files.obtain(host, node, ref, store.others(node)) is None:
             why = "no reachable member has the newest file"
@@ -61,6 +61,16 @@ def maintain(state: State) -> StepResult:
     if missing:
         return done("fetched the newest recovery files")
     return nothing("this node has the newest recovery files")
+
+
+def is_due(state: State) -> bool:
+    """Whether `maintain` has a copy to publish or a file to fetch."""
+    has_key = state.node.view.recovery_key is not None
+    return has_key and (_needs_new_copy(state) or bool(_missing(state)))
+
+
+def _missing(state: State) -> list[FileRef]:
+    return [ref for ref in wanted(state) if files.load(state.host, ref) is None]
 
 
 def wanted(state: State) -> list[FileRef]:
@@ -112,9 +122,7 @@ def _copies(node: Node) -> list[SignerCopy]:
 def _publish(state: State) -> bool:
     """On the signer, encrypt and announce the files if they differ from the newest copy."""
     host = state.host
-    if state.authority is None or _may_be_behind(host):
-        return False
-    if not _has_changed(state, signer_state.collect(host, state.node)):
+    if not _needs_new_copy(state):
         return False
     with state.locked() as current:
         node, key, root = current.node, current.node.view.recovery_key, current.authority
@@ -135,6 +143,12 @@ def _publish(state: State) -> bool:
         store.merge_locked(host, node, (node.seal(SIGNER_COPY, record),))
     units.kick_sync(host)
     return True
+
+
+def _needs_new_copy(state: State) -> bool:
+    if state.authority is None or _may_be_behind(state.host):
+        return False
+    return _has_changed(state, signer_state.collect(state.host, state.node))
 
 
 def _may_be_behind(host: Host) -> bool:
