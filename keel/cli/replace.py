@@ -120,7 +120,7 @@ def _cautions(found: Survey) -> Iterator[str]:
             "If old voters run again, they may keep serving their own programs with old data."
         )
     if found.credentials:
-        lines = ["These credentials are revoked. Create them again, with their former options:"]
+        lines = ["These credentials will be revoked. Create them again, with their former options:"]
         lines += [
             f"  on the new {member}: keel mesh etcd credentials {name}"
             for member, name in found.credentials
