@@ -374,7 +374,7 @@ def test_nothing_is_exported_while_the_signer_is_unreachable(world):
 
 
 @pytest.mark.parametrize("at", ["a", "b"])
-def test_revoked_it_is_in_the_crl_and_its_files_are_gone(world, at):
+def test_a_revoked_credential_is_in_the_crl_and_its_files_are_removed(world, at):
     provide(world, at)
     serials = {certs.serial_of(installed(world, at).leaf)}
     days(world, 31)

@@ -52,7 +52,7 @@ def is_replaced(world, number, names="abc"):
         RotationPhase.DROPPING,
     ],
 )
-def test_from_any_phase(world, wanted):
+def test_replace_ca_now_works_from_any_phase(world, wanted):
     """The data is kept, the CRL's number rises, and a program's renewal does not fail."""
     world.host("a").etcd_at(LOCALHOST).put(b"early", b"kept")
     b = world.host("b")
