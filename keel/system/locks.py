@@ -51,7 +51,9 @@ class Flocks:
                 if deadline.passed(self._clock):
                     raise held from error
                 if silent.passed(self._clock):
-                    self._console.waiting(f"Waiting: {held.summary()}")
+                    self._console.waiting(
+                        f"Waiting for another keel process, which is using {what}"
+                    )
                 self._clock.sleep(min(POLL_SECONDS, deadline.remaining(self._clock)))
             else:
                 return

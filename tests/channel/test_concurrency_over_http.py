@@ -185,7 +185,7 @@ def test_requests_that_start_a_pass_have_the_rate_limit_of_passes():
     kicking = {name for name, kind in KINDS.items() if kind.bound is STARTS_PASS}
     granting = {"sign-credential", "revoke-credential", "sign-on"}
     forming = {"cluster", "enroll", "enrolled", "grant", "place", "revoke"}
-    assert kicking == forming | granting
+    assert kicking == forming | granting | {"replacement"}
 
 
 def test_a_member_that_floods_the_channel_is_throttled_and_others_are_not(world):

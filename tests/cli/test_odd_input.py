@@ -20,6 +20,7 @@ from keel.entrypoints.command import main
 from keel.errors import Exit
 from tests.cli.manual_kit import VERBS
 from tests.cli.typed import piped, streams
+from tests.fakes import age
 from tests.flow.arranged import arranged
 from tests.flow.growing import three_voters
 
@@ -61,6 +62,7 @@ ORDINARY = {
     "TIME": ("30m",),
     "NODE|FILE": ("b", "new"),
     "FILE": ("passphrase", "export", "empty", "new"),
+    "KEY": (age.recipient_of(b"ordinary"),),
     "PATH": ("export", "directory"),
 }
 """Ordinary values by metavar; any other argument gets the word `new`."""

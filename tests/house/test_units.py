@@ -291,4 +291,4 @@ def test_every_unit_that_the_help_names_exists():
     """Operators copy these names."""
     texts = [parser.build(*item).description for item in TREE.paths().items()]
     named = {word for text in texts for word in re.findall(r"\bkeel-[a-z.-]*[a-z]", text)}
-    assert named <= {unit.name for unit in UNITS}
+    assert named - {"keel-overlay-etcd"} <= {unit.name for unit in UNITS}  # that one is a package

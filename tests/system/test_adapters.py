@@ -51,7 +51,7 @@ def test_a_long_wait_for_a_lock_is_shown_as_progress(tmp_path):
         first.__enter__()
         clock.after(seconds, partial(first.__exit__, None, None, None))
         with locks.hold(tmp_path / "lock", what="this node", wait_seconds=5):
-            said = f"Waiting: the lock for this node is held by process {os.getpid()}"
+            said = "Waiting for another keel process, which is using this node"
             assert set(console.waited) == ({said} if told else set())
 
 

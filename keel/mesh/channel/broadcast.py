@@ -8,7 +8,7 @@ from keel.mesh.channel import exchange, rpc
 from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer, RosterAnswer
 from keel.mesh.channel.messages import Answered
 from keel.mesh.membership import roster
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, short_list
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
@@ -84,7 +84,7 @@ def push_records(
     """Send records. Return the names of the members that were reached, and of the rest."""
     names = sorted(member.display for member in members)
     if names:
-        host.console.waiting(f"Notifying {', '.join(names)}")
+        host.console.waiting(f"Notifying {short_list(members)}")
     ask = exchange.RosterRequest(digest=roster.digest(node.roster), records=records)
     replies = rpc.poll(
         host, node, members, ask, exchange.ROSTER, RosterAnswer, timeout_seconds=timeout_seconds

@@ -28,6 +28,8 @@ from keel.mesh.membership.votes import Tally
 from keel.record_types import replace
 from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey
 
+SHORT_LIST_COLUMNS = 22
+
 
 class Member(Struct, frozen=True, kw_only=True):
     key: SigningKey
@@ -156,6 +158,13 @@ def find(view: View, text: str) -> Member:
 
 def list_names(members: Iterable[Member]) -> str:
     return ", ".join(sorted(member.display for member in members))
+
+
+def short_list(members: Iterable[Member]) -> str:
+    """Return the names for a line of progress, or their number if the names take too much room."""
+    names = sorted(member.display for member in members)
+    text = ", ".join(names)
+    return text if len(text) <= SHORT_LIST_COLUMNS or len(names) == 1 else f"{len(names)} members"
 
 
 def join_names(names: Iterable[str]) -> str:

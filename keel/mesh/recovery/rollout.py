@@ -6,7 +6,7 @@ from keel.mesh.channel import broadcast
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.members import Member, short_list
 from keel.mesh.membership.records import RECOVERY_KEY, SIGNER_COPY, SignerCopy
 from keel.mesh.node import store
 from keel.mesh.recovery import files, key as recovery_key, signer_copy
@@ -32,7 +32,7 @@ def distribute(host: Host) -> list[Member]:
         waiting = [member for member in waiting if member not in holders]
         if not waiting:
             break
-        host.console.waiting(f"Sending the recovery files, waiting for {list_names(waiting)}")
+        host.console.waiting(f"Sending the recovery files, waiting for {short_list(waiting)}")
     return [member for member in others if member in waiting or member.display not in reached]
 
 

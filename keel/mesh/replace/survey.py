@@ -22,7 +22,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse, record_builder
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.members import Member, list_names, short_list
 from keel.mesh.membership.records import REPLACEMENT, SignerCopy, SigningRecord
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
@@ -156,7 +156,7 @@ def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
     current = [member for member in store.others(node) if member.speaks(REPLACEMENT)]
     older = [member for member in store.others(node) if member not in current]
     if found.dead:
-        host.console.waiting(f"Checking that {list_names(found.dead)} cannot be reached")
+        host.console.waiting(f"Checking that {short_list(found.dead)} cannot be reached")
     replies = rpc.call_all(
         host,
         node,

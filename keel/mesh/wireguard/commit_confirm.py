@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from keel import codec
 from keel.errors import KeelError, ProcFailed, Refused, StateCorrupt
 from keel.mesh.channel import broadcast, rpc
-from keel.mesh.membership.members import list_names
+from keel.mesh.membership.members import short_list
 from keel.mesh.membership.trust_store import is_blocked
 from keel.mesh.node import net_settings, pending_change, self_record, store
 from keel.mesh.node.pending_change import Change, PeerRemoval, PendingChange, SettingsChange
@@ -85,7 +85,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
     subject = wanted.subject if isinstance(wanted, PeerRemoval) else None
     others = [member for member in store.others(node) if member.key != subject]
     if others:
-        host.console.waiting(f"Checking the connection to {list_names(others)} before the change")
+        host.console.waiting(f"Checking the connection to {short_list(others)} before the change")
     witnesses = broadcast.answered(broadcast.ping(host, node, others, full=True))
     with changing(host) as node:
         pending = pending_change.begin(
@@ -120,7 +120,7 @@ def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
         if pending_change.suffices(pending, [member.key for member in answers]):
             return
         require_pending(host, pending)  # The operator may have confirmed or undone the change.
-        silent = list_names(member for member in asked if member not in answers)
+        silent = short_list(member for member in asked if member not in answers)
         host.console.waiting(
             f"Confirming: {len(answers)} of {len(asked)} responded, waiting for"
             f" {silent or 'more members'} ({deadline.remaining(host.clock):.0f} s left)"

@@ -233,7 +233,7 @@ def _prepare(host: Host, wanted: Backup, taken: datetime) -> tuple[Path, str]:
 
 
 def _to_directory(host: Host, request: DirectoryRequest) -> DirectoryResult:
-    host.console.waiting(f"Copying the snapshot to {request.directory}")
+    host.console.waiting(_shorten(f"Copying the snapshot to {request.directory}"))
     argv = host.snapshots.directory_program()
     stdin = codec.dumps(request)
     try:
@@ -247,7 +247,7 @@ def _to_directory(host: Host, request: DirectoryRequest) -> DirectoryResult:
 
 def _to_command(host: Host, target: CommandTarget, file: Path, name: str) -> str:
     """Run the command with the file as its input. Returns the problem, or "" on success."""
-    host.console.waiting(f"Copying the snapshot to {_label(target)}")
+    host.console.waiting(_shorten(f"Copying the snapshot to {_label(target)}"))
     program, *arguments = target.argv
     argv = (program, *(_with_name(argument, name) for argument in arguments))
     options = (
@@ -294,6 +294,11 @@ def _launch(
         options=(f"--unit={unit}", *options),
     )
     return host.proc.run(line, stdin=stdin, timeout_seconds=COPY_SECONDS).stdout
+
+
+def _shorten(progress: str) -> str:
+    """A destination may have any length, and a line of progress has to fit in 80 columns."""
+    return progress if len(progress) < 80 else f"{progress[:76]}..."
 
 
 def _timed_out() -> str:

@@ -68,7 +68,7 @@ def write(host: Host, snapshot: SnapshotContent, batch: Batch) -> None:
             is_transient = is_unavailable or cause_of(error) is Cause.NO_LEASE
             if deadline.passed(host.clock) or not is_transient:
                 raise
-            host.console.waiting(f"Retrying a write: {error.message}")
+            host.console.waiting(f"Retrying a write: {error.message[:60]}")
             host.clock.sleep(1.0)
         else:
             return

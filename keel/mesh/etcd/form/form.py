@@ -34,7 +34,7 @@ from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile, signer
 from keel.mesh.etcdstate.bootstraps import current_attempt
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, find
+from keel.mesh.membership.members import Member, find, short_list
 from keel.mesh.node import clock_check, removed, self_record, spec_file, store, units
 from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import tend
@@ -186,7 +186,7 @@ def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
         return {}
     node = store.require(host)
     asked = dict.fromkeys(members, Ask())
-    host.console.waiting(f"Issuing certificates: waiting for {measure.short_list(members)}")
+    host.console.waiting(f"Issuing certificates: waiting for {short_list(members)}")
     replies = rpc.call_all(host, node, asked, formmessages.ENROLMENT, formmessages.EnrolmentAnswer)
     failed = _errors(replies)
     grants: dict[Member, TakeGrant] = {}
@@ -215,7 +215,7 @@ def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str,
     left_out = frozenset(find(node.view, name).key for name in without)
     members = sorted(others(node), key=lambda member: member.display)
     if members:
-        host.console.waiting(f"Checking members: waiting for {measure.short_list(members)}")
+        host.console.waiting(f"Checking members: waiting for {short_list(members)}")
     replies = dict(health_probe.ask(host, node, members))
     # A path that drops full-size packets may carry this query, but none of the later messages.
     answering = list(rpc.bodies(replies))

@@ -14,7 +14,7 @@ from keel.mesh.etcd.form import preflight
 from keel.mesh.etcd.form.preflight import Check, Examined
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg.formmessages import MAX_PEERS, PADDING_BYTES, REPORT, Link, Measure, Measured
-from keel.mesh.membership.members import Member
+from keel.mesh.membership.members import Member, short_list
 from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.node import clock_skew, self_record
 from keel.mesh.node.store import Node, others
@@ -27,14 +27,6 @@ LINK_SECONDS = 12.0  # for all test connections together; the channel must respo
 HELD_UP_SECONDS = 0.9
 """A connection that is this much slower than the fastest has lost a SYN, which TCP resends after
 one second."""
-MAX_NAMES = 3  # in a progress line
-
-
-def short_list(members: Sequence[Member]) -> str:
-    """Return the members' names for a progress line, or their number if there are many."""
-    if len(members) > MAX_NAMES:
-        return f"{len(members)} members"
-    return ", ".join(sorted(member.display for member in members))
 
 
 def examine(host: Host, spec: Spec, node: Node, members: Sequence[Member]) -> tuple[Check, ...]:

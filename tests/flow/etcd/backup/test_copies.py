@@ -102,7 +102,7 @@ def warnings(world):
     return {one["code"]: one for one in document(world, "a", "mesh status")[1]["warnings"]}
 
 
-def test_each_new_one_is_copied_and_none_twice(world, far):
+def test_each_new_snapshot_is_copied_exactly_once(world, far):
     wants(world, f"{{copies: [{far.spec}]}}")
     assert step(world).result is Result.DONE
     assert far.files() == {f"{series(world)}-{newest(world).name}": newest(world).read_bytes()}

@@ -47,7 +47,7 @@ def test_a_command_names_the_member_whose_etcd_failed(world, command, name, meth
     time_out(world, name, method)
     status, error = document(world, "a", f"mesh etcd {command}")
     assert (status, error["summary"]) == (4, f"etcd request to {name} failed: {TIMEOUT}")
-    assert f"`journalctl -u etcd` on {name} " in error["remedy"]
+    assert f"`journalctl -u etcd` on {name}. " in error["remedy"]
 
 
 def test_a_missing_list_names_the_last_member_that_was_queried(world):

@@ -55,7 +55,7 @@ STRANGERS = {
     "a learner elsewhere": (added("http://10.1.2.3:2380", learner=True), "99"),
     "a learner by name": (added("https://example.com:2380", learner=True), "99"),
     "a learner without URLs": (added("", learner=True), "99"),
-    "a voter on another net": (added("https://[fd00::99]:2380", learner=False), "fd00::99, "),
+    "a voter on another net": (added("https://[fd00::99]:2380", learner=False), "fd00::99. "),
     "a member's new address": (moved, "keel-"),
 }
 

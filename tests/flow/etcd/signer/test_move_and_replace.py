@@ -268,7 +268,7 @@ def ended(world, signs, name):
     return Serial(made.serial)
 
 
-def test_exported_it_is_one_file_that_nobody_reads_without_the_words(world):
+def test_an_export_is_one_file_that_needs_the_passphrase(world):
     root = world.net.nodes["a"].root
     assert "has not exported the current root's key" in typed(world, "a", "mesh etcd signer")[1]
     assert typed(world, "a", f"mesh etcd signer export {root}/keys --dry-run")[0] == 0
@@ -296,7 +296,7 @@ def test_exported_it_is_one_file_that_nobody_reads_without_the_words(world):
     ]
     status, out, err = typed(world, "b", f"{line} --passphrase-file {root}/words")
     assert (status, out) == (0, "Made this node the signer instead of a.")
-    assert err == ["keel: hint: if a is permanently lost, run `keel mesh remove a`"]
+    assert err == ["keel: hint: if a is permanently lost, run `keel mesh replace a`"]
 
 
 def test_an_export_makes_a_certificate_for_a_week_anywhere(world):
