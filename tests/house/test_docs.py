@@ -107,7 +107,7 @@ def test_the_reference_has_every_setting_with_its_default():
 
 
 def test_the_manual_lists_exactly_the_alerts_that_are_raised_immediately():
-    told = re.search(r"told at once: (.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
+    told = re.search(r"alerts at once:\s(.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
     assert told
     assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == alert_state.AT_ONCE
     assert set(KINDS) >= alert_state.AT_ONCE
