@@ -1,4 +1,4 @@
-"""The handlers of the channel's messages about etcd."""
+"""The handlers of the channel's messages, except the join, the hello and the roster."""
 
 from collections.abc import Mapping
 
@@ -32,6 +32,7 @@ from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import (
     PACKAGE,
+    REACH,
     RECOVERY_FILE,
     REFUSED_CLIENTS,
     REPLACEMENT,
@@ -45,6 +46,8 @@ from keel.mesh.membership.trust_store import may_ask
 from keel.mesh.monitoring.command_log import TypedAnswer
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.reach import reach_exchange
+from keel.mesh.reach.messages import AskReach
 from keel.mesh.recovery import consent, files as recovery_files
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
@@ -88,6 +91,7 @@ def kinds() -> Mapping[str, Handler]:
         RESET: Handler(AskReset, _reset, SLOW),
         RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
         REPLACEMENT: Handler(consent.AskReplacement, consent.answer, STARTS_PASS),
+        REACH: Handler(AskReach, reach_exchange.answer),
     }
 
 

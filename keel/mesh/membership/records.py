@@ -50,6 +50,7 @@ TYPED = "typed"  # asks for a member's log of commands
 PACKAGE = "package"  # asks for the versions of a member's etcd package
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
 REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
+REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
 
 # A member also lists these in `versions` while its spec has such destinations.
 SENDS_ALERTS = "sends-alerts"
@@ -402,6 +403,7 @@ _MESSAGES = (
     PACKAGE,
     RECOVERY_FILE,
     REPLACEMENT,
+    REACH,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))
 

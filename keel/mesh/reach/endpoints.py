@@ -1,0 +1,58 @@
+"""Lists the endpoints at which a member might be reachable without a relay.
+
+Invariants:
+(E1) No listed endpoint is unspecified, a loopback, multicast or link-local address, an address in
+     the mesh, or a relay address. So no record and no hint can direct the tunnel into itself.
+"""
+
+from collections.abc import Iterable, Mapping
+
+from keel.mesh.membership.members import Member
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.reach import hints as hint_file, relay_addresses
+from keel.mesh.reach.hints import Hints
+from keel.ports import Host
+from keel.types import Endpoint, SigningKey
+
+
+def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoint, ...]]:
+    """Return the direct endpoints of each other member, in the order in which they are tried.
+
+    The order is: given by the operator, last heard at, published by the member, resolved from the
+    member's host names, and seen by other members.
+    """
+    hints = hint_file.load(host)
+    resolved = resolved_endpoints(host, hints)
+    endpoints = {}
+    for member in store.others(node):
+        known = hints.of(member.key)
+        candidates = (
+            known.manual,
+            known.heard_at,
+            *member.endpoints,
+            *resolved.get(member.key, ()),
+            *known.seen.values(),
+        )
+        endpoints[member.key] = _usable(node, candidates)
+    return endpoints
+
+
+def resolved_endpoints(_host: Host, _hints: Hints) -> Mapping[SigningKey, tuple[Endpoint, ...]]:
+    """Return the addresses of each member's host names."""
+    return {}
+
+
+def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:
+    """Return the usable endpoints in a member's self record."""
+    return _usable(node, member.endpoints)
+
+
+def is_usable(node: Node, endpoint: Endpoint) -> bool:
+    """Whether the endpoint may be the direct endpoint of a member (E1)."""
+    is_tunneled = endpoint.host in node.prefix or relay_addresses.is_relayed(endpoint)
+    return not endpoint.is_special() and not is_tunneled
+
+
+def _usable(node: Node, endpoints: Iterable[Endpoint | None]) -> tuple[Endpoint, ...]:
+    return tuple(dict.fromkeys(each for each in endpoints if each and is_usable(node, each)))

@@ -1,0 +1,37 @@
+"""Asks and answers the message `reach`."""
+
+from collections.abc import Iterable
+
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import REACH
+from keel.mesh.node import net_settings
+from keel.mesh.node.store import Node
+from keel.mesh.reach.current_paths import current_paths
+from keel.mesh.reach.messages import AskReach, ReachAnswer
+from keel.ports import Host
+from keel.spec.model import Spec
+
+
+def answer(request: Request) -> ReachAnswer:
+    host = request.host
+    spec = net_settings.in_force(host, request.spec)
+    device = host.wireguard.show(spec.network.wireguard.interface)
+    paths = current_paths(host, request.node, device)
+    return ReachAnswer(paths=tuple(paths.values()), host_names=own_host_names(spec))
+
+
+def own_host_names(_spec: Spec) -> tuple[str, ...]:
+    """Return this node's endpoints of the form HOST-NAME:PORT."""
+    return ()
+
+
+def ask(
+    host: Host, node: Node, members: Iterable[Member], *, timeout_seconds: float = rpc.PING_SECONDS
+) -> dict[Member, ReachAnswer]:
+    """Ask the members that know the message. The result omits the members that fail."""
+    asked = [member for member in members if member.speaks(REACH)]
+    return rpc.poll(
+        host, node, asked, AskReach(), REACH, ReachAnswer, timeout_seconds=timeout_seconds
+    )
