@@ -95,8 +95,11 @@ class Machine:
     def _group_directory(self) -> Path:
         return Path(f"/proc/{self.anchor_pid}/root{anchor.CONTROL_GROUPS}/{self._group}")
 
-    def create(self, lower: Sequence[Path], mode: Mode) -> None:
-        """Create the disk, with the files that an installer would write."""
+    def create(self, lower: Sequence[Path], mode: Mode, *, packaged_spec: bool = False) -> None:
+        """Create the disk, with the files that an installer would write.
+
+        With `packaged_spec`, the spec is the one that the package installs, apart from the mode.
+        """
         self.mount(lower)
         machine_id = hashlib.sha256(f"{self.instance} {self.name}".encode()).hexdigest()[:32]
         hosts = f"127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 {self.name}\n"
@@ -104,12 +107,16 @@ class Machine:
             "etc/hostname": f"{self.name}\n",
             "etc/hosts": hosts,
             "etc/machine-id": f"{machine_id}\n",
-            "etc/keel/spec.yaml": spec(self.node, mode),
+            "etc/keel/spec.yaml": self._packaged(mode) if packaged_spec else spec(self.node, mode),
         }
         for path, text in files.items():
             target = self.disk / "root" / path
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_text(text)
+
+    def _packaged(self, mode: Mode) -> str:
+        text = (self.disk / "root/usr/share/keel/spec.yaml").read_text()
+        return text.replace(f"mode: {Mode.CLOUD_ADVANCED}", f"mode: {mode}")
 
     def mount(self, lower: Sequence[Path]) -> None:
         """Mount the disk. An existing upper directory is kept."""

@@ -138,7 +138,8 @@ def table(results: Sequence[Result]) -> str:
 def snapshot_name(scenario: Scenario, run: int) -> str:
     """Name the snapshot of a joined mesh that similar scenarios share. `run` is a process ID."""
     kind = (scenario.members, scenario.link, scenario.mode, scenario.family, scenario.image)
-    return f"check-{run}-{hashlib.sha256(repr(kind).encode()).hexdigest()[:8]}"
+    network = (sorted(scenario.nat.items()), scenario.packaged_spec)
+    return f"check-{run}-{hashlib.sha256(repr((kind, network)).encode()).hexdigest()[:8]}"
 
 
 def lab_name(scenario: Scenario, run: int) -> str:
@@ -322,6 +323,8 @@ def _boot(lab: Lab, scenario: Scenario, seed: int) -> None:
         mode=scenario.mode,
         family=scenario.family,
         base=scenario.image,
+        nat=scenario.nat,
+        packaged_spec=scenario.packaged_spec,
     )
 
 

@@ -21,6 +21,7 @@ from netns.topology import (
     Family,
     Mode,
     Name,
+    Nat,
     Quality,
     names,
     parse_quality,
@@ -43,9 +44,11 @@ EPILOG = """\
 examples:
   netns/lab up --link 125ms,12.5ms,1%     create a mesh of three on a bad link
   netns/lab up --no-join                  boot three appliances without a mesh
+  netns/lab up --nat b=random --nat c=1:1 put b and c behind NAT routers
   netns/lab exec a -- keel mesh status    run a command on a
   netns/lab link b --cut                  disconnect b (--heal reconnects it)
   netns/lab link b --set 300ms,50ms,5%    change all links to and from b
+  netns/lab move b 77                     move b to 198.51.100.77
   netns/lab kill c; netns/lab start c     cut c's power, then boot c again
   netns/lab clone b c; netns/lab start c  boot c from a copy of b's disk
   netns/lab save one; netns/lab load one  save all disks, then restore them
@@ -58,6 +61,8 @@ environment:
 
 The appliances are named a, b, c, ... Their addresses on the links are
 198.51.100.1, .2, .3, ... and 2001:db8:64::1, ::2, ::3, ...
+Behind NAT the router has that IPv4 address, and the appliances have
+192.168.1.2, 192.168.2.2, 192.168.3.2, ... and no IPv6.
 `exec` exits with the status of the command that it ran.
 An appliance that reboots itself stays off until you run `netns/lab start`.
 """
@@ -102,6 +107,21 @@ def parser() -> argparse.ArgumentParser:
         help="select the address family of the links (default: dual)",
     )
     up.add_argument(
+        "--nat",
+        type=router,
+        action="append",
+        default=[],
+        metavar="NAME=KIND",
+        help="put an appliance behind a NAT router; can be repeated. masquerade keeps the source"
+        " port, random picks a port for each destination, and 1:1 translates only the address."
+        " Implies --packaged-spec",
+    )
+    up.add_argument(
+        "--packaged-spec",
+        action="store_true",
+        help="use the spec that the package installs, which names no endpoint",
+    )
+    up.add_argument(
         "--seed",
         type=int,
         default=1,
@@ -132,6 +152,12 @@ def parser() -> argparse.ArgumentParser:
         type=quality,
         metavar="DELAYms,JITTERms,LOSS%",
         help="set the delay, jitter and loss in each direction",
+    )
+
+    move = commands.add_parser("move", help="give an appliance, or its router, another address")
+    _name(move)
+    move.add_argument(
+        "host", type=int, metavar="HOST", help="the last number of the address; 0 undoes the move"
     )
 
     _name(commands.add_parser("kill", help="cut an appliance's power"))
@@ -170,6 +196,14 @@ def quality(text: str) -> Quality:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
+def router(text: str) -> tuple[Name, Nat]:
+    """Parse an appliance and the kind of its router."""
+    name, _, kind = text.partition("=")
+    if kind not in list(Nat):
+        raise argparse.ArgumentTypeError(f"must be NAME=KIND, with one of {', '.join(Nat)} as KIND")
+    return Name(name), Nat(kind)
+
+
 def command_of(words: Sequence[str]) -> list[str]:
     """Return the command after `--`."""
     return list(words[1:] if words[:1] == ["--"] else words)
@@ -201,6 +235,8 @@ def _run(lab: Lab, options: argparse.Namespace) -> int:
             os.execvp(command[0], command)
         case "link":
             _link(lab, options)
+        case "move":
+            lab.move(Name(options.name), options.host)
         case "kill":
             lab.kill(Name(options.name))
         case "start":
@@ -240,6 +276,8 @@ def _up(lab: Lab, options: argparse.Namespace) -> None:
         mode=options.mode,
         family=options.family,
         base=options.image,
+        nat=dict(options.nat),
+        packaged_spec=options.packaged_spec,
     )
     say(lab.describe())
     if not options.no_join:
@@ -250,7 +288,9 @@ def _status(lab: Lab) -> None:
     current = lab.state()
     sys.stdout.write(f"{lab.describe()}\n")
     for name in current.members:
-        sys.stdout.write(f"{name}  {'on' if lab.running(name) else 'off'}\n")
+        power = "on " if lab.running(name) else "off"
+        behind = f"  behind NAT ({current.nat[name]})" if name in current.nat else ""
+        sys.stdout.write(f"{name}  {power}  {lab.address(name)}{behind}\n")
     counters = lab.counters()
     for pair, link in sorted(current.qualities.items()):
         counts = counters.get(pair)

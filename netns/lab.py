@@ -16,7 +16,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -26,8 +26,9 @@ from netns.appliance import Machine, NotRunning, group_of
 from netns.image import say
 from netns.link import Counters, Link, Pair
 from netns.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS, Capture, copy, run
+from netns.router import Router
 from netns.state import State
-from netns.topology import Family, Mode, Name, Node, Quality, names, node, pairs
+from netns.topology import MAX_HOST, Family, Mode, Name, Nat, Node, Quality, names, node, pairs
 
 BOOT_SECONDS = PATIENCE_SECONDS
 POLL_SECONDS = 0.2
@@ -81,11 +82,19 @@ class Lab:
         family: Family = Family.DUAL,
         base: str = "appliance",
         packages: bool = True,
+        nat: Mapping[Name, Nat] | None = None,
+        packaged_spec: bool = False,
     ) -> None:
-        """Boot the appliances and connect them by links of this quality. No mesh is created."""
+        """Boot the appliances and connect them by links of this quality. No mesh is created.
+
+        `nat` puts appliances behind routers. With `nat` or `packaged_spec`, every appliance has the
+        spec that the package installs, which names no endpoint.
+        """
+        everyone = list(names(members))
+        routers = dict(nat or {})
+        _check_routers(routers, everyone, family)
         layers = layers_of(base, packages=packages)
         choice = probe.decide(probe.observe(), os.environ.get("KEEL_LINK", ""))
-        everyone = list(names(members))
         qualities = {pair: link for one in everyone for pair in pairs(everyone, one)}
         with self._starting(
             lambda pid: State(
@@ -97,11 +106,12 @@ class Lab:
                 seed=seed,
                 mode=mode,
                 family=family,
+                nat=routers,
                 qualities=qualities,
             )
         ):
             for member in everyone:
-                self.machine(member).create(layers, mode)
+                self.machine(member).create(layers, mode, packaged_spec=packaged_spec or bool(nat))
             self._power_on(everyone)
 
     def down(self) -> None:
@@ -234,12 +244,32 @@ class Lab:
             current.qualities[source, target] = quality
             self._link(current).shape({(source, target): quality})
 
-    def readdress(self, name: Name, host: int) -> None:
-        """Change the appliance's underlay addresses to .host and ::host, as a provider might."""
+    def move(self, name: Name, host: int) -> None:
+        """Change the appliance's underlay addresses to .host and ::host, as a provider might.
+
+        Behind NAT the router's address changes, and the appliance keeps its private address. An
+        appliance that is off has the new addresses when it boots. Host 0 undoes the move.
+        """
+        is_running = self.running(name)
         with self._changing() as current:
+            if not 0 <= host <= MAX_HOST:
+                raise LabError(
+                    f"{host} is not a valid host number\nhint: use a number from 1 to {MAX_HOST}"
+                )
             current.hosts[name] = host
-            self._link(current).attach(self._node(current, name))
-            self._link(current).shape(current.qualities)
+            moved = self._node(current, name)
+            for other in current.members:
+                if other != name and set(self._node(current, other).hosts) & set(moved.hosts):
+                    raise LabError(
+                        f"{other} has the address {moved.hosts[0]}\nhint: use another host number"
+                    )
+            if is_running:
+                self._attach(current, moved)
+                self._link(current).shape(current.qualities)
+
+    def address(self, name: Name) -> str:
+        """Return the appliance's first address on the underlay. Behind NAT, its router has it."""
+        return self.machine(name).node.hosts[0]
 
     def counters(self) -> dict[Pair, Counters]:
         """Return the packet counters of each direction."""
@@ -397,7 +427,9 @@ class Lab:
         )
 
     def _node(self, current: State, name: Name) -> Node:
-        return node(name, current.family, host=current.hosts.get(name, 0))
+        return node(
+            name, current.family, host=current.hosts.get(name, 0), nat=current.nat.get(name)
+        )
 
     def _link(self, current: State) -> Link:
         return backends.link_of(self.instance, current)
@@ -434,7 +466,9 @@ class Lab:
         for machine in machines:
             self._power_off(machine)
             machine.add_namespace()
-            link.attach(machine.node)
+            if machine.node.nat:
+                Router(node=machine.node, anchor_pid=current.anchor_pid).create()
+            self._attach(current, machine.node)
         link.shape(current.qualities)
         for machine in machines:
             machine.boot()
@@ -443,9 +477,16 @@ class Lab:
             for unit in machine.failed_units():
                 say(f"{machine.name}: a unit failed: {unit}")
 
+    def _attach(self, current: State, member: Node) -> None:
+        self._link(current).attach(member)
+        if member.nat:
+            Router(node=member, anchor_pid=current.anchor_pid).translate()
+
     def _power_off(self, machine: Machine) -> None:
         machine.cut_power()
         self._link(self.state()).detach(machine.node)
+        if machine.node.nat:
+            Router(node=machine.node, anchor_pid=machine.anchor_pid).delete()
         machine.delete_namespace()
 
     def _reshape(self, name: Name, change: Callable[[Quality], Quality]) -> None:
@@ -461,6 +502,17 @@ class Lab:
             current = self.state()
             yield current
             state.write(self.instance, current)
+
+
+def _check_routers(routers: Mapping[Name, Nat], everyone: Sequence[Name], family: Family) -> None:
+    """Raise LabError if the lab cannot have these routers."""
+    for name in routers:
+        if name not in everyone:
+            raise LabError(
+                f"appliance {name!r} does not exist\nhint: use one of {', '.join(everyone)}"
+            )
+    if routers and family == Family.IPV6:
+        raise LabError("the NAT routers need IPv4\nhint: use the family ipv4 or dual")
 
 
 def layers_of(base: str, *, packages: bool = True) -> list[Path]:

@@ -38,7 +38,7 @@ class Link(Protocol):
     name: str
 
     def attach(self, member: Node) -> None:
-        """Create the interface in the appliance's namespace, add its addresses, and bring it up."""
+        """Create the interface in `member.namespace`, add its addresses, and bring it up."""
         ...
 
     def detach(self, member: Node) -> None:

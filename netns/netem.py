@@ -70,7 +70,8 @@ def hub_commands() -> list[list[str]]:
 
 def attach_commands(member: Node) -> list[list[str]]:
     """Create the veth pair, the addresses and the qdisc. Its bands start without delay or loss."""
-    name, port = member.name, f"port-{member.name}"
+    name = member.namespace
+    port = f"port-{member.name}"
     inside, hub = ["ip", "-n", name], ["ip", "-n", HUB]
     pair = [INTERFACE, "netns", name, "address", member.mac, "type", "veth", "peer", "name", port]
     prio = ["prio", "bands", "16", "priomap", *["0"] * 16]

@@ -5,6 +5,8 @@ A scenario is a module in `netns/scenarios/` that defines:
     NAME = "lab_itself"            the name in required.txt
     LINK = "125ms,12.5ms,1%"       the delay, jitter and loss in each direction
     MEMBERS = 3                    optional, like MODE, FAMILY and IMAGE (see Lab.up)
+    NAT = {B: Nat.MASQUERADE}      optional; the appliances that are behind routers
+    PACKAGED_SPEC = False          optional; if True or with NAT, no spec names an endpoint
     JOINED = False                 optional; if True, the appliances already form a mesh
     LONG = False                   optional; if True, only `make scenarios-long` runs it
 
@@ -21,14 +23,14 @@ import re
 import statistics
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from netns.lab import Lab
 from netns.process import SHORT_PATIENCE_SECONDS
-from netns.topology import Family, Mode, Name, Quality, node, parse_quality
+from netns.topology import Family, Mode, Name, Nat, Quality, parse_quality
 
 STANDARD = parse_quality("125ms,12.5ms,1%")
 SHORT = parse_quality("5ms,0ms,0%")
@@ -75,6 +77,8 @@ class Scenario:
     joined: bool
     long: bool
     run: Callable[[Lab, Report], None]
+    nat: Mapping[Name, Nat] = field(default_factory=dict)
+    packaged_spec: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,6 +120,8 @@ def load(module: str) -> Scenario:
         joined=getattr(found, "JOINED", False),
         long=getattr(found, "LONG", False),
         run=found.run,
+        nat=getattr(found, "NAT", {}),
+        packaged_spec=getattr(found, "PACKAGED_SPEC", False),
     )
 
 
@@ -138,7 +144,7 @@ def measure_link(lab: Lab, members: Iterable[Name]) -> Pings:
     """Send 400 pings in total over the underlay, from each appliance to the next, in parallel."""
     ring = list(members)
     each = -(-PINGS // len(ring))
-    targets = [node(name, lab.state().family).hosts[0] for name in [*ring[1:], ring[0]]]
+    targets = [lab.address(name) for name in [*ring[1:], ring[0]]]
     with ThreadPoolExecutor(len(ring)) as pool:
         found = list(
             pool.map(

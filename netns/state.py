@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from netns.link import Pair
-from netns.topology import Family, Mode, Name, Quality
+from netns.topology import Family, Mode, Name, Nat, Quality
 
 BASE = Path("/run/keel-lab")
 
@@ -31,6 +31,7 @@ class State:
     mode: Mode
     family: Family
     hosts: dict[Name, int] = field(default_factory=dict)
+    nat: dict[Name, Nat] = field(default_factory=dict)
     qualities: dict[Pair, Quality] = field(default_factory=dict)
 
 
@@ -53,6 +54,7 @@ def decode(text: str) -> State:
     record["qualities"] = {(a, b): Quality(**quality) for a, b, quality in record["qualities"]}
     record["mode"] = Mode(record["mode"])
     record["family"] = Family(record["family"])
+    record["nat"] = {name: Nat(kind) for name, kind in record.get("nat", {}).items()}
     return State(**record)
 
 

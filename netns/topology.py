@@ -13,7 +13,8 @@
         +---------------------------------------------------------------------------+
 
 Each appliance is Debian with systemd as PID 1, in a separate network namespace. An appliance can
-reach neither this machine nor this machine's network.
+reach neither this machine nor this machine's network. An appliance behind NAT has a private
+address, and its router (netns.router) has the address on the underlay.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ INTERFACE = "wan0"
 IPV4 = ipaddress.IPv4Network("198.51.100.0/24")
 IPV6 = ipaddress.IPv6Network("2001:db8:64::/64")
 MAX_MEMBERS = 15  # A `prio` qdisc has 16 bands: a default band, and one per sender.
+MAX_HOST = 254  # The last address of the IPv4 underlay.
 WIREGUARD_PORT = 51820
 
 
@@ -49,6 +51,14 @@ class Mode(StrEnum):
     LOCAL = "local"
     CLOUD = "cloud"
     CLOUD_ADVANCED = "cloud_advanced"
+
+
+class Nat(StrEnum):
+    """The kind of router in front of an appliance."""
+
+    MASQUERADE = "masquerade"  # Keeps the source port, and drops unsolicited packets.
+    RANDOM = "random"  # Like MASQUERADE, but with a random source port for each destination.
+    ONE_TO_ONE = "1:1"  # Translates only the address, in both directions.
 
 
 class BadLink(ValueError):
@@ -79,11 +89,27 @@ class Quality:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """An appliance's name and addresses on the underlay."""
+    """An appliance's name and addresses on the underlay. Behind NAT, its router has them."""
 
     name: Name
     index: int
     addresses: tuple[str, ...]  # With prefix lengths.
+    nat: Nat | None = None
+
+    @property
+    def namespace(self) -> str:
+        """The network namespace that is attached to the link."""
+        return f"router-{self.name}" if self.nat else self.name
+
+    @property
+    def private(self) -> str:
+        """The appliance's own address if it is behind NAT."""
+        return f"192.168.{self.index}.2"
+
+    @property
+    def gateway(self) -> str:
+        """The router's address on the private network."""
+        return f"192.168.{self.index}.1"
 
     @property
     def mac(self) -> str:
@@ -114,14 +140,17 @@ def names(count: int) -> tuple[Name, ...]:
     return tuple(Name(letter) for letter in string.ascii_lowercase[:count])
 
 
-def node(name: Name, family: Family = Family.DUAL, *, host: int = 0) -> Node:
+def node(
+    name: Name, family: Family = Family.DUAL, *, host: int = 0, nat: Nat | None = None
+) -> Node:
     """Return an appliance. Its addresses end in `host`, or else in its position in the alphabet."""
     index = string.ascii_lowercase.index(name) + 1
     number = host or index
     ipv4 = f"{IPV4[number]}/{IPV4.prefixlen}"
     ipv6 = f"{IPV6[number]}/{IPV6.prefixlen}"
-    addresses = {Family.DUAL: (ipv4, ipv6), Family.IPV4: (ipv4,), Family.IPV6: (ipv6,)}[family]
-    return Node(name=name, index=index, addresses=addresses)
+    of_family = {Family.DUAL: (ipv4, ipv6), Family.IPV4: (ipv4,), Family.IPV6: (ipv6,)}
+    addresses = (ipv4,) if nat else of_family[family]
+    return Node(name=name, index=index, addresses=addresses, nat=nat)
 
 
 def pairs(every: Iterable[Name], one: Name) -> list[tuple[Name, Name]]:

@@ -43,7 +43,9 @@ class UserspaceLink:
         self._control = control
 
     def attach(self, member: Node) -> None:
-        self._request(do="attach", name=member.name, addresses=member.addresses)
+        self._request(
+            do="attach", name=member.name, namespace=member.namespace, addresses=member.addresses
+        )
 
     def detach(self, member: Node) -> None:
         self._request(do="detach", name=member.name)
@@ -152,7 +154,7 @@ class Carrier:
     def _do(self, request: dict[str, Any]) -> object:
         match request["do"]:
             case "attach":
-                self._attach(Name(request["name"]), request["addresses"])
+                self._attach(Name(request["name"]), request["namespace"], request["addresses"])
             case "detach":
                 self._detach(Name(request["name"]))
             case "shape":
@@ -164,9 +166,9 @@ class Carrier:
                 raise ValueError(f"unknown request {other}")
         return None
 
-    def _attach(self, name: Name, addresses: list[str]) -> None:
+    def _attach(self, name: Name, namespace: str, addresses: list[str]) -> None:
         self._detach(name)
-        tun = open_tun(self._namespaces / name)
+        tun = open_tun(self._namespaces / namespace)
         commands = [
             f"address add {address} dev {INTERFACE} nodad"
             for address in addresses
@@ -177,7 +179,7 @@ class Carrier:
         ]
         commands += [f"link set {INTERFACE} up", "link set lo up"]
         batch = "\n".join(commands) + "\n"
-        subprocess.run(["ip", "-n", name, "-batch", "-"], input=batch, text=True, check=True)
+        subprocess.run(["ip", "-n", namespace, "-batch", "-"], input=batch, text=True, check=True)
         self._tuns[name] = tun
         self._owners[tun] = name
         self._routes |= {ipaddress.ip_interface(address).ip.packed: name for address in addresses}

@@ -48,11 +48,11 @@ def qualities(lab: Lab, report: Report) -> None:
     report.expect(lab.exec(A, large, check=False).returncode == 1, "large packets are dropped")
     report.expect(bool(ping(lab, A, TO_B[0], 3).times_ms), "small packets arrive")
     lab.set_link(B, STANDARD)
-    lab.readdress(B, 77)
+    lab.move(B, 77)
     moved = node(B, host=77).hosts[0]
     report.expect(bool(ping(lab, A, moved, 10).times_ms), f"b moved to {moved}")
     report.expect(not ping(lab, A, TO_B[0], 10).times_ms, "b's old address does not respond")
-    lab.readdress(B, 0)
+    lab.move(B, 0)
     pings = measure_link(lab, (A, B, C))
     if is_void(pings):  # the machine may have been busy for a moment
         pings = measure_link(lab, (A, B, C))

@@ -80,7 +80,7 @@ def healed(lab: Lab, report: Report) -> None:
 
 def roamed(lab: Lab, report: Report) -> None:
     """c gets another address from its provider. a learns the new endpoint and keeps it."""
-    lab.readdress(C, ROAMED)
+    lab.move(C, ROAMED)
     new = f"{node(C, host=ROAMED).hosts[0]}:51820"
     seconds = lab.wait(
         lambda: seen(lab, A, C)["endpoint"] == new, PATIENCE_SECONDS, "a to learn c's new endpoint"
