@@ -46,7 +46,7 @@ def parse_recipient(text: str) -> str:
     text = text.strip()
     if _PRIVATE.search(text):
         raise ValueError(
-            "this is a private key. Remove it from the spec and use its public key, which "
+            "this is a private key. Replace it with its public key, which "
             "`age-keygen -y FILE` or `ssh-keygen -y -f FILE` prints"
         )
     if text.startswith("---- BEGIN SSH2"):
