@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TextIO
 
-from keel.cli import completion, parser, render
+from keel.cli import parser, render
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Group, Report
 from keel.errors import Exit, KeelError, NotRoot, OutputLost, UsageError
@@ -31,6 +31,8 @@ def main(
     argv: Sequence[str], *, stdout: TextIO, stderr: TextIO, tree: Group = TREE, make_host: MakeHost
 ) -> int:
     if argv[:1] == ["--complete"] and len(argv) > 2:  # A shell asks for completions.
+        from keel.cli import completion
+
         stdout.writelines(f"{word}\n" for word in completion.complete(tree, argv[1:]))
         return Exit.DONE
     call = None

@@ -18,7 +18,6 @@ from ipaddress import IPv6Address
 from pathlib import Path
 
 from keel.errors import Refused
-from keel.mesh.etcd.backup import raft_log
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
@@ -148,6 +147,8 @@ class EtcdUnit:
         names = self._log_files()
         if not names:
             return None
+        from keel.mesh.etcd.backup import raft_log  # a sync must stay cheap
+
         path = self._paths.etcd_log / names[-1]  # each file begins with the IDs
         with self._files.reading(path) as file:
             head = file.read(LOG_HEAD_BYTES)

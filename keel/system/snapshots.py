@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO, TypeVar
 
 from keel.errors import DiskTrouble
-from keel.system import disk, files, sealing
+from keel.system import disk, files
 from keel.types import Secret, WgKey
 
 T = TypeVar("T")
@@ -44,10 +44,14 @@ class SnapshotDisk:
             os.fsync(file.fileno())
 
     def encrypt(self, source: Path, target: Path, recipient: WgKey) -> None:
+        from keel.system import sealing  # an idle command must stay cheap
+
         self._convert(source, target, lambda plain, out: sealing.encrypt(plain, out, recipient))
 
     def decrypt(self, source: Path, target: Path, private: Secret) -> bool:
         """Returns False if the file is for another key. Raises BadSignature if it is damaged."""
+        from keel.system import sealing  # an idle command must stay cheap
+
         return self._convert(source, target, partial(sealing.decrypt, private=private))
 
     def head(self, path: Path, size: int) -> bytes:

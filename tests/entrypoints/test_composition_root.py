@@ -1,5 +1,6 @@
 """The composition root: the adapters that it connects, and the imports that it defers."""
 
+import ast
 import io
 import subprocess
 import sys
@@ -24,22 +25,53 @@ IDLE = (
     "concurrent",
     "keel.cli.mesh",
     "keel.cli.etcd.upkeep",
+    "keel.cli.completion",
+    "keel.system.sealing",
+    "keel.mesh.lifecycle.joiner",
 )
-PASSES = {"mesh sync": ("cryptography", *IDLE), "mesh etcd tend": IDLE, "mesh status": IDLE}
+PASSES = {
+    "mesh sync": ("cryptography", "keel.mesh.etcd.backup", *IDLE),
+    "mesh etcd tend": IDLE,
+    "mesh status": (
+        "keel.mesh.etcd.backup.copies",
+        "keel.mesh.etcd.ca.revocation",
+        "keel.mesh.etcd.cluster.add_learners",
+        *IDLE,
+    ),
+}
+MAX_MODULES = {"mesh sync": 135, "mesh etcd tend": 238, "mesh status": 203}
+"""The number of keel's modules that each command may import. Measure before raising a limit."""
+
+
+def after_imports(name, expression):
+    """Return the expression's value in a process that has imported what the command needs."""
+    code = (
+        "import sys; import keel.entrypoints.composition_root;"
+        f"from keel.entrypoints.command import TREE, parser; parser.parse(TREE, {name.split()});"
+        f"print({expression})"
+    )
+    done = subprocess.run(
+        [sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True
+    )
+    return ast.literal_eval(done.stdout)
 
 
 @pytest.mark.parametrize("name", PASSES)
 def test_frequent_commands_do_not_import_rarely_needed_modules(name):
     """Imports take most of a short command's time."""
-    code = (
-        "import sys; import keel.entrypoints.composition_root;"
-        f"from keel.entrypoints.command import TREE, parser; parser.parse(TREE, {name.split()});"
-        f"print(sorted(n for n in sys.modules if n.startswith({PASSES[name]!r})))"
+    modules = after_imports(name, "sorted(sys.modules)")
+    assert [module for module in modules if module.startswith(PASSES[name])] == []
+    assert sum(module.startswith("keel") for module in modules) <= MAX_MODULES[name]
+
+
+@pytest.mark.parametrize("name", PASSES)
+def test_the_imports_of_frequent_commands_generate_few_dataclasses(name):
+    generated = after_imports(
+        name,
+        "[cls.__name__ for cls in object.__subclasses__() if cls.__module__.startswith('keel')"
+        " and isinstance(vars(cls).get('__dataclass_fields__'), dict)]",
     )
-    done = subprocess.run(
-        [sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True
-    )
-    assert done.stdout == "[]\n"
+    assert set(generated) <= {"Ports"}  # a default argument
 
 
 def test_the_etcd_client_uses_the_newest_complete_set_of_certificates(tmp_path):

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.etcd.ca import enrol
-from keel.mesh.etcd.cluster import etcd_package, member_list, member_place, version_policy
+from keel.mesh.etcd.cluster import etcd_package, member_list
 from keel.mesh.etcd.cluster.member_list import MemberList, Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.credentials import programs as credentials
@@ -295,14 +295,16 @@ def _wait_for_operator(error: KeelError) -> Waiting:
 
 def _admission_wait(state: State, phase: ClusterPhase, roles: Roles, signer: str) -> Waiting | None:
     """Return what keeps this node out of the cluster. None if too few members can run etcd."""
+    if phase not in (ClusterPhase.WAITING, ClusterPhase.READY):
+        return None
+    from keel.mesh.etcd.cluster import member_place, version_policy  # not for an idle status
+
     if phase is ClusterPhase.WAITING and signer_of(state) is None:
         why = "etcd has no root certificate. Run `keel mesh etcd form` to create the cluster"
         return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
     if phase is ClusterPhase.WAITING:
         why = "the signer has not issued this node's certificate yet"
         return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
-    if phase is not ClusterPhase.READY:
-        return None
     wait = member_place.queue_wait(state.host, state.node.key, signer)
     if wait is not None and version_policy.MISMATCH in wait.why:
         return replace(wait, waiting_for=OPERATOR)

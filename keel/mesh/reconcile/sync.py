@@ -15,7 +15,7 @@ from keel.mesh.channel import broadcast, catch_up, exchange, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invite_state import InviteState
-from keel.mesh.lifecycle import inviter, joiner
+from keel.mesh.lifecycle import inviter
 from keel.mesh.membership.members import list_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring import alert_watch, liveness_file
@@ -251,6 +251,8 @@ def _finish_join(host: Host, node: Node) -> None:
     pending = load_pending_join(host, node.mesh)
     if pending is None or pending.admitted is None:
         return
+    from keel.mesh.lifecycle import joiner  # an idle sync must stay cheap
+
     deadline = Deadline.after(host.clock, joiner.TRY_SECONDS)
     try:
         joiner.confirm(host, pending.inviter, pending.admitted.etcd, deadline=deadline)

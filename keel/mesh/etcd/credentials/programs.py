@@ -25,7 +25,6 @@ from cryptography import x509
 from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
-from keel.mesh.etcd.credentials import signing as credential_signing
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RevokeAnswer, credentialmessages as messages
 from keel.mesh.etcdmsg.credentialmessages import Program, ProgramsAnswer, SignCredentialAnswer
@@ -171,7 +170,9 @@ def ask_signer(
         why = f"keel on {signer.display} is too old to sign this certificate, and must be upgraded"
         return Waiting(what=what, waiting_for=signer.display, why=why)
     if signer.key == node.key:
-        return cast("T", credential_signing.answer(host, signer, body))
+        from keel.mesh.etcd.credentials import signing  # an idle status must stay cheap
+
+        return cast("T", signing.answer(host, signer, body))
     try:
         return rpc.call(host, node, signer, kind, body, answer).body
     except PeerError as error:
