@@ -25,7 +25,10 @@ The kernel's default is about 15 minutes."""
 
 
 class HttpChannel:
-    """Keeps one connection to each member, with one request at a time. The class is thread-safe."""
+    """Keeps one connection to each member, with one request at a time. The class is thread-safe.
+
+    A request that finds the connection busy uses a second one. A member's server allows two.
+    """
 
     def __init__(
         self, clock: Clock, *, port: int = CHANNEL_PORT, max_answer_bytes: int = MAX_ANSWER_BYTES
@@ -33,7 +36,7 @@ class HttpChannel:
         self._clock = clock
         self._port = port
         self._max_bytes = max_answer_bytes
-        self._peers: dict[IPv6Address, _Peer] = {}
+        self._peers: dict[IPv6Address, tuple[_Peer, _Peer]] = {}
         self._lock = threading.Lock()
 
     def post(
@@ -43,8 +46,12 @@ class HttpChannel:
         the request once more on a new one."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._lock:
-            peer = self._peers.setdefault(address, _Peer())
-        if not peer.lock.acquire(timeout=deadline.remaining(self._clock)):
+            first, second = self._peers.setdefault(address, (_Peer(), _Peer()))
+        if first.lock.acquire(blocking=False):
+            peer = first
+        elif second.lock.acquire(timeout=deadline.remaining(self._clock)):
+            peer = second
+        else:
             raise _no_answer(address, late=True)
         try:
             if peer.is_dead() or self._clock.monotonic() - peer.used > KEEP_SECONDS:
@@ -88,8 +95,9 @@ class HttpChannel:
     def close(self) -> None:
         """Close all kept connections, for example because an address has changed."""
         with self._lock:
-            for peer in self._peers.values():
-                peer.close()
+            for first, second in self._peers.values():
+                first.close()
+                second.close()
             self._peers.clear()
 
     def _exchange(

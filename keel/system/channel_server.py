@@ -196,7 +196,9 @@ class ChannelServer:
             head = f"HTTP/1.1 {status} \r\nContent-Length: {len(body)}\r\n\r\n"
             conn.sock.sendall(head.encode() + body)
             conn.deadline = now() + limits.idle_seconds
-            conn.idle = True
+            with self._changed:
+                conn.idle = True
+                self._changed.notify_all()  # A waiting connection may take this one's place (S2).
             # After a rejected request, the server cannot know where the next request starts.
             if isinstance(request, HttpReply) or not file.peek(1):
                 return

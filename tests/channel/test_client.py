@@ -260,25 +260,31 @@ def test_the_callback_of_post_all_runs_before_the_answers_arrive():
     assert found == {HERE: b"after"}
 
 
-def test_two_threads_take_turns_at_one_peer_within_their_deadlines():
+def test_two_requests_to_one_member_run_in_parallel_and_a_third_waits_for_its_turn():
+    arrived = threading.Semaphore(0)
     release = threading.Event()
 
     def slow(path, source, body):
-        release.wait(10)
+        arrived.release()
+        release.wait(30)
         return HttpReply(status=200, body=b"")
 
     with serving(slow) as port, _channel(port) as channel:
-        first: list[bytes] = []
-        thread = threading.Thread(
-            target=lambda: first.append(channel.post(HERE, "/v1/hello", b"", timeout_seconds=15))
-        )
-        thread.start()
-        threading.Event().wait(0.2)
+        answers: list[bytes] = []
+
+        def ask():
+            answers.append(channel.post(HERE, "/v1/hello", b"", timeout_seconds=30))
+
+        threads = [threading.Thread(target=ask) for _ in range(2)]
+        for thread in threads:
+            thread.start()
+            assert arrived.acquire(timeout=10)
         with raises(PeerError, "timeout"):
             channel.post(HERE, "/v1/hello", b"", timeout_seconds=0.3)
         release.set()
-        thread.join(timeout=15)
-        assert first == [b""]
+        for thread in threads:
+            thread.join(timeout=15)
+        assert answers == [b"", b""]
 
 
 def test_client_and_server_agree_on_sizes():

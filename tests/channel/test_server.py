@@ -261,6 +261,17 @@ def test_a_source_has_two_connections_and_an_idle_one_makes_room():
             sock.close()
 
 
+def test_a_waiting_connection_is_served_as_soon_as_another_one_becomes_idle():
+    limits = records.replace(NO_RATE, per_source=1, poll_seconds=1000.0)
+    with serving(echo, limits) as port, connect(port) as busy, connect(port) as waiting:
+        waiting.sendall(HEAD + b"12345")
+        assert post(port, "/v1/hello", b"", source="127.0.0.3")[0] == 200  # both are accepted
+        busy.sendall(HEAD + b"12345")
+        waiting.settimeout(10)
+        assert busy.recv(100).startswith(b"HTTP/1.1 200")
+        assert waiting.recv(100).startswith(b"HTTP/1.1 200")
+
+
 def test_a_client_that_reconnects_at_once_is_served_every_time():
     with serving(echo) as port:
         for _ in range(50):
