@@ -340,14 +340,16 @@ class FakeChannel:
         for address, body in requests.items():
             self._node.effects.happen(f"post {address} {path}")
             sent[address] = self._net.send(self._node, address, path, body)
+        started = self._net.clock.monotonic()
         if meanwhile is not None:
             meanwhile()
+        overlap = self._net.clock.monotonic() - started
         for address, (result, seconds) in sent.items():
             self._node.effects.happen(f"answer {address} {path}")
             longest = max(longest, min(seconds, timeout_seconds))
             late = seconds > timeout_seconds and not isinstance(result, PeerError)
             results[address] = _failed(address, "timeout", "too late") if late else result
-        self._net.clock.sleep(longest)
+        self._net.clock.sleep(max(0.0, longest - overlap))
         return results
 
 

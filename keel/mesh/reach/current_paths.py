@@ -1,6 +1,6 @@
 """Reports this node's current path to each other member."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -26,10 +26,14 @@ def load_findings(host: Host) -> Findings:
 
 
 def current_paths(
-    host: Host, node: Node, device: WgDevice | None
+    host: Host, node: Node, device: WgDevice | None, *, responded: Collection[SigningKey] = ()
 ) -> Mapping[SigningKey, MemberPath]:
-    """Return the path to each member, except this node and the members that it blocks."""
-    silent = load_findings(host).silent
+    """Return the path to each member, except this node and the members that it blocks.
+
+    A member that has just `responded` is not silent, whatever the path finder wrote last.
+    """
+    heard = {member.wireguard for member in store.others(node) if member.key in responded}
+    silent = load_findings(host).silent - heard
     heard_at: dict[WgKey | None, Endpoint | None] = {
         peer.key: peer.endpoint
         for peer in (device.peers if device else ())
