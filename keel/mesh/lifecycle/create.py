@@ -5,14 +5,16 @@ Invariants:
      join is unfinished.
 (C2) The genesis is stored after the keys and the trust store. A node counts as a member only once
      it has the genesis, so an interrupted `create` can be run again.
+(C3) The genesis is stored only after the interface has bound its port. So a port that is in use
+     leaves no member behind, and the next `create` takes the port from the spec.
 """
 
-from keel.errors import Refused
+from keel.errors import KeelError, Refused
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Genesis
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
-from keel.mesh.node.store import Node
+from keel.mesh.node.store import Identity, Node
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done, Row
 from keel.ports import Host
@@ -91,6 +93,7 @@ def own_name(host: Host, spec: Spec) -> NodeName:
 
 def _found_mesh(host: Host, spec: Spec) -> Node:
     identity = store.make_identity(host, host.paths.signing_key, host.paths.wireguard_key)
+    _bind_port(host, spec, identity)
     genesis = Genesis(
         name=own_name(host, spec),
         ed25519=identity.signing.public,
@@ -103,3 +106,16 @@ def _found_mesh(host: Host, spec: Spec) -> Node:
     last_pass.note_tend(host)
     store.save_genesis(host, dsse.encode(dsse.seal(GENESIS, genesis, identity.signing)))
     return store.require(host)
+
+
+def _bind_port(host: Host, spec: Spec, identity: Identity) -> None:
+    """Bring up the interface (C3). After a failure, remove the interface and the units."""
+    wanted = spec.network.wireguard
+    try:
+        host.wireguard.raise_interface(
+            wanted.interface, port=wanted.port, mtu=wanted.mtu, private=identity.wireguard.private
+        )
+    except KeelError:
+        host.wireguard.drop_interface(wanted.interface)
+        host.installation.clear()
+        raise
