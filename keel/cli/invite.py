@@ -1,7 +1,7 @@
-"""The command `keel mesh invite`, which creates, lists and cancels invites."""
+"""The commands `keel mesh invite` and `keel mesh accept`, which manage this node's invites."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from keel import codec
@@ -10,9 +10,10 @@ from keel.cli.command_types import Report, argument, changes, either, flag, repo
 from keel.errors import UsageError
 from keel.mesh import etcd_hooks
 from keel.mesh.invite import files, invite_state
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import accept as accept_flow, inviter
 from keel.mesh.node import spec_file, store
 from keel.ports import Deadline, Host
+from keel.types import Endpoint
 
 DEFAULT_LIFE = "24h"
 UNITS = {
@@ -79,6 +80,7 @@ def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
         notes=(
             f"invite {created.state.invite} is valid for one node until {expires}",
             "hint: run `keel mesh join` on the new node and paste the token. Keep the token secret",
+            *inviter.notes_on_tokens(host, spec),
         ),
     )
     if wait:
@@ -86,6 +88,39 @@ def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
         spent = inviter.wait_until_spent(host, created.state.invite, deadline)
         name = spent.claim.name if spent.claim else "the new node"
         yield Report(notes=(f"{name} has joined the mesh",))
+
+
+@changes(
+    "keel mesh accept ef8c5a57 203.0.113.7:51820",
+    argument("invite", "ID", "the ID of the invite, or its beginning"),
+    argument(
+        "endpoints",
+        "ADDRESS:PORT",
+        "an address and UDP port at which this node can reach the new node",
+        nargs="+",
+        type=Endpoint.parse,
+    ),
+    resume="this node keeps connecting to the new node while the invite is open. Run"
+    " `keel mesh invite --list` to see whether the node has joined",
+)
+def accept(host: Host, *, invite: str, endpoints: Sequence[Endpoint]) -> Report:
+    """Connect to a new node that cannot reach this node, so that the new node can join.
+
+    You need this command if this node is behind NAT and the new node has a public address. When
+    `keel mesh join` gets no response, it prints the complete command. Run that command on the
+    member that printed the token, while the join is still running.
+
+    The command tries the addresses in turn, and waits up to two minutes for the join to finish. The
+    arguments are not secret, and the new node still needs the token.
+    """
+    done = accept_flow.accept(host, spec_file.load(host), invite, endpoints)
+    state = done.value
+    name = state.claim.name if state.claim else "a node"
+    if done.changed:
+        text = f"Added {name} to the mesh."
+    else:
+        text = f"Nothing to do: {name} has already joined with this invite."
+    return report("keel.accept/1", text, invite=state.invite, node=name)
 
 
 def _list(host: Host) -> Report:

@@ -9,7 +9,7 @@ from keel.mesh.invite.messages import Admitted
 from keel.mesh.node.store import read_all
 from keel.ports import Host
 from keel.record_types import StateRecord
-from keel.types import InviteId, MeshId, SigningKey
+from keel.types import Endpoint, InviteId, MeshId, SigningKey
 
 
 def load_invites(host: Host) -> tuple[InviteState, ...]:
@@ -41,6 +41,8 @@ class PendingJoin(StateRecord, frozen=True, kw_only=True):
     invite: InviteId
     inviter: SigningKey
     admitted: Admitted | None = None
+    heard_at: Endpoint | None = None
+    """The endpoint from which that answer came."""
 
 
 def load_pending_join(host: Host, mesh: MeshId) -> PendingJoin | None:

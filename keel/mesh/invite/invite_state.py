@@ -78,6 +78,8 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
     successor: Successor | None = None
     token: str | None = None
     """Kept only with a `successor`, so that the same command can print it again."""
+    connect_to: Endpoint | None = None
+    """The new node's endpoint, from `keel mesh accept`. It applies while the invite is open."""
 
     def __repr__(self) -> str:
         return f"InviteState({self.invite}, {self.phase})"  # without the secret

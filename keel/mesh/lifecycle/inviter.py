@@ -23,7 +23,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
-from keel.mesh.invite import checks, files, invite_state, messages
+from keel.mesh.invite import checks, fallback, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import members, record_builder, roster
@@ -136,17 +136,9 @@ def _token(host: Host, spec: Spec, node: Node, state: InviteState, etcd: TokenEt
 def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> InviteState:
     """Wait until a node has joined with the invite. Raise PeerError if none does."""
     while True:
-        state = files.load_invite(host, wanted)
-        if state is not None and state.phase is InvitePhase.SPENT:
+        state = spent_or_open(host, wanted)
+        if state.phase is InvitePhase.SPENT:
             return state
-        if state is None or not invite_state.open_at(state, host.clock.now()):
-            raise PeerError(
-                "the invited node",
-                "invite-lapsed",
-                "the invite expired or was cancelled before the join was complete",
-                remedy="run `keel mesh invite` to create a new invite. If `keel mesh join` failed"
-                " on the new node, its output shows why",
-            )
         if deadline.passed(host.clock):
             raise PeerError(
                 "the invited node",
@@ -159,6 +151,27 @@ def wait_until_spent(host: Host, wanted: InviteId, deadline: Deadline) -> Invite
         else:
             host.console.waiting(f"Invite claimed, waiting for {state.claim.name} to confirm")
         host.clock.sleep(1.0)
+
+
+def spent_or_open(host: Host, wanted: InviteId) -> InviteState:
+    """Return an invite that a command is waiting for. Raise PeerError if no node can use it."""
+    state = files.load_invite(host, wanted)
+    now = host.clock.now()
+    if state is not None and (state.phase is InvitePhase.SPENT or invite_state.open_at(state, now)):
+        return state
+    raise PeerError(
+        "the invited node",
+        "invite-lapsed",
+        "the invite expired or was cancelled before the join was complete",
+        remedy="run `keel mesh invite` to create a new invite. If `keel mesh join` failed on the"
+        " new node, its output shows why",
+    )
+
+
+def notes_on_tokens(host: Host, spec: Spec) -> tuple[str, ...]:
+    """Return what the operator must know if this node's tokens have only private addresses."""
+    endpoints = self_record.own_endpoints(host, spec)[:MAX_ENDPOINTS]
+    return fallback.notes_for_inviter(endpoints, store.others(store.require(host)))
 
 
 def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:

@@ -20,7 +20,6 @@ Invariants:
 
 import contextlib
 from contextlib import AbstractContextManager
-from datetime import datetime
 from functools import partial
 from typing import Protocol
 
@@ -28,28 +27,25 @@ from msgspec import Struct
 
 from keel.errors import BadSignature, BadValue, KeelError, PeerError, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.channel.exchange import HELLO, JOIN_PATH, Hello, HelloAnswer
+from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer
 from keel.mesh.invite import messages
 from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_join
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
-from keel.mesh.invite.token import InviteKeys, Token, derive
-from keel.mesh.lifecycle import create, join_plan
+from keel.mesh.invite.token import Token, derive
+from keel.mesh.lifecycle import create, join_contact, join_plan
+from keel.mesh.lifecycle.join_contact import RETRY_SECONDS, TRY_SECONDS
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
-from keel.mesh.wireguard import tunnel, wgconf
+from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
-from keel.ports import Deadline, Host, WgDevice, WgPeer
+from keel.ports import Deadline, Host, WgPeer
 from keel.spec.model import Spec
-from keel.types import MeshId, SigningKey
+from keel.types import Endpoint, MeshId, SigningKey
 
-FIRST_CONTACT_SECONDS = 60.0
-"""Twelve WireGuard handshakes of five seconds each, which is enough on any link that works."""
-TRY_SECONDS = 15.0
 CONFIRM_SECONDS = 60.0
-RETRY_SECONDS = 1.0
 KEY_REMOVED = "join-key-removed"
 
 
@@ -69,7 +65,10 @@ class Joined(Struct, frozen=True, kw_only=True):
     etcd: EtcdPart
 
 
-def join(host: Host, spec: Spec, token: Token, etcd: EtcdSteps, *, discard: bool) -> Done[Joined]:
+def join(
+    host: Host, spec: Spec, token: Token, etcd: EtcdSteps, *, discard: bool, attended: bool = False
+) -> Done[Joined]:
+    """Join the mesh. If a person is watching (`attended`), wait longer for `keel mesh accept`."""
     with locked(host):
         with store.locked(host):
             before = store.load(host)
@@ -87,9 +86,12 @@ def join(host: Host, spec: Spec, token: Token, etcd: EtcdSteps, *, discard: bool
                 return Done(value=joined, changed=changed)
         if before is None and pending and pending.invite == token.invite and pending.admitted:
             admitted = pending.admitted
+            heard_at = pending.heard_at
         else:
-            admitted = _first_contact(host, spec, token, before, etcd)
-        node = _save_membership(host, spec, token, admitted)
+            # A member is cut off from the mesh during the first contact, so it never waits long.
+            waits = attended and before is None
+            admitted, heard_at = _first_contact(host, spec, token, before, etcd, attended=waits)
+        node = _save_membership(host, spec, token, admitted, heard_at)
         _bring_up(host, spec, node)
         etcd.before_confirmation(node, admitted.etcd)
         deadline = Deadline.after(host.clock, CONFIRM_SECONDS)
@@ -154,9 +156,12 @@ def _confirm_again(
 
 
 def _first_contact(
-    host: Host, spec: Spec, token: Token, before: Node | None, etcd: EtcdSteps
-) -> Admitted:
-    """Redeem the token through its temporary tunnel. After a failure, restore the interface."""
+    host: Host, spec: Spec, token: Token, before: Node | None, etcd: EtcdSteps, *, attended: bool
+) -> tuple[Admitted, Endpoint | None]:
+    """Redeem the token through its temporary tunnel. After a failure, restore the interface.
+
+    Return the inviter's answer, and the endpoint from which the answer came.
+    """
     wanted = spec.network.wireguard
     prefix = addressing.prefix_of(token.mesh)
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
@@ -180,8 +185,13 @@ def _first_contact(
             wanted.interface, port=wanted.port, mtu=wanted.mtu, private=keys.pair.private
         )
         host.wireguard.set_address(wanted.interface, keys.address, prefix)
+
+    def new_request() -> bytes:
+        body = request(nonce=host.nonce(), time=host.clock.now())
+        return messages.seal_request(body, keys, identity.signing)
+
     try:
-        admitted = _redeem(host, spec, token, keys, identity, request)
+        admitted = join_contact.redeem(host, spec, token, keys, new_request, attended=attended)
     except KeelError as error:
         _undo_first_contact(host, spec)
         if before is not None and error.rule == KEY_REMOVED:
@@ -189,11 +199,15 @@ def _first_contact(
                 host.files.write(host.paths.told_removed, b"")
             raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
         raise
+    peer = join_contact.inviter_peer(host, spec, token)
+    heard_at = peer.endpoint if peer else None
     with store.locked(host):
-        granted = PendingJoin(invite=token.invite, inviter=token.inviter, admitted=admitted)
+        granted = PendingJoin(
+            invite=token.invite, inviter=token.inviter, admitted=admitted, heard_at=heard_at
+        )
         host.files.make_dir(host.paths.pending_join(token.mesh))
         save_pending_join(host, token.mesh, granted)
-    return admitted
+    return admitted, heard_at
 
 
 def _identity(host: Host, mesh: MeshId, before: Node | None) -> Identity:
@@ -214,50 +228,9 @@ def _undo_first_contact(host: Host, spec: Spec) -> None:
             tunnel.bring_up(host, spec, node)
 
 
-def _redeem(
-    host: Host,
-    spec: Spec,
-    token: Token,
-    keys: InviteKeys,
-    identity: Identity,
-    new_request: partial[JoinRequest],
-) -> Admitted:
-    """Send the request to each of the inviter's endpoints in turn, until one responds."""
-    deadline = Deadline.after(host.clock, FIRST_CONTACT_SECONDS)
-    since = host.clock.now()
-    prefix = addressing.prefix_of(token.mesh)
-    # Packets for an endpoint inside the mesh would be routed into the tunnel itself.
-    endpoints = [endpoint for endpoint in token.endpoints if endpoint.host not in prefix]
-    tries = 0
-    shut = False
-    while not deadline.passed(host.clock):
-        endpoint = endpoints[tries % len(endpoints)] if endpoints else None
-        left = f"{deadline.remaining(host.clock):.0f} s left"
-        host.console.waiting(f"Contacting the inviter at {endpoint}, {left}")
-        peer = WgPeer(
-            key=token.wireguard,
-            allowed=token.address,
-            endpoint=endpoint,
-            keepalive_seconds=spec.network.wireguard.keepalive,
-            preshared=keys.preshared,
-        )
-        host.wireguard.set_peer(spec.network.wireguard.interface, peer)
-        tries += 1
-        body = new_request(nonce=host.nonce(), time=host.clock.now())
-        request = messages.seal_request(body, keys, identity.signing)
-        timeout = _try_seconds(host, deadline)
-        try:
-            raw = host.channel.post(token.address, JOIN_PATH, request, timeout_seconds=timeout)
-        except PeerError as error:
-            shut = error.shut
-            host.clock.sleep(RETRY_SECONDS)
-            continue
-        return messages.open_answer(raw, keys, inviter=token.inviter, request=request)
-    device = host.wireguard.show(spec.network.wireguard.interface)
-    raise _no_answer(token, device, since=since, shut=shut)
-
-
-def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -> Node:
+def _save_membership(
+    host: Host, spec: Spec, token: Token, admitted: Admitted, heard_at: Endpoint | None
+) -> Node:
     try:
         records = roster.from_genesis(admitted.genesis, token.mesh)
     except (BadValue, BadSignature, Refused) as error:
@@ -284,12 +257,33 @@ def _save_membership(host: Host, spec: Spec, token: Token, admitted: Admitted) -
         last_pass.note_tend(host)
         store.save_genesis(host, admitted.genesis)
         host.channel.close()  # the open connection is from the temporary address
-        # A handshake with this node's own key and the invite's preshared key would fail, and
-        # WireGuard would wait five seconds before the next one.
-        if device := host.wireguard.show(spec.network.wireguard.interface):
-            for peer in (peer for peer in device.peers if peer.has_preshared):
-                host.wireguard.remove_peer(device.name, peer.key)
+        _replace_inviter_peer(host, spec, token, node, heard_at)
     return node
+
+
+def _replace_inviter_peer(
+    host: Host, spec: Spec, token: Token, node: Node, heard_at: Endpoint | None
+) -> None:
+    """Drop the invite's preshared key, and keep the endpoint at which the inviter responded.
+
+    The inviter's first published endpoint may be unreachable from this node.
+    """
+    wanted = spec.network.wireguard
+    device = host.wireguard.show(wanted.interface)
+    if device is None:  # The machine has restarted since the first contact.
+        private = node.identity.wireguard.private
+        device = host.wireguard.raise_interface(
+            wanted.interface, port=wanted.port, mtu=wanted.mtu, private=private
+        )
+    # A handshake with this node's own key and the invite's preshared key would fail, and WireGuard
+    # would wait five seconds before the next one.
+    for peer in (peer for peer in device.peers if peer.has_preshared):
+        host.wireguard.remove_peer(device.name, peer.key)
+    # Without a keepalive, the peer sends nothing before the interface has this node's own key.
+    inviter = WgPeer(
+        key=token.wireguard, allowed=token.address, endpoint=heard_at, keepalive_seconds=0
+    )
+    host.wireguard.set_peer(device.name, inviter)
 
 
 def _bring_up(host: Host, spec: Spec, node: Node) -> None:
@@ -303,7 +297,7 @@ def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> No
     hello = Hello(digest=roster.digest(node.roster), record=self_record.newest(node))
     while True:
         sent = host.clock.now()
-        timeout = _try_seconds(host, deadline)
+        timeout = join_contact.try_seconds(host, deadline)
         try:
             reply = rpc.call(host, node, member, HELLO, hello, HelloAnswer, timeout_seconds=timeout)
             break
@@ -316,39 +310,3 @@ def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> No
         host.files.remove(host.paths.told_removed)
     if not clock_check.judge_clock(host).heard:  # otherwise keep the times that a sync collected
         clock_check.save_offsets(host, (reply.time,), asked=sent)
-
-
-def _try_seconds(host: Host, deadline: Deadline) -> float:
-    return min(TRY_SECONDS, max(1.0, deadline.remaining(host.clock)))
-
-
-def _no_answer(token: Token, device: WgDevice | None, *, since: datetime, shut: bool) -> PeerError:
-    """Return the error for an inviter that did not respond, with the likely causes.
-
-    A WireGuard handshake before `since` belongs to an earlier, interrupted join.
-    """
-    peer = wgconf.find_peer(device, token.wireguard)
-    handshake = peer.latest_handshake if peer else None
-    if handshake is None or handshake < since.replace(microsecond=0):  # `wg` has whole seconds
-        remedy = (
-            "check that this node can reach the inviter's UDP port. On the inviter, check that keel"
-            " is running with `keel mesh status`, and that `keel mesh invite --list` shows the"
-            " invite. The inviter ignores a wrong token, and a token that was used, cancelled or"
-            " expired more than a day ago. Then run the same command again"
-        )
-    elif shut:
-        remedy = (
-            "allow incoming traffic on the inviter's WireGuard interface, for example with"
-            " `ufw allow in on keel0`, then run the same command again. WireGuard responded, so a"
-            " firewall on the inviter probably drops the request. See docs/install.md for other"
-            " firewalls"
-        )
-    else:
-        remedy = (
-            "run `keel mesh status` on the inviter to check that keel's services are running, and"
-            f" check that the network carries packets of {wgconf.FULL_PACKET} bytes. Then run the"
-            " same command again. WireGuard responded, so the port and the token are correct"
-        )
-    endpoints = " or ".join(map(str, token.endpoints))
-    text = f"no response from {endpoints} within {FIRST_CONTACT_SECONDS:.0f} s"
-    return PeerError("the inviter", "no-answer", text, remedy=remedy)

@@ -1,0 +1,132 @@
+"""The first contact of a join: sends the request through the token's temporary tunnel.
+
+The new node tries each of the inviter's endpoints in turn. If WireGuard gets no response from any
+of them, the node prints the `keel mesh accept` command, and keeps trying.
+"""
+
+from collections.abc import Callable
+from datetime import datetime
+
+from keel.errors import PeerError
+from keel.mesh.channel.exchange import JOIN_PATH
+from keel.mesh.invite import fallback, messages
+from keel.mesh.invite.messages import Admitted
+from keel.mesh.invite.token import InviteKeys, Token
+from keel.mesh.membership import addressing
+from keel.mesh.node import self_record
+from keel.mesh.wireguard import wgconf
+from keel.ports import Deadline, Host, WgPeer, WgPeerState
+from keel.spec.model import Spec
+
+FIRST_CONTACT_SECONDS = 60.0
+"""Twelve WireGuard handshakes of five seconds each, which is enough on any link that works."""
+ATTENDED_SECONDS = 600.0
+"""The time that a person gets to run `keel mesh accept` on the inviter."""
+TRIES_BEFORE_ADVICE = 2  # One attempt may fail on a lossy link.
+TRY_SECONDS = 15.0
+RETRY_SECONDS = 1.0
+
+
+def redeem(
+    host: Host,
+    spec: Spec,
+    token: Token,
+    keys: InviteKeys,
+    new_request: Callable[[], bytes],
+    *,
+    attended: bool,
+) -> Admitted:
+    """Repeat the request until the inviter answers it, or raise PeerError."""
+    wanted = spec.network.wireguard
+    begun = host.clock.monotonic()
+    since = host.clock.now()
+    deadline = Deadline.after(host.clock, FIRST_CONTACT_SECONDS)
+    prefix = addressing.prefix_of(token.mesh)
+    # Packets for an endpoint inside the mesh would be routed into the tunnel itself.
+    endpoints = [endpoint for endpoint in token.endpoints if endpoint.host not in prefix]
+    tries_before_advice = max(TRIES_BEFORE_ADVICE, len(endpoints))
+    heard: WgPeerState | None = None
+    tries = 0
+    shut = False
+    while not deadline.passed(host.clock):
+        endpoint = endpoints[tries % len(endpoints)] if endpoints else None
+        if heard is not None and heard.endpoint not in endpoints:
+            endpoint = heard.endpoint  # The inviter has connected from an address of its NAT.
+        left = f"{deadline.remaining(host.clock):.0f} s left"
+        host.console.waiting(f"Contacting the inviter at {endpoint}, {left}")
+        peer = WgPeer(
+            key=token.wireguard,
+            allowed=token.address,
+            endpoint=endpoint,
+            keepalive_seconds=wanted.keepalive,
+            preshared=keys.preshared,
+        )
+        host.wireguard.set_peer(wanted.interface, peer)
+        request = new_request()
+        timeout = try_seconds(host, deadline)
+        try:
+            raw = host.channel.post(token.address, JOIN_PATH, request, timeout_seconds=timeout)
+        except PeerError as error:
+            shut = error.shut
+        else:
+            return messages.open_answer(raw, keys, inviter=token.inviter, request=request)
+        host.clock.sleep(RETRY_SECONDS)
+        tries += 1
+        was_heard = heard is not None
+        heard = inviter_peer(host, spec, token)
+        if not has_handshake(heard, since=since):
+            heard = None
+        if heard is None and tries == tries_before_advice:
+            own = self_record.own_endpoints(host, spec)
+            host.console.say(fallback.advice_for_new_node(token.invite, own, wanted.port))
+            if attended:
+                deadline = Deadline.after(host.clock, ATTENDED_SECONDS)
+        elif heard is not None and not was_heard and tries > tries_before_advice:
+            # The inviter has connected, so the request gets the usual time from now on.
+            deadline = Deadline.after(host.clock, FIRST_CONTACT_SECONDS)
+    remedy = _remedy_inside_tunnel(shut=shut) if heard else _remedy_for_silence(host, spec, token)
+    tried = " or ".join(map(str, token.endpoints))
+    text = f"no response from {tried} within {host.clock.monotonic() - begun:.0f} s"
+    raise PeerError("the inviter", "no-answer", text, remedy=remedy)
+
+
+def inviter_peer(host: Host, spec: Spec, token: Token) -> WgPeerState | None:
+    return wgconf.find_peer(host.wireguard.show(spec.network.wireguard.interface), token.wireguard)
+
+
+def has_handshake(peer: WgPeerState | None, *, since: datetime) -> bool:
+    """Whether the peer has responded. A handshake before `since` belongs to an earlier attempt."""
+    if peer is None or peer.latest_handshake is None:
+        return False
+    return peer.latest_handshake >= since.replace(microsecond=0)  # `wg` has whole seconds
+
+
+def try_seconds(host: Host, deadline: Deadline) -> float:
+    return min(TRY_SECONDS, max(1.0, deadline.remaining(host.clock)))
+
+
+def _remedy_for_silence(host: Host, spec: Spec, token: Token) -> str:
+    own = self_record.own_endpoints(host, spec)
+    accept = fallback.accept_command(token.invite, own, spec.network.wireguard.port)
+    return (
+        "check that this node can reach the inviter's UDP port. If the inviter is behind NAT, run"
+        f" `{accept}` on the inviter. On the inviter, also check that keel is running with"
+        " `keel mesh status`, and that `keel mesh invite --list` shows the invite. The inviter"
+        " ignores a wrong token, and a token that was used, cancelled or expired more than a day"
+        " ago. Then run the same `keel mesh join` again"
+    )
+
+
+def _remedy_inside_tunnel(*, shut: bool) -> str:
+    if shut:
+        return (
+            "allow incoming traffic on the inviter's WireGuard interface, for example with"
+            " `ufw allow in on keel0`, then run the same command again. WireGuard responded, so a"
+            " firewall on the inviter probably drops the request. See docs/install.md for other"
+            " firewalls"
+        )
+    return (
+        "run `keel mesh status` on the inviter to check that keel's services are running, and"
+        f" check that the network carries packets of {wgconf.FULL_PACKET} bytes. Then run the"
+        " same command again. WireGuard responded, so the port and the token are correct"
+    )
