@@ -274,8 +274,8 @@ class PortTaken(KeelError):
         super().__init__(
             f"UDP port {port} is already in use",
             f"find the program with `ss -lunp 'sport = :{port}'` and stop it, or set"
-            " network.wireguard.port in /etc/keel/spec.yaml to a free port. Then run the same"
-            " command again",
+            " network.wireguard.port in /etc/keel/spec.yaml to a free port. On a member of a mesh,"
+            " a new port also needs `keel spec apply`. Then run the same command again",
         )
 
 

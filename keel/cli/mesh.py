@@ -1,5 +1,6 @@
 """The commands `keel mesh create|join|leave|up|doctor|log`."""
 
+import sys
 from typing import Any
 
 from keel import codec
@@ -79,6 +80,10 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
     The command asks for the token, unless you give --token-file. The token is never an argument,
     because every user of this host could read it there.
 
+    If the inviter does not respond, the command prints a `keel mesh accept` command, with which an
+    inviter behind NAT connects to this node. On a terminal the join then keeps trying for ten
+    minutes. Without a terminal it gives up after one minute.
+
     If the join fails or is interrupted, run the command again with the same token. It continues
     where it stopped.
     """
@@ -87,8 +92,10 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
     steps = etcd_hooks.JoinSteps(host, spec, token)
+    attended = sys.stderr.isatty()
     done = retry.run_with_repair(
-        host, lambda: joiner.join(host, spec, token, steps, discard=discard_pending)
+        host,
+        lambda: joiner.join(host, spec, token, steps, discard=discard_pending, attended=attended),
     )
     joined = done.value
     etcd = join_report.EtcdNews()

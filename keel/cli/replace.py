@@ -11,6 +11,7 @@ from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
 from keel.errors import Refused, UsageError
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
+from keel.mesh.lifecycle import inviter
 from keel.mesh.membership.members import join_names
 from keel.mesh.node import spec_file, store
 from keel.mesh.recovery.consent import MAX_DEAD
@@ -72,7 +73,8 @@ def replace(
     spec = spec_file.load(host)
     if dry_run:
         return _dry_run(replace_survey.survey(host, spec, order))
-    return _replaced(replace_flow.replace(host, spec, order, partial(_confirm, host, yes=yes)))
+    replaced = replace_flow.replace(host, spec, order, partial(_confirm, host, yes=yes))
+    return _replaced(replaced, inviter.notes_on_tokens(host, spec))
 
 
 def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:
@@ -138,7 +140,7 @@ def _cautions(found: Survey) -> Iterator[str]:
         )
 
 
-def _replaced(result: Replaced) -> Report:
+def _replaced(result: Replaced, token_notes: Sequence[str]) -> Report:
     invites = {one.successor.name: one for one in result.invites if one.successor}
     lines = [f"{name}: {invite.token}" for name, invite in invites.items()]
     notes = [f"not finished yet: {wait.text}" for wait in result.waiting]
@@ -154,6 +156,7 @@ def _replaced(result: Replaced) -> Report:
             f"hint: run `keel mesh join` on the new {join_names(invites)} before {expires}, and"
             " paste the token of that name"
         )
+        notes += token_notes
     return report(
         "keel.replace/1",
         "\n".join(lines) or "Nothing to do.",

@@ -5,7 +5,8 @@ Every step is idempotent. The steps run at boot, after every change and in every
 Invariants:
 (U1) `bring_up` loads the firewall before it sets any peer that the firewall restricts.
 (U2) The peers follow from the roster, the blocks and the invites alone. Any other peer is removed.
-(U3) A node that is joining has no endpoint until it has confirmed its join.
+(U3) A node that is joining has no endpoint until it has confirmed its join, unless the operator has
+     named one with `keel mesh accept`.
 (U4) No two peers have the same key or address, and no peer has this node's key. A member takes
      precedence over a joining node, and a joining node over an invite's temporary peer.
 (U5) A peer that WireGuard rejects does not keep the other peers from being set.
@@ -17,7 +18,7 @@ from datetime import datetime
 
 from keel.errors import KeelError
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.invite_state import InviteState, claimed_members
+from keel.mesh.invite.invite_state import InviteState, claimed_members, open_at
 from keel.mesh.membership.records import (
     BALLOT,
     CRL,
@@ -35,6 +36,7 @@ from keel.mesh.wireguard import firewall, wgconf
 from keel.mesh.wireguard.endpoints import endpoints_of
 from keel.outcome import Plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
+from keel.record_types import replace
 from keel.spec.model import Spec, TcpBound
 from keel.types import RecordHash, SigningKey, WgKey
 
@@ -156,9 +158,21 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
     ]
     # (U3) A joining node cannot respond before it has switched to its own key, and handshakes from
     # both ends at once delay each other.
-    for address, claim in claimed_members(invites, now).items():
-        candidates.append(WgPeer(key=claim.wireguard, allowed=address, keepalive_seconds=keepalive))
-    candidates += [temporary_peer(node, invite) for invite in invites]
+    for invite in invites:
+        if invite.claim is not None and open_at(invite, now):
+            candidates.append(
+                WgPeer(
+                    key=invite.claim.wireguard,
+                    allowed=invite.claim.address,
+                    endpoint=invite.connect_to,
+                    keepalive_seconds=keepalive,
+                )
+            )
+    for invite in invites:
+        peer = temporary_peer(node, invite)
+        if invite.connect_to is not None and open_at(invite, now):
+            peer = replace(peer, endpoint=invite.connect_to, keepalive_seconds=keepalive)
+        candidates.append(peer)
     taken: set[object] = {node.identity.wireguard.public}
     peers = []
     for peer in candidates:

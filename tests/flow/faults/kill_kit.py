@@ -21,6 +21,7 @@ from keel.unit_names import MESH_UNIT
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged
 from tests.flow.faults import (
+    stories_accept,
     stories_credentials,
     stories_removal,
     stories_replace,
@@ -476,6 +477,7 @@ STORIES = {
     "CRL, a member": Story(a_crl_is_due, renew, renew_again, one_crl_everywhere, "b", 150),
     "form, the signer": Story(three_that_can_now, form, form_again, one_cluster, "a", 300),
     "form, a member": Story(three_that_can_now, form, form_again, one_cluster, "b", 200),
+    **stories_accept.STORIES,
     **stories_credentials.STORIES,
     **stories_removal.STORIES,
     **stories_rotation.STORIES,
