@@ -1,0 +1,124 @@
+"""Computes keel's block in /etc/hosts, which gives each member the names NAME.keel and NAME. Pure.
+
+The file belongs to the operator. It is handled as bytes, because its encoding is unknown.
+
+Invariants:
+(H1) Only keel's lines change: the two markers, and the lines between them that have the form of an
+     entry. Next to a marker whose partner is missing, only the adjacent entries are keel's lines.
+(H2) Adding the block and removing it again gives the same bytes as before.
+(H3) A name is one DNS label (keel.types.parse_name). So a member gets no name with a dot, except
+     in the domain keel.
+(H4) keel adds no name that the operator's lines have. It adds no short name that means this
+     machine, that the system reserves, or that a resolver could read as an IPv4 address.
+(H5) A name that two members have points to neither of them.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv6Address
+
+from keel.mesh.membership.members import View
+from keel.types import NAME_DOMAIN, NodeName
+
+BEGIN = b"# BEGIN keel mesh members (to remove this block, see network.hosts_file in keel.spec(5))"
+END = b"# END keel mesh members"
+
+Addresses = Mapping[NodeName, IPv6Address]
+
+_RESERVED = r"localhost[0-9]*|localdomain|loopback|ip6-.*|broadcasthost|wpad|isatap|metadata"
+_NUMBER = r"[0-9]+|0x[0-9a-f]*"
+_ENTRY = rb"fd[0-9a-f:]+[ \t]+[a-z0-9-]+\.%b(?:[ \t]+[a-z0-9-]+)?" % NAME_DOMAIN.encode()
+
+
+def addresses_of(view: View) -> Addresses:
+    """Return the address for each name that only one member has (H5)."""
+    return {member.name: member.address for member in view.members if view.has_own_name(member)}
+
+
+def with_block(content: bytes, addresses: Addresses, *, hostname: str) -> bytes:
+    """Return the file with a block for these members, or without a block if there are none.
+
+    An existing block keeps its place. A new block goes to the end, but before a last line that has
+    no line ending (H2).
+    """
+    *complete, rest = content.split(b"\n")
+    lines = [line + b"\n" for line in complete] + ([rest] if rest else [])
+    own = _own_lines(lines)
+    if rest and len(lines) - 2 in own and _is_remnant(rest, lines[-2], addresses):
+        own.add(len(lines) - 1)
+    place = min(own, default=len(complete))
+    before = b"".join(lines[:place])
+    after = b"".join(line for n, line in enumerate(lines[place:], place) if n not in own)
+    entries = list(_entries(addresses, before + after, hostname))
+    block = [BEGIN, *entries, END] if entries else []
+    if [lines[n].split() for n in sorted(own)] == [line.split() for line in block]:
+        return content  # An editor may have changed the blanks or the line endings.
+    ending = b"\r\n" if complete and complete[0].endswith(b"\r") else b"\n"
+    return before + b"".join(line + ending for line in block) + after
+
+
+def moves_other_lines(old: bytes, new: bytes) -> bool:
+    """Whether the change from `old` to `new` moves any of the operator's bytes."""
+    others = with_block(old, {}, hostname="")
+    return not (old.startswith(others) and new.startswith(others))
+
+
+def _own_lines(lines: Sequence[bytes]) -> set[int]:
+    """Return the numbers of keel's lines (H1)."""
+    markers = [n for n, line in enumerate(lines) if line.strip() in (BEGIN, END)]
+    own = set(markers)
+    for marker, following in zip(markers, [*markers[1:], None], strict=False):
+        if lines[marker].strip() == END:
+            own.update(_adjacent_entries(lines, range(marker - 1, -1, -1)))
+        elif following is None or lines[following].strip() == BEGIN:
+            own.update(_adjacent_entries(lines, range(marker + 1, len(lines))))
+        else:
+            own.update(n for n in range(marker + 1, following) if _is_entry(lines[n]))
+    return own
+
+
+def _adjacent_entries(lines: Sequence[bytes], numbers: range) -> Iterator[int]:
+    for number in numbers:
+        if not _is_entry(lines[number]):
+            return
+        yield number
+
+
+def _is_entry(line: bytes) -> bool:
+    return re.fullmatch(_ENTRY, line.strip()) is not None
+
+
+def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses) -> bool:
+    """Whether an interrupted write left `rest`, the unfinished line after half a block.
+
+    Such a write leaves zeros, or the beginning of one of keel's lines.
+    """
+    text = rest.rstrip(b"\0")
+    expected = (_entry(name, address, short=True) for name, address in addresses.items())
+    return previous.strip() != END and any(line.startswith(text) for line in (END, *expected))
+
+
+def _entries(addresses: Addresses, others: bytes, hostname: str) -> Iterator[bytes]:
+    """Yield a line for each member, without the names that (H4) excludes."""
+    taken = _names_in(others, addresses)
+    for name, address in sorted(addresses.items()):
+        if f"{name}.{NAME_DOMAIN}" not in taken:
+            is_special = name == hostname or re.fullmatch(f"{_RESERVED}|{_NUMBER}", name)
+            yield _entry(name, address, short=not is_special and name not in taken)
+
+
+def _entry(name: NodeName, address: IPv6Address, *, short: bool) -> bytes:
+    line = f"{address.compressed} {name}.{NAME_DOMAIN}"
+    return (f"{line} {name}" if short else line).encode()
+
+
+def _names_in(content: bytes, addresses: Addresses) -> set[str]:
+    """Return the members' short and long names that occur outside of comments.
+
+    One search is much faster than splitting every line, and a blocklist has many lines.
+    """
+    if not addresses:
+        return set()
+    text = re.sub(rb"#[^\n]*", b"", content).lower()
+    pattern = rf"[ \t]((?:{'|'.join(addresses)})(?:\.{NAME_DOMAIN})?)\.?(?!\S)"
+    return {name.decode() for name in re.findall(pattern.encode(), text)}
