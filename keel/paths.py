@@ -19,6 +19,8 @@ class Paths:
         """Exists if keel was installed as a Debian package. Otherwise keel installs its units."""
         self.local_guard = root / "usr/local/libexec/keel/etcd-guard"
         """etcd's start guard in an installation with pip (keel.system.installation)."""
+        self.hosts = root / "etc/hosts"
+        """The operator's file, in which keel keeps one block (keel.mesh.node.hosts_file)."""
         self.etcd_program = root / "usr/bin/etcd"
         self.textfile = root / "var/lib/prometheus/node-exporter/keel.prom"
         """Metrics for the Prometheus node exporter, if the exporter is installed."""
@@ -154,6 +156,8 @@ class Paths:
         """The readings of the members' clocks at the last sync (keel.mesh.node.clock_skew)."""
         self.sync_failed = self.run / "sync-failed"
         """The reason why the last sync failed (keel.mesh.node.last_pass)."""
+        self.hosts_problem = self.run / "hosts-problem.json"
+        """The reason why the block in `hosts` cannot be updated."""
         self.catching_up = self.run / "behind"
         """Exists after this node was offline, until it has exchanged rosters with a member."""
         self.self_signed = self.run / "self-signed.json"
@@ -176,6 +180,10 @@ class Paths:
         """The time since which this node has been asking for permission to restart etcd."""
         self.disk_age_counted = self.run / "lived-counted"
         """The time when `disk_age` was last increased, and for which start of etcd."""
+
+    def hosts_spare(self, stamp: str) -> Path:
+        """A copy of `hosts`, which exists while keel moves the operator's lines in that file."""
+        return self.mesh.parent / f"hosts-{stamp}"
 
     def invite(self, invite: InviteId) -> Path:
         return self.invites / f"{invite}.json"

@@ -39,6 +39,8 @@ EtcdMemberId = NewType("EtcdMemberId", int)
 EtcdClusterId = NewType("EtcdClusterId", int)
 
 LOCALHOST = IPv6Address("::1")
+NAME_DOMAIN = "keel"
+"""The domain of the members' names in /etc/hosts and in etcd's certificates, as in b.keel."""
 
 
 class Mode(StrEnum):

@@ -8,7 +8,7 @@ from pathlib import Path
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.errors import DiskTrouble, Exit, NotRoot, SpecError
-from keel.mesh.node import spec_file, store
+from keel.mesh.node import hosts_file, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
 from keel.ports import Host
 from keel.record_types import replace
@@ -101,6 +101,11 @@ def apply(host: Host) -> Report:
         return replace(pending, notes=(*pending.notes, *old_port))
     notes = [wait.text for wait in done.value.left.waiting]
     notes += _fixed(apply_flow.fixed_differences(host, spec_file.read_strict(host)))
+    if problem := hosts_file.current_problem(host, lasting_seconds=0):
+        notes += [
+            f"cannot change the members' names in {host.paths.hosts}: {problem}",
+            "hint: fix that problem, then run `keel spec apply` again",
+        ]
     if done.value.restart_due:
         notes += [
             "etcd is still running with its previous settings",

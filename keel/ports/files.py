@@ -28,6 +28,15 @@ class Files(Protocol):
     def replace_end(self, path: Path, offset: int, data: bytes) -> None:
         """Write `data` at `offset`, and zeros after it. This is not atomic."""
 
+    def read_shared(self, path: Path, *, max_bytes: int) -> bytes | None:
+        """Like `read`, for a file that does not belong to keel. It may be a symbolic link."""
+
+    def edit_shared(self, path: Path, old: bytes, new: bytes, *, spare: Path | None) -> bool:
+        """Change such a file in place. If its content is not `old`, do nothing and return False.
+
+        This is not atomic. `spare` has a copy of `old` for as long as the file may be incomplete.
+        """
+
     def make_dir(self, path: Path, *, mode: int = ..., owner: str | None = None) -> None:
         """Create a directory with its parents, or set its mode and owner. The default is 0700."""
 

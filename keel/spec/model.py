@@ -24,6 +24,11 @@ class TcpBound(StrEnum):
     OFF = "off"
 
 
+class Switch(StrEnum):
+    ON = "on"
+    OFF = "off"
+
+
 class Overlay(StrEnum):
     DISABLED = "disabled"
     ENABLED = "enabled"
@@ -56,6 +61,7 @@ class WireGuardSpec(Struct, frozen=True, kw_only=True):
 class Network(Struct, frozen=True, kw_only=True):
     wireguard: WireGuardSpec = WireGuardSpec()
     tcp_bound: TcpBound = TcpBound.AUTO
+    hosts_file: Switch = Switch.ON
 
 
 class Overlays(Struct, frozen=True, kw_only=True):

@@ -166,6 +166,13 @@ def _choice(kind: type[StrEnum], value: object, path: str) -> StrEnum:
     return kind(word)
 
 
+def _switch(value: object, path: str) -> StrEnum:
+    """Tools that use YAML 1.1, such as Ansible, rewrite `on` and `off` as true and false."""
+    if isinstance(value, bool):
+        return model.Switch.ON if value else model.Switch.OFF
+    return _choice(model.Switch, value, path)
+
+
 def _keyword(value: object) -> str:
     """Normalize `Cloud-Advanced` to `cloud_advanced`. A value that is not a string gives ""."""
     return value.strip().lower().replace("-", "_") if isinstance(value, str) else ""
@@ -271,6 +278,7 @@ READERS: Mapping[str, Reader] = {
     "network.wireguard.endpoints": _endpoints,
     "network.wireguard.keepalive": partial(_number, 1, MAX_KEEPALIVE),
     "network.tcp_bound": partial(_choice, model.TcpBound),
+    "network.hosts_file": _switch,
     "overlays.etcd": partial(_choice, model.Overlay),
     "monitor.channels": partial(_list, _channel),
     "backup.keep": partial(_number, 1, MAX_KEEP),

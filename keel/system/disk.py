@@ -27,6 +27,17 @@ class Disk:
         with open_descriptor(path, os.O_RDONLY) as descriptor:
             os.fsync(descriptor)
 
+    def write_at(self, path: Path, offset: int, data: bytes) -> None:
+        """Overwrite or extend an existing file."""
+        with open_descriptor(path, os.O_WRONLY) as descriptor:
+            os.lseek(descriptor, offset, os.SEEK_SET)
+            while data:
+                data = data[os.write(descriptor, data) :]
+
+    def truncate(self, path: Path, size: int) -> None:
+        with open_descriptor(path, os.O_WRONLY) as descriptor:
+            os.ftruncate(descriptor, size)
+
     def link(self, source: Path, target: Path) -> None:
         """Create a hard link. Raises FileExistsError if the target exists."""
         os.link(source, target, follow_symlinks=False)

@@ -3,12 +3,15 @@
 Invariants:
 (F1) A file is replaced as a whole, so a reader sees either the old or the new content. The order
      is: write a temporary file beside it with the final mode and owner, sync that file, rename it,
-     and sync the directory. `replace_end` is the only exception.
+     and sync the directory. `replace_end` and `edit_shared` are the exceptions.
 (F2) Once a call has returned, its change survives a power cut.
 (F3) The name of a temporary file contains the writer's process ID. `names` never lists such a file,
      and `make_dir` removes the file once that process has exited.
 (F4) Only regular files are read, and never through a symbolic link in the last path component.
-     `read` has a size limit.
+     `read` has a size limit. Only `read_shared` and `edit_shared` follow a link.
+(F5) `edit_shared` writes nothing before the first byte that differs. The order is: check that the
+     file is writable, write the spare copy, write the rest of the new content with blanks up to the
+     old size, sync, cut off the blanks, sync, and remove the copy. A failed write is undone.
 """
 
 import errno
@@ -65,6 +68,53 @@ class DurableFiles:
             file.write(data)
             file.truncate(max(size, file.tell()))
             os.fsync(file.fileno())
+
+    def read_shared(self, path: Path, *, max_bytes: int) -> bytes | None:
+        with disk_errors(path):
+            try:
+                return _read(path, max_bytes, follow=True)
+            except FileNotFoundError:
+                return None
+
+    def edit_shared(self, path: Path, old: bytes, new: bytes, *, spare: Path | None) -> bool:
+        """Change the file in place, unless another program has changed it (F5)."""
+        target = Path(os.path.realpath(path))
+        with disk_errors(path):
+            self._disk.write_at(target, 0, b"")
+        if spare is not None:
+            self.write(spare, old)
+        try:
+            with disk_errors(path):
+                is_unchanged = self._has_content(target, old)
+                if is_unchanged:
+                    self._overwrite(target, old, new)
+        except DiskTrouble:
+            if spare is not None and self._has_content(target, old):
+                self.remove(spare)
+            raise
+        if spare is not None:
+            self.remove(spare)
+        return is_unchanged
+
+    def _has_content(self, path: Path, content: bytes) -> bool:
+        with disk_errors(path), _open_regular(path, "rb") as file:
+            return file.read(len(content) + 1) == content
+
+    def _overwrite(self, path: Path, old: bytes, new: bytes) -> None:
+        offset = len(os.path.commonprefix((old, new)))
+        if offset < len(new):
+            try:
+                self._disk.write_at(path, offset, new.ljust(len(old))[offset:])
+                self._disk.sync_file(path)
+            except OSError:
+                self._disk.truncate(path, len(old))
+                self._disk.write_at(path, offset, old[offset:])
+                self._disk.sync_file(path)
+                raise
+        # If another program has appended a line during the sync, the blanks stay.
+        if len(new) < len(old) == path.stat().st_size:
+            self._disk.truncate(path, len(new))
+            self._disk.sync_file(path)
 
     def write(
         self, path: Path, data: bytes, *, mode: int = 0o600, owner: str | None = None
@@ -218,9 +268,9 @@ def _open_regular(path: Path, mode: Literal["rb", "r+b"]) -> Iterator[BinaryIO]:
         yield file
 
 
-def _read(path: Path, max_bytes: int) -> bytes:
+def _read(path: Path, max_bytes: int, *, follow: bool = False) -> bytes:
     data = b""
-    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | (0 if follow else os.O_NOFOLLOW))
     try:
         info = os.fstat(descriptor)
         if not stat.S_ISREG(info.st_mode):

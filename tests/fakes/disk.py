@@ -26,6 +26,7 @@ class Primitive:
     path: str
     target: str = ""
     data: bytes = b""
+    offset: int = 0
     mode: int = 0
     owner: str | None = None
 
@@ -57,6 +58,14 @@ class RecordingDisk(Disk):
 
     def sync_file(self, path: Path) -> None:
         self._happen("sync_file", path)
+
+    def write_at(self, path: Path, offset: int, data: bytes) -> None:
+        self._happen("write_at", path, offset=offset, data=data)
+        super().write_at(path, offset, data)
+
+    def truncate(self, path: Path, size: int) -> None:
+        self._happen("truncate", path, offset=size)
+        super().truncate(path, size)
 
     def link(self, source: Path, target: Path) -> None:
         self._happen("link", source, target=self._below(target))
@@ -107,6 +116,7 @@ class RecordingDisk(Disk):
         *,
         target: str = "",
         data: bytes = b"",
+        offset: int = 0,
         mode: int = 0,
         owner: str | None = None,
     ) -> None:
@@ -115,6 +125,7 @@ class RecordingDisk(Disk):
             path=self._below(path),
             target=target,
             data=data,
+            offset=offset,
             mode=mode,
             owner=owner,
         )
@@ -172,6 +183,13 @@ class DiskModel:
             case "sync_file":
                 found = self._file(step.path)
                 found.synced = found.data
+            case "write_at":
+                found = self._file(step.path)
+                end = step.offset + len(step.data)
+                found.data = found.data[: step.offset] + step.data + found.data[end:]
+            case "truncate":
+                found = self._file(step.path)
+                found.data = found.data[: step.offset]
             case "link":
                 target, target_name = self._place(step.target)
                 target.entries[target_name] = parent.entries[name]

@@ -46,6 +46,7 @@ CAUSES = {
     "etcd-voter-silent": ("etcd/local/test_changed_by_hand", "another voter's etcd is stopped"),
     "etcd-waits": ("etcd/local/test_changed_by_hand", "a running etcd is masked"),
     "file-exposed": ("warnings_node", "chmod and chown of keel's directory"),
+    "hosts-outdated": ("node/test_hosts_file", "/etc/hosts is immutable"),
     "interface-changed": ("warnings_node", "ip link set down"),
     "interface-missing": ("warnings_node", "ip link delete"),
     "join-unconfirmed": ("monitoring/test_warning_causes", "the confirmation is lost"),

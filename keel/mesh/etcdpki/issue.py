@@ -140,13 +140,15 @@ def sign_leaf(
     serial: bytes,
     now: datetime,
     life: timedelta | None = None,
+    in_domain: bool = False,
 ) -> x509.Certificate:
     """Sign a leaf of kind PROGRAM or SERVER directly with the root, for the key in `request`.
 
     `name` is the name of the program, or for SERVER the name of the member. `life` shortens the
-    default validity of one year.
+    default validity of one year. `in_domain` adds the name NAME.keel to a SERVER certificate.
     """
-    return _issue(kind, check_request(request).public, root, address, serial, now, name, life)
+    public = check_request(request).public
+    return _issue(kind, public, root, address, serial, now, name, life, in_domain=in_domain)
 
 
 def member_leaf(
@@ -201,6 +203,8 @@ def _issue(
     now: datetime,
     name: str = "",
     life: timedelta | None = None,
+    *,
+    in_domain: bool = False,
 ) -> x509.Certificate:
     parent = issuer.certificate
     now = now.astimezone(UTC)
@@ -210,7 +214,8 @@ def _issue(
         expected = f"a date from {first:%F} to {last:%F}, when the issuer is valid"
         raise PkiRejected("issuer-dates", got=f"the date {now:%F}", expected=expected)
     certs.check_key(issuer.key, parent)
-    template = template_for(kind, *certs.parse_root_name(parent.issuer), address, name)
+    mesh, generation = certs.parse_root_name(parent.issuer)
+    template = template_for(kind, mesh, generation, address, name, in_domain=in_domain)
     start = now - (SERVER_BACKDATED if kind is CertificateKind.SERVER else BACKDATED)
     end = start + BACKDATED + (life or template.life)
     validity = max(start, first), min(end, last)

@@ -18,7 +18,7 @@ from msgspec import Struct
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs
-from keel.types import LOCALHOST, MeshId
+from keel.types import LOCALHOST, NAME_DOMAIN, MeshId
 
 ROOT_LIFE = timedelta(days=3650)
 """How long a root certificate is valid."""
@@ -84,11 +84,14 @@ def template_for(
     generation: int,
     address: IPv6Address = LOCALHOST,
     name: str = "",
+    *,
+    in_domain: bool = False,
 ) -> Template:
     """Return the template for one kind of certificate.
 
     `name` is the number of an intermediate, or the name of a program. For SERVER it is the member's
-    name, or empty if several members have that name.
+    name, or empty if several members have that name. `in_domain` adds NAME.keel, which keel 0.2
+    rejects.
     """
     addresses = [x509.IPAddress(address), x509.IPAddress(LOCALHOST)]
     match kind:
@@ -107,12 +110,25 @@ def template_for(
             uri = x509.UniformResourceIdentifier(certs.client_uri(mesh, address))
             return _leaf("keel-client", LEAF_LIFE, [uri], CLIENT_AUTH)
         case CertificateKind.SERVER:
-            hosts = ["localhost", name, f"{name}.{mesh}"] if name else ["localhost"]
+            hosts = server_names(mesh, name, in_domain=in_domain)
             names = [*addresses, *map(x509.DNSName, hosts)]
             return _leaf("keel-server", LEAF_OF_ROOT_LIFE, names, SERVER_AUTH)
         case CertificateKind.PROGRAM:  # It has no address, so etcd's peer port rejects it.
             uri = x509.UniformResourceIdentifier(certs.program_uri(mesh, address, name))
             return _leaf("keel-program", LEAF_OF_ROOT_LIFE, [uri], CLIENT_AUTH)
+
+
+def server_names(mesh: MeshId, name: str, *, in_domain: bool) -> list[str]:
+    """Return the DNS names in the certificate of a member's client port."""
+    if not name:
+        return ["localhost"]
+    names = ["localhost", name, f"{name}.{mesh}"]
+    return [*names, f"{name}.{NAME_DOMAIN}"] if in_domain else names
+
+
+def dns_names(certificate: x509.Certificate) -> list[str]:
+    names = certs.find_extension(certificate, x509.SubjectAlternativeName) or ()
+    return [entry.value for entry in names if isinstance(entry, x509.DNSName)]
 
 
 def _leaf(
@@ -212,7 +228,9 @@ def _expected_template(
         name = "".join(texts[1:2])  # after localhost
     elif kind is CertificateKind.PROGRAM:
         name = "".join(texts[:1]).rpartition("/")[2]
-    return template_for(kind, *certs.parse_root_name(issuer.issuer), address, name)
+    mesh, generation = certs.parse_root_name(issuer.issuer)
+    in_domain = f"{name}.{NAME_DOMAIN}" in texts
+    return template_for(kind, mesh, generation, address, name, in_domain=in_domain)
 
 
 def _describe(value: object) -> str:

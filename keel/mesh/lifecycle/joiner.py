@@ -37,7 +37,7 @@ from keel.mesh.lifecycle.join_contact import RETRY_SECONDS, TRY_SECONDS
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
-from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
+from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
@@ -290,6 +290,7 @@ def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     with store.locked(host):
         host.installation.complete(etcd=self_record.is_capable(host, spec))
         tunnel.bring_up(host, spec, node)
+    hosts_file.update(host, spec, node)
     units.start_units(host)
 
 

@@ -24,7 +24,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.node import store, units
+from keel.mesh.node import hosts_file, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, firewall
 from keel.outcome import Done, Plan
@@ -66,6 +66,7 @@ def _plan(host: Host, spec: Spec, node: Node) -> Plan:
         (bool(names), "tell-members", ", ".join(names), notify),
         (_is_in_cluster(host), "stop-etcd", "etcd", "stop etcd and move its data aside"),
         (True, "lower", "interface, firewall, units", take_down),
+        hosts_file.plan(host, spec, None),
         (True, "move-aside", str(host.paths.left), move_aside),
     )
 
@@ -86,6 +87,7 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
         host.wireguard.drop_interface(spec.network.wireguard.interface)
         host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
         host.machine.unbound_tcp()
+        hosts_file.clear(host)
         host.files.remove(host.paths.textfile)
         host.files.remove(host.paths.spec_cache)
         _move_aside(host, node)

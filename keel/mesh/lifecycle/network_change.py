@@ -5,7 +5,7 @@ import math
 from keel.mesh.channel import catch_up
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import remove
-from keel.mesh.node import last_pass, net_settings, pending_change, self_record, store
+from keel.mesh.node import hosts_file, last_pass, net_settings, pending_change, self_record, store
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Host
@@ -44,6 +44,8 @@ def mesh_up(host: Host, spec: Spec) -> None:
         commit_confirm.apply_state(host, spec)
         if last_pass.age(host, host.paths.tended) == math.inf:
             last_pass.note_tend(host)  # a container's monotonic clock does not start at zero
+    # cloud-init may have rewritten the file during the boot.
+    hosts_file.update(host, spec, store.require(host))
 
 
 def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
@@ -60,4 +62,5 @@ def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
             "this node",
             "update the record that this node publishes about itself",
         ),
+        hosts_file.plan(host, spec, node),
     )

@@ -104,6 +104,10 @@ class View(Struct, frozen=True, kw_only=True):
     def named(self, name: NodeName) -> tuple[Member, ...]:
         return tuple(member for member in self.members if name in member.names)
 
+    def has_own_name(self, member: Member) -> bool:
+        """Whether no other member has this member's name (N3)."""
+        return self.named(member.name) == (member,)
+
 
 def view(roster: Roster) -> View:
     resolution = resolve(roster)

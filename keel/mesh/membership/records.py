@@ -51,6 +51,7 @@ PACKAGE = "package"  # asks for the versions of a member's etcd package
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
 REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
 REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
+DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
 
 # A member also lists these in `versions` while its spec has such destinations.
 SENDS_ALERTS = "sends-alerts"
@@ -404,6 +405,7 @@ _MESSAGES = (
     RECOVERY_FILE,
     REPLACEMENT,
     REACH,
+    DOMAIN_NAME,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))
 

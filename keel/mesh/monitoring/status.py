@@ -20,6 +20,7 @@ from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import (
     clock_skew,
     clone_watch,
+    hosts_file,
     last_pass,
     pending_change as pendingchange,
     self_record,
@@ -160,6 +161,8 @@ def _local_warnings(
     if failure := last_pass.failed_sync(host):
         text, remedy = failure
         yield warn("sync-failed", detail=text, remedy=remedy)
+    if problem := hosts_file.current_problem(host):
+        yield warn("hosts-outdated", detail=problem)
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
     if host.files.exists(host.paths.pending_join(node.mesh)):

@@ -146,6 +146,11 @@ KINDS: Mapping[str, WarningKind] = {
         "the last `keel mesh sync` failed, so this node may miss new and removed members: {detail}",
         "run `keel mesh sync` to retry",
     ),
+    "hosts-outdated": _warning(
+        "keel cannot update the members' names in /etc/hosts: {detail}",
+        "fix that problem, then run `keel mesh sync`. If keel must not change the file, set"
+        " network.hosts_file: off in /etc/keel/spec.yaml, and run `keel spec apply`",
+    ),
     "state-damaged": _warning(
         "the state file {subject} was damaged: {detail}",
         "check the disk with `dmesg` and `smartctl -a DEVICE`. keel keeps damaged files in"

@@ -64,7 +64,10 @@ def _from_state(host: Host, error: SpecError) -> Spec:
     spec = Spec(
         installation=Installation(mode=Mode.CLOUD_ADVANCED if capable else Mode.CLOUD),
         node=model.Node(name=me.name),
-        network=Network(tcp_bound=TcpBound.OFF),  # The passes leave the host's TCP alone.
+        network=Network(
+            tcp_bound=TcpBound.OFF,  # The passes leave the host's TCP alone.
+            hosts_file=(_load_cached(host) or Spec()).network.hosts_file,
+        ),
         overlays=Overlays(etcd=Overlay.ENABLED if capable else Overlay.DISABLED),
         monitor=cached_monitor(host),  # The error must still cause an alert.
         backup=_cached_backup(host),

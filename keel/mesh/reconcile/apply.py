@@ -11,7 +11,7 @@ from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, star
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import etcd_status
-from keel.mesh.node import net_settings, self_record, spec_file, store, units
+from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store, units
 from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import diff, tend
@@ -163,6 +163,8 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
             spec_file.update_cache(host)
+    if not hosts_file.update(host, spec, node):  # A failure was reported, and is no completed step.
+        steps = tuple(step for step in steps if step.action != Action.WRITE_HOSTS)
     if Action.ENABLE in due:  # This is outside the lock, because the started units take it.
         units.start_units(host)
     return steps
@@ -178,6 +180,7 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
         in_force=net_settings.load(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
+        hosts_outdated=hosts_file.is_outdated(host, spec, node),
     )
 
 

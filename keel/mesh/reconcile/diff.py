@@ -18,7 +18,7 @@ from keel.mesh.node import pending_change
 from keel.mesh.node.pending_change import Settings, settings_of
 from keel.outcome import Plan, Step
 from keel.ports import CHANNEL_PORT, UnitState, WgDevice
-from keel.spec.model import Spec, TcpBound
+from keel.spec.model import Spec, Switch, TcpBound
 from keel.types import Capability, Endpoint
 
 ABSENT = "-"
@@ -48,6 +48,7 @@ class Action(StrEnum):
     UNBOUND_TCP = "unbound-tcp"
     ENABLE = "enable-unit"
     KEEP_CHANNELS = "keep-channels"
+    WRITE_HOSTS = "write-hosts"
 
 
 class NodeView(Struct, frozen=True, kw_only=True):
@@ -59,6 +60,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     channel_drop_in: bytes | None
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
+    hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
 
 
 class Difference(Struct, frozen=True):
@@ -97,6 +99,10 @@ def _describe_step(change: Difference) -> str:
             return f"enable and start {change.name.removeprefix('unit.')}"
         case Action.KEEP_CHANNELS:
             return "update the saved copy of monitor.channels"
+        case Action.WRITE_HOSTS if change.wanted == Switch.OFF:
+            return "remove the members' names from /etc/hosts"
+        case Action.WRITE_HOSTS:
+            return "update the members' names in /etc/hosts"
         case _:
             return _describe_interface_step(change)
 
@@ -137,6 +143,10 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
     yield _tcp_bound(spec, view)
     yield _channel_address(view)
     yield _alert_channels(spec, view)
+    if view.hosts_outdated:
+        wanted = spec.network.hosts_file
+        block = "missing or outdated" if wanted is Switch.ON else Switch.ON.value
+        yield Difference("hosts_file", block, wanted=wanted.value, action=Action.WRITE_HOSTS)
     for unit, state in view.units.items():
         now = f"{state.enabled}, {state.active}"
         yield Difference(f"unit.{unit}", now, wanted="enabled, active", action=Action.ENABLE)

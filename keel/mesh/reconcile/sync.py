@@ -23,6 +23,7 @@ from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import (
     clock_check,
     clone_watch,
+    hosts_file,
     last_pass,
     net_settings,
     self_record,
@@ -103,6 +104,7 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
         _announce_self(host, spec, reached)
     if was_away and reached:
         kick_tend(host)  # The tend's steps were waiting for this node to catch up.
+    hosts_file.maintain(host, spec, node)
     clock_check.advance_highest_time(host)
     alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
@@ -152,6 +154,7 @@ def _plan(host: Host, spec: Spec) -> Plan:
         *_plan_renewals(host, spec, node, invites),
         (is_joining, "confirm", "the inviter", "confirm this node's join with the inviter"),
         (bool(names), "exchange-records", names, f"exchange the list of members with {names}"),
+        hosts_file.plan(host, spec, node),
     )
 
 

@@ -25,8 +25,8 @@ from tests.fakes.host import VOLATILE, FakeNode
 from tests.flow.faults.kill import Story, forked, tolerate
 from tests.flow.world import World
 
-GROWS = frozenset({"create", "mkdir"})
-CHANGES = GROWS | {"link", "rename", "unlink", "rmdir", "set_access"}
+GROWS = frozenset({"create", "mkdir", "write_at"})
+CHANGES = GROWS | {"link", "rename", "unlink", "rmdir", "set_access", "truncate"}
 
 
 class Trouble(Enum):

@@ -23,6 +23,7 @@ from tests.flow.arranged import arranged
 from tests.flow.faults import (
     stories_accept,
     stories_credentials,
+    stories_names,
     stories_removal,
     stories_replace,
     stories_reset,
@@ -479,6 +480,7 @@ STORIES = {
     "form, a member": Story(three_that_can_now, form, form_again, one_cluster, "b", 200),
     **stories_accept.STORIES,
     **stories_credentials.STORIES,
+    **stories_names.STORIES,
     **stories_removal.STORIES,
     **stories_rotation.STORIES,
     **stories_replace.STORIES,

@@ -1,20 +1,25 @@
 """Renews the certificate of etcd's client port, which the signer signs directly with the root."""
 
+from cryptography import x509
+
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.etcd.ca.renew import WHAT
 from keel.mesh.etcd.credentials import programs
-from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.renewalpolicy import Term
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import CREDENTIALS
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import CREDENTIALS, DOMAIN_NAME
+from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.types import NAME_DOMAIN
 
 
 def renew(state: State) -> StepResult:
-    """Request the certificate when it is missing or due.
+    """Request the certificate when it is missing, is due, or lacks the name NAME.keel.
 
     A refusal is reported as waiting, because etcd can serve the member's leaf on the client port.
     """
@@ -24,11 +29,13 @@ def renew(state: State) -> StepResult:
         return nothing("not needed until this node runs etcd and the mesh has a signer")
     if not signer.speaks(CREDENTIALS):
         return nothing(f"keel on the signer {signer.display} is too old to sign this certificate")
+    is_valid = False
     if state.server is not None:
         leaf = state.server[1].leaf
         root = signing_issuer(state, leaf)
         term = Term(certificate=leaf, issuer=root, address=state.node.address)
-        if root is not None and not term.is_due(host.clock.now()):
+        is_valid = root is not None and not term.is_due(host.clock.now())
+        if is_valid and not _lacks_name(state.node, signer, leaf):
             expiry = codec.format_time(leaf.not_valid_after_utc)
             return nothing(f"the certificate of etcd's client port is valid until {expiry}")
     with state.locked() as current:
@@ -37,8 +44,21 @@ def renew(state: State) -> StepResult:
         result = programs.request_certificate(host, state.node, None, key)
     except Refused as error:
         result = Waiting(what=WHAT, waiting_for=signer.display, why=error.summary())
+    if is_valid and (isinstance(result, Waiting) or _lacks_name(state.node, signer, result)):
+        # The next pass asks with the same key, so the signer issues no further certificate for it.
+        name = f"{state.node.name}.{NAME_DOMAIN}"
+        why = result.why if isinstance(result, Waiting) else "its list of members differs"
+        return nothing(f"the signer {signer.display} has not certified {name} yet: {why}")
     if isinstance(result, Waiting):
         return waits(result)
     with state.locked():
         host.files.write(host.paths.server(number) / "cert.pem", certs.pem(result))
     return done("received a new certificate for etcd's client port")
+
+
+def _lacks_name(node: Node, signer: Member, leaf: x509.Certificate) -> bool:
+    """Whether the signer could add NAME.keel to this certificate."""
+    me = node.me
+    if me is None or not node.view.has_own_name(me) or not signer.speaks(DOMAIN_NAME):
+        return False
+    return f"{me.name}.{NAME_DOMAIN}" not in profile.dns_names(leaf)

@@ -8,6 +8,8 @@ Invariants:
      certificate was only superseded, as in a rollback.
 (D4) The number of certificates is limited for each member and for each branch of admissions, so
      that the certificates of one branch fit in the CRL.
+(D5) The certificate of a client port has the name that the signer's roster gives the member, and
+     only if no other member has that name. It has NAME.keel only if the member accepts that form.
 """
 
 from collections.abc import Mapping
@@ -18,7 +20,7 @@ from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import revocation, signing
 from keel.mesh.etcdmsg import RevokeAnswer, credentialmessages as messages, verifygrants
 from keel.mesh.etcdmsg.credentialmessages import IssuedCredential, Program
-from keel.mesh.etcdpki import certs, chain
+from keel.mesh.etcdpki import certs, chain, profile
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.ledger import (
     Event,
@@ -31,6 +33,7 @@ from keel.mesh.etcdpki.ledger import (
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import DOMAIN_NAME
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -67,11 +70,16 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
         raise Refused("credential-not-granted", why, remedy)
     unexpired = unexpired_credentials(ledger, now, member.address)
     valid = [line for line in unexpired if line.serial not in ledger.revoked]
+    node = store.require(host)
+    own_name = member.name if node.view.has_own_name(member) else ""  # (D5)
+    in_domain = member.speaks(DOMAIN_NAME)
+    hosts = [] if name else profile.server_names(node.mesh, own_name, in_domain=in_domain)
     # After a lost answer, send the same certificate again. Only the newest certificate qualifies,
     # because a rotation judges a program by that certificate.
     for line in [line for line in valid if line.name == name][-1:]:
         same = (line.csr_key, line.generation) == (key, generation)
-        if same and line.credential and now - line.time < RESEND_FOR:
+        is_recent = same and now - line.time < RESEND_FOR
+        if is_recent and line.credential and _dns_names(line.credential) == hosts:
             return line.credential
     if any(
         (line.event, line.address, line.name) != (Event.CREDENTIAL, member.address, name)
@@ -104,21 +112,24 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
             "try again when older certificates have expired. For a certificate that is used"
             " elsewhere, run the command on another member",
         )
-    node = store.require(host)
     _refuse_full_branch(node, member, ledger, now)
-    name_is_unique = node.view.named(member.name) == (member,)
     certificate = etcdpki.sign_leaf(
         authority,
         CertificateKind.PROGRAM if name else CertificateKind.SERVER,
         request,
         address=member.address,
-        name=name or (member.name if name_is_unique else ""),
+        name=name or own_name,
+        in_domain=in_domain,
         serial=host.random.bytes(etcdpki.SERIAL_BYTES),
         now=now,
     )
     line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, now, name)
     files.append_grant(host, line)
     return certs.der(certificate)
+
+
+def _dns_names(certificate: bytes) -> list[str]:
+    return profile.dns_names(certs.parse_certificate(certificate))
 
 
 def _refuse_full_branch(node: Node, member: Member, ledger: Ledger, now: datetime) -> None:

@@ -153,7 +153,7 @@ def test_a_refusal_by_the_signer_leaves_the_current_certificate_in_place(world):
 
 
 def test_an_answer_with_another_member_s_certificate_is_rejected(world):
-    """The ledger makes the signer answer the request of b with the certificate of c."""
+    """The ledger makes the signer answer the request of b with a certificate for c's address."""
     host, before = world.host("b"), signed(world, "b")
     with store.locked(host):
         number, key = files.next_key(host, "server", Algorithm.P256)
@@ -161,11 +161,22 @@ def test_an_answer_with_another_member_s_certificate_is_rejected(world):
     now = host.clock.now()
     lines = unexpired_credentials(files.load_ledger(world.host("a")), now)
     line = next(one for one in lines if one.address == world.loaded("b").address)
+    request = etcdpki.new_request(key, world.loaded("b").address)
+    misaddressed = etcdpki.sign_leaf(
+        State(world.host("a")).authority,
+        CertificateKind.SERVER,
+        request,
+        address=world.loaded("c").address,
+        name="b",
+        in_domain=True,
+        serial=pki.serial("misaddressed"),
+        now=now,
+    )
     line = replace(
         line,
         time=now,
-        csr_key=etcdpki.check_request(etcdpki.new_request(key, world.loaded("b").address)).key,
-        credential=certs.der(signed(world, "c").leaf),
+        csr_key=etcdpki.check_request(request).key,
+        credential=certs.der(misaddressed),
         not_after=now + timedelta(days=365),
     )
     files.append_grant(world.host("a"), line)
