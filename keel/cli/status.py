@@ -1,6 +1,6 @@
 """`keel mesh status` and `keel mesh etcd status`, and the text that they print."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from keel import codec
@@ -10,8 +10,10 @@ from keel.errors import Exit
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring import status as status_flow
 from keel.mesh.monitoring.etcd_status import ClusterPhase
+from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.recovery_status import RecoverySummary
 from keel.mesh.monitoring.status_document import (
     ClusterStatus,
@@ -24,6 +26,7 @@ from keel.mesh.monitoring.status_document import (
     to_json,
 )
 from keel.mesh.node import self_record, spec_file
+from keel.mesh.reach.tolerance import LinkKind
 from keel.ports import Host
 
 
@@ -33,8 +36,9 @@ def status(host: Host, *, check: bool) -> Report:
 
     keel contacts every other member. A member is "up" if it responds. A member that does not
     respond is "suspect" at first, and "down" when no packet has arrived from it for 45 seconds.
-    HEARD is the age of the member's last packet. CLOCK is how far the member's clock is ahead of
-    this node's clock.
+    ENDPOINT is the member's address and port, or "through NAME" if the member NAME relays the
+    packets. HEARD is the age of the member's last packet. CLOCK is how far the member's clock is
+    ahead of this node's clock. Paths between other members are listed unless they are direct.
 
     Each warning has a hint that says what to do, and a code in parentheses. The manual explains
     every code in /usr/share/doc/keel/docs/trouble.md.
@@ -49,7 +53,8 @@ def etcd_status(host: Host) -> Report:
     """Show the state of the etcd cluster and of this node's certificates.
 
     The output has the role and health of each etcd member, the leader, and the fault tolerance,
-    which is the number of voters that can still fail before writes stop. It also shows when each
+    which is the number of members that can still fail before writes stop. That number counts the
+    paths between the voters, and the members that relay for them. The output also shows when each
     certificate expires, and any work that is waiting or has failed.
 
     A member is "silent" if its node does not respond. It is "not serving" if the node responds, but
@@ -104,6 +109,8 @@ def status_text(found: Status) -> str:
         f" {node.backend or '<missing>'}, MTU {node.mtu or '<unknown>'}{bound}",
         members_text(found.members) if found.members else _no_members_text(found.warnings),
     ]
+    if paths := "\n".join(_path_lines(found)):
+        parts.append(paths)
     if found.etcd.phase is not ClusterPhase.NONE:
         parts.append(_etcd_text(found.etcd))
     if found.rotation is not None:
@@ -138,13 +145,42 @@ def members_text(members: Iterable[MemberRow]) -> str:
             member.name,
             member.state,
             member.address,
-            f"{member.endpoint} ({member.endpoint_source})" if member.endpoint else "",
+            _endpoint(member),
             _last_packet(member),
             _seconds(member.clock_offset_seconds),
         )
         for member in members
     ]
     return render.table(("NAME", "STATE", "ADDRESS", "ENDPOINT", "HEARD", "CLOCK"), rows)
+
+
+def _endpoint(member: MemberRow) -> str:
+    if member.relay:
+        return f"through {member.relay}"
+    return f"{member.endpoint} ({member.endpoint_source})" if member.endpoint else ""
+
+
+def _path_lines(found: Status) -> Iterator[str]:
+    """Describe the paths between the other members that are up, except the direct paths."""
+    up = {member.name for member in found.members if member.state is Liveness.UP}
+    peers: dict[tuple[str, str | None], list[str]] = {}  # by member and relay
+    unreported: set[str] = set()
+    for row in found.paths:
+        name, peer = row.between
+        if row.path is LinkKind.DIRECT or not up.issuperset(row.between):
+            continue
+        if row.path is LinkKind.UNKNOWN:
+            unreported.update(row.between)
+        else:
+            peers.setdefault((name, row.relay), []).append(peer)
+    for (name, relay), names in peers.items():
+        if relay:
+            yield f"{name} reaches {join_names(names)} through {relay}."
+        else:
+            yield f"{name} has no path to {join_names(names)}."
+    if unreported:
+        names_text = join_names(unreported)
+        yield f"{names_text} did not report their paths. keel assumes that they reach each other."
 
 
 def _no_members_text(warnings: Iterable[WarningRow]) -> str:
@@ -181,11 +217,21 @@ def _cluster_lines(etcd: EtcdSummary) -> Iterator[str]:
         f"cluster {etcd.cluster_id}: {voters}, quorum {etcd.quorum},"
         f" fault tolerance {etcd.fault_tolerance}, leader {leader}"
     )
+    if etcd.fault_tolerance_limited_by is not None:
+        limit = _limit_text(etcd.fault_tolerance_limited_by)
+        yield f"The paths limit the fault tolerance: {limit}."
+        yield "  hint: make the UDP port of one more member reachable. See docs/fault-tolerance.md"
     rows = [
         (member.name, member.id, member.role, _health(member), member.address)
         for member in etcd.members
     ]
     yield render.table(("NAME", "ID", "ROLE", "HEALTH", "ADDRESS"), rows)
+
+
+def _limit_text(names: Sequence[str]) -> str:
+    if not names:
+        return "there is no quorum in which all voters reach each other"
+    return f"writes can stop if {join_names(names)} {'fails' if len(names) == 1 else 'fail'}"
 
 
 def _health(member: EtcdMemberRow) -> str:

@@ -116,8 +116,13 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
         return [m for m in self.members if not m.learner and self.role_of(m) is not Role.VOTER]
 
     @property
+    def serving_voters(self) -> frozenset[SigningKey]:
+        serving = (m for m in self.members if not m.learner and self.role_of(m) is Role.VOTER)
+        return frozenset(member.key for member in serving if member.key)
+
+    @property
     def spare_voters(self) -> int:
-        """How many more voters can fail before writes stop. Negative if writes have stopped."""
+        """How many voters serve beyond the quorum, whatever their paths. Can be negative."""
         return self.voters - len(self.silent_voters) - self.quorum
 
 

@@ -18,7 +18,7 @@ from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
-from keel.mesh.monitoring import etcd_status
+from keel.mesh.monitoring import etcd_status, path_warnings
 from keel.mesh.monitoring.etcd_status import ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
@@ -127,6 +127,7 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
         if code == "etcd-voter-silent":
             detail = "is not serving" if etcd.role_of(voter) else "did not report its state"
             warnings.append(warn(code, subject=name, detail=detail))
+    warnings += path_warnings.voters_apart(mesh, etcd)
     if etcd.voters < SAFE_VOTERS:
         detail = "it has only one voter" if etcd.voters == 1 else "it needs both of its two voters"
         warnings.append(warn("etcd-no-fault-tolerance", detail=detail))

@@ -10,7 +10,8 @@ from keel import VERSION
 from keel.mesh.monitoring.alert_watch import Gauge, gauge
 from keel.mesh.monitoring.etcd_status import ClusterPhase, EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
-from keel.mesh.monitoring.status import MeshReport
+from keel.mesh.monitoring.status import MeshReport, fault_tolerance
+from keel.mesh.reach.messages import PathKind
 
 
 def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
@@ -19,6 +20,10 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
     for state in Liveness:
         text = "The number of other members in each state."
         yield gauge("keel_mesh_members", text, states[state], state=state.value)
+    paths = Counter(mesh.link_to(report.member).kind.value for report in mesh.members)
+    for path in PathKind:
+        text = "The number of other members to which this node has each kind of path."
+        yield gauge("keel_mesh_paths", text, paths[path.value], path=path.value)
     for phase in ClusterPhase:
         text = "1 for this node's current phase in the etcd cluster, otherwise 0."
         yield gauge("keel_etcd_phase", text, etcd.phase is phase, phase=phase.value)
@@ -28,8 +33,8 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
         yield gauge("keel_etcd_members", text, etcd.voters, role="voter")
         yield gauge("keel_etcd_members", text, learners, role="learner")
         yield gauge("keel_etcd_quorum", "The number of voters that a write needs.", etcd.quorum)
-        text = "The number of voters that can still fail before writes stop."
-        yield gauge("keel_etcd_fault_tolerance", text, max(0, etcd.spare_voters))
+        text = "The number of members, voters or relays, that can still fail before writes stop."
+        yield gauge("keel_etcd_fault_tolerance", text, fault_tolerance(mesh, etcd).failures)
     expiries = {kind: certificate.not_valid_after_utc for kind, certificate in etcd.certificates}
     if etcd.programs:
         expiries["program"] = min(program.not_after for program in etcd.programs)

@@ -14,7 +14,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import etcd_status, liveness, liveness_file, recovery_status
+from keel.mesh.monitoring import etcd_status, liveness, liveness_file, path_status, recovery_status
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import (
@@ -30,6 +30,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
+from keel.mesh.reach import tolerance
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.record_types import replace
@@ -53,6 +54,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     node: Node
     device: WgDevice | None
     members: tuple[MemberReport, ...]  # The other members, sorted by name.
+    topology: tolerance.Topology
     tcp_bound: str
     pending_change: pendingchange.PendingChange | None
     etcd_roles: Mapping[SigningKey, str]
@@ -69,6 +71,13 @@ class MeshReport(Struct, frozen=True, kw_only=True):
         """Whether several members exist and all are down. The fault is then probably local."""
         down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
         return down == len(self.members) > 1
+
+    def link_to(self, member: Member) -> tolerance.Link:
+        return self.topology.link(self.node.key, member.key)
+
+
+def fault_tolerance(mesh: MeshReport, etcd: EtcdReport) -> tolerance.Tolerance:
+    return tolerance.fault_tolerance(mesh.topology, etcd.serving_voters, etcd.quorum)
 
 
 def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
@@ -88,7 +97,9 @@ def collect(
     node = state.node
     before = host.wireguard.show(spec.network.wireguard.interface)
     started = host.clock.now()
-    answers = broadcast.ping(host, node, store.others(node), full=True, meanwhile=meanwhile)
+    # The members are asked for their paths once, during the ping.
+    ask_paths = cache(partial(path_status.ask, host, node, meanwhile))
+    answers = broadcast.ping(host, node, store.others(node), full=True, meanwhile=ask_paths)
     ended = host.clock.now()
     device = host.wireguard.show(spec.network.wireguard.interface)
     samples = liveness_file.update(host, device, answers).peers
@@ -122,6 +133,7 @@ def collect(
     if self_record.is_capable(host, spec):
         tend_overdue[node.key] = last_pass.silent_seconds(host)
     digests = {hello.digest for hello in hellos.values()}
+    down = {report.member.key for report in reports if report.state is liveness.Liveness.DOWN}
     change = store.load_pending_change(host)
     recovery = recovery_status.summarize(state)
     return MeshReport(
@@ -129,6 +141,7 @@ def collect(
         node=node,
         device=device,
         members=tuple(replace(r, small_packets_only=r.member in small) for r in reports),
+        topology=path_status.topology(host, node, device, ask_paths(), down),
         tcp_bound=host.machine.tcp_bound_now(),
         pending_change=change,
         etcd_roles={key: hello.etcd for key, hello in hellos.items()},

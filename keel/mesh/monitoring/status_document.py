@@ -4,8 +4,10 @@ The records have the fields of the JSON document, in its order. The document may
 existing field never changes.
 """
 
+from collections.abc import Iterator
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
+from itertools import combinations
 from typing import Literal
 
 from msgspec import Struct, field, to_builtins
@@ -20,11 +22,14 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.membership import roster
 from keel.mesh.monitoring.etcd_status import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
+from keel.mesh.monitoring.path_warnings import relay_name
 from keel.mesh.monitoring.recovery_status import RecoverySummary
-from keel.mesh.monitoring.status import MemberReport, MeshReport
+from keel.mesh.monitoring.status import MemberReport, MeshReport, fault_tolerance
 from keel.mesh.monitoring.status_warnings import warnings
 from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
 from keel.mesh.node.pending_change import PendingChange
+from keel.mesh.reach.relay_addresses import is_relayed
+from keel.mesh.reach.tolerance import LinkKind
 from keel.spec.model import Spec
 from keel.types import Capability, FormationId, MeshId, Mode
 
@@ -53,13 +58,23 @@ class MemberRow(Struct, frozen=True, kw_only=True):
     name: str
     address: IPv6Address
     state: Liveness
-    endpoint: str | None
+    endpoint: str | None  # None, too, while WireGuard sends through a relay.
     endpoint_source: Literal["static", "learned"]
+    path: LinkKind  # Never UNKNOWN.
+    relay: str | None
     rx_age_seconds: float | None
     rx_age_at_most_seconds: float | None
     handshake_age_seconds: float | None
     clock_offset_seconds: float | None
     capable: bool
+
+
+class PathRow(Struct, frozen=True, kw_only=True):
+    """The path between two members. One of them may be this node."""
+
+    between: tuple[str, str]
+    path: LinkKind
+    relay: str | None
 
 
 class PendingChangeSummary(Struct, frozen=True, kw_only=True):
@@ -118,6 +133,7 @@ class EtcdSummary(Struct, frozen=True, kw_only=True):
     learners: int | None
     quorum: int | None
     fault_tolerance: int | None
+    fault_tolerance_limited_by: tuple[str, ...] | None  # See `Tolerance.limited_by`.
     signer: str | None = field(name="holder")
     removed_signer: str | None = field(name="holder_removed")
     members: tuple[EtcdMemberRow, ...]
@@ -142,6 +158,7 @@ class Status(Struct, frozen=True, kw_only=True):
     mesh: MeshSummary
     node: NodeSummary = field(name="self")
     members: tuple[MemberRow, ...]
+    paths: tuple[PathRow, ...]
     pending_change: PendingChangeSummary | None = field(name="window")
     etcd: EtcdSummary
     rotation: RotationSummary | None
@@ -185,7 +202,8 @@ def summarize(
             mtu=mesh.device.mtu if mesh.device else None,
             tcp_bound=mesh.tcp_bound,
         ),
-        members=tuple(_member(report, now) for report in mesh.members),
+        members=tuple(_member(mesh, report, now) for report in mesh.members),
+        paths=tuple(_paths(mesh)),
         pending_change=_pending_change(mesh.pending_change) if mesh.pending_change else None,
         etcd=_etcd(mesh, etcd),
         rotation=etcd.rotation,
@@ -197,21 +215,38 @@ def summarize(
     )
 
 
-def _member(report: MemberReport, now: datetime) -> MemberRow:
+def _member(mesh: MeshReport, report: MemberReport, now: datetime) -> MemberRow:
     handshake = report.peer.latest_handshake if report.peer else None
     endpoint = report.peer.endpoint if report.peer else None
+    relay = relay_name(mesh, report.member)
+    # For a relayed member, WireGuard has a relay address, or a direct endpoint that is being tried.
+    if relay or is_relayed(endpoint):
+        endpoint = None
     return MemberRow(
         name=report.member.display,
         address=report.member.address,
         state=report.state,
         endpoint=None if endpoint is None else str(endpoint),
         endpoint_source="static" if endpoint in report.member.endpoints else "learned",
+        path=mesh.link_to(report.member).kind,
+        relay=relay,
         rx_age_seconds=_seconds(report.silent_seconds),
         rx_age_at_most_seconds=_seconds(report.silent_at_most),
         handshake_age_seconds=_seconds(None if handshake is None else now - handshake),
         clock_offset_seconds=_seconds(report.clock_offset, 3),
         capable=report.member.capable,
     )
+
+
+def _paths(mesh: MeshReport) -> Iterator[PathRow]:
+    node = mesh.node
+    members = [(report.member.display, report.member.key) for report in mesh.members]
+    if node.me:
+        members.append((node.me.display, node.key))
+    for (name, key), (other_name, other_key) in combinations(sorted(members), 2):
+        link = mesh.topology.link(key, other_key)
+        relay = node.name_of(link.relay) if link.relay else None
+        yield PathRow(between=(name, other_name), path=link.kind, relay=relay)
 
 
 def _seconds(duration: timedelta | float | None, digits: int = 1) -> float | None:
@@ -233,6 +268,10 @@ def _pending_change(change: PendingChange) -> PendingChangeSummary:
 
 def _etcd(mesh: MeshReport, etcd: EtcdReport) -> EtcdSummary:
     listed = etcd.members
+    tolerance = fault_tolerance(mesh, etcd)
+    limited_by = None
+    if tolerance.limited_by is not None:
+        limited_by = tuple(sorted(map(mesh.node.name_of, tolerance.limited_by)))
     return EtcdSummary(
         phase=etcd.phase,
         cluster_id=None if etcd.cluster_id is None else id_text(etcd.cluster_id),
@@ -242,7 +281,8 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> EtcdSummary:
         voters=etcd.voters if listed else None,
         learners=len(listed) - etcd.voters if listed else None,
         quorum=etcd.quorum if listed else None,
-        fault_tolerance=max(0, etcd.spare_voters) if listed else None,
+        fault_tolerance=tolerance.failures if listed else None,
+        fault_tolerance_limited_by=limited_by,
         signer=etcd.signer,
         removed_signer=etcd.lost_signer,
         members=tuple(_etcd_member(member, etcd) for member in listed),

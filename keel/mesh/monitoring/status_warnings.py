@@ -7,7 +7,7 @@ from keel import codec
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.monitoring import etcd_warnings
+from keel.mesh.monitoring import etcd_warnings, path_warnings
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
@@ -34,10 +34,6 @@ COPIED_KEY = (
 REPAIR_INTERFACE = (
     "run `keel mesh up` to repair this node's WireGuard interface. Then run `keel mesh status`"
     " again"
-)
-CHECK_OWN_NETWORK = (
-    "no other member responds, so check this node's own network first. Then check that the other"
-    " members are running and that their UDP ports are reachable"
 )
 
 
@@ -76,15 +72,15 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWar
         )
     elif found:
         local_remedy = REPAIR_INTERFACE
-    elif mesh.cut_off:
-        local_remedy = CHECK_OWN_NETWORK
+    elif {report.state for report in mesh.members} == {Liveness.DOWN}:
+        local_remedy = path_warnings.remedy_for_no_member(mesh)
     if mesh.device is not None and not mesh.units.listens:
         found.append(warn("channel-down"))
     if removed := mesh.removed:
         found.append(warn("node-removed", detail=removed.summary(), remedy=removed.remedy()))
     found += _all_silent(mesh)
     for report in mesh.members:
-        found += _member_warnings(spec, report, now, local_remedy)
+        found += _member_warnings(spec, mesh, report, now, local_remedy)
     found += _blocks(mesh)
     for clash in node.view.warnings:
         found.append(warn(clash.code, subject=node.name_of(clash.subject), detail=clash.text))
@@ -120,11 +116,12 @@ def _all_silent(mesh: MeshReport) -> Iterator[StatusWarning]:
     ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
     if all(age >= ALL_SILENT_SECONDS for age in ages):
         detail = f"for {min(ages) / 60:.0f} minutes" if ages else "since the interface came up"
-        yield warn("all-silent", subject=mesh.node.name, detail=detail)
+        silent = warn("all-silent", subject=mesh.node.name, detail=detail)
+        yield replace(silent, remedy=f"{silent.remedy}. {path_warnings.ways_to_connect(mesh)}")
 
 
 def _member_warnings(
-    spec: Spec, report: MemberReport, now: datetime, local_remedy: str
+    spec: Spec, mesh: MeshReport, report: MemberReport, now: datetime, local_remedy: str
 ) -> Iterator[StatusWarning]:
     """`local_remedy` is set if the fault is probably on this node."""
     name = report.member.display
@@ -132,10 +129,11 @@ def _member_warnings(
         silence = report.silent_seconds
         since = None if silence is None else now - timedelta(seconds=silence)
         detail = _describe_silence(report)
-        down = warn("member-down", subject=name, detail=detail, remedy=local_remedy)
+        remedy = local_remedy or path_warnings.remedy_for_down(mesh, report.member)
+        down = warn("member-down", subject=name, detail=detail, remedy=remedy)
         yield replace(down, since=since)
     elif report.small_packets_only:
-        yield warn("path-mtu", subject=name)
+        yield path_warnings.small_packets_only(mesh, report.member)
     elif report.state is Liveness.SUSPECT:
         remedy = local_remedy or (_remedy_for_no_answer(spec, report, now) if report.heard else "")
         yield warn("member-suspect", subject=name, detail=_describe_silence(report), remedy=remedy)
@@ -178,8 +176,9 @@ def _remedy_for_no_answer(spec: Spec, report: MemberReport, now: datetime) -> st
     handshake = report.peer.latest_handshake if report.peer else None
     if handshake is None or abs(now - handshake) >= HANDSHAKE_LIFE:
         return (
-            f"packets from {name} arrive, but the WireGuard handshake does not complete. Check that"
-            f" this node can reach the UDP port of {name} through every firewall on the way"
+            f"packets from {name} arrive, but the WireGuard handshake does not complete. The"
+            f" packets of this node probably do not reach {name}. Check the routers and firewalls"
+            f" on the way, and run `keel mesh status` on {name}"
         )
     if report.shut:
         return (

@@ -50,15 +50,14 @@ _warning = partial(WarningKind, Severity.WARNING)
 KINDS: Mapping[str, WarningKind] = {
     "member-down": _critical(
         "{subject} is down: {detail}",
-        "check that {subject} is running and that its UDP port is reachable. Then run `keel mesh"
-        " status` on {subject}",
+        "check that {subject} is running and online. Then run `keel mesh status` on {subject}",
     ),
     "member-suspect": _warning(
         "{subject} may be down: {detail}", "run `keel mesh status` again in 30 seconds"
     ),
     "path-mtu": _critical(
-        "the network between this node and {subject} drops full-size packets. Small messages"
-        " arrive, but joins, membership updates and large etcd writes fail on this path",
+        "{detail} drops full-size packets. Small messages arrive, but joins, membership updates and"
+        " large etcd writes fail on this path",
         f"set network.wireguard.mtu: {MIN_MTU} in the spec on both members, and run `keel spec"
         f" apply` on each. If the MTU is already {MIN_MTU}, fix the network so that it carries"
         f" packets of {FULL_PACKET} bytes",
@@ -213,6 +212,11 @@ KINDS: Mapping[str, WarningKind] = {
         "etcd on {subject} {detail}",
         "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
         " {subject} shows etcd's errors",
+    ),
+    "etcd-voters-apart": _warning(
+        "etcd's voters do not all reach each other: there is no path {detail}",
+        "wait a minute, while keel searches for a path. If the warning remains, run `keel mesh"
+        " status` on these voters",
     ),
     "etcd-no-fault-tolerance": _warning(
         "the etcd cluster has no fault tolerance: {detail}",

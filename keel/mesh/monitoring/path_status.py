@@ -1,0 +1,42 @@
+"""Collects the paths between the members, for the status. Read-only."""
+
+from collections.abc import Collection, Mapping
+
+from keel.mesh.channel import rpc
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import REACH
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.reach.current_paths import current_paths
+from keel.mesh.reach.messages import AskReach, ReachAnswer
+from keel.mesh.reach.tolerance import Topology
+from keel.ports import Host, Meanwhile, WgDevice
+from keel.types import SigningKey
+
+
+def ask(host: Host, node: Node, meanwhile: Meanwhile | None) -> Mapping[Member, ReachAnswer]:
+    """Ask the members for their paths. In a mesh of two, this node knows the only path."""
+    others = store.others(node)
+    asked = {member: AskReach() for member in others if len(others) > 1 and member.speaks(REACH)}
+    replies = rpc.call_all(
+        host, node, asked, REACH, ReachAnswer, timeout_seconds=rpc.PING_SECONDS, meanwhile=meanwhile
+    )
+    return rpc.bodies(replies)
+
+
+def topology(
+    host: Host,
+    node: Node,
+    device: WgDevice | None,
+    answers: Mapping[Member, ReachAnswer],
+    down: Collection[SigningKey],
+) -> Topology:
+    """Combine this node's paths with the answers. This node has no path to the members `down`."""
+    reports = {
+        member.key: {path.member: path for path in answer.paths}
+        for member, answer in answers.items()
+    }
+    own = current_paths(host, node, device)
+    reports[node.key] = {key: path for key, path in own.items() if key not in down}
+    can_relay = frozenset(member.key for member in node.view.members if member.speaks(REACH))
+    return Topology(reports=reports, can_relay=can_relay)

@@ -1,0 +1,123 @@
+"""The warnings and hints that depend on the paths between the members. Pure."""
+
+from collections.abc import Iterator
+from itertools import combinations
+
+from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.records import REACH
+from keel.mesh.monitoring.etcd_status import EtcdReport
+from keel.mesh.monitoring.status import MeshReport, fault_tolerance
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
+from keel.mesh.reach.tolerance import LinkKind
+from keel.mesh.wireguard.wgconf import FULL_PACKET
+from keel.spec.model import MIN_MTU
+
+FULL_RELAYED_PACKET = FULL_PACKET + 64  # A second WireGuard and UDP header, IPv4, and padding.
+
+
+def relay_name(mesh: MeshReport, member: Member) -> str | None:
+    """Return the name of the member through which this node reaches `member`, if any."""
+    relay = mesh.link_to(member).relay
+    return mesh.node.name_of(relay) if relay else None
+
+
+def remedy_for_down(mesh: MeshReport, member: Member) -> str:
+    """Return the remedy for a member that is down while other members respond."""
+    name = member.display
+    witnesses = [
+        other.member.display
+        for other in mesh.members
+        if other.member.key in mesh.topology.reports
+        and other.member.key != member.key
+        and mesh.topology.link(other.member.key, member.key).kind is not LinkKind.NONE
+    ]
+    if witnesses:
+        reports = f"{join_names(witnesses)} {'reports' if len(witnesses) == 1 else 'report'}"
+        remedy = (
+            f"{reports} a path to {name}, so {name} is probably running. Run `keel mesh status` on"
+            f" {name}"
+        )
+    else:
+        remedy = warn("member-down", subject=name).remedy
+    if member.speaks(REACH):
+        return remedy
+    return (
+        f"{remedy}. The version of keel on {name} cannot use a relay, so the UDP port of {name} or"
+        " of this node must be reachable"
+    )
+
+
+def remedy_for_no_member(mesh: MeshReport) -> str:
+    """Return the remedy for a node from whose point of view all other members are down."""
+    if mesh.cut_off:
+        name = "NAME"
+        first = (
+            "no other member responds, so check this node's own network first. Then check that the"
+            " other members are running. A member behind NAT also appears down if its relay is down"
+        )
+    else:
+        name = mesh.members[0].member.display
+        first = f"check that {name} is running, and that both machines are online"
+    return f"{first}. {ways_to_connect(mesh, name)}"
+
+
+def ways_to_connect(mesh: MeshReport, name: str = "NAME") -> str:
+    """Return what the mesh needs from the networks, and how to find members that have moved."""
+    from keel.mesh.invite.fallback import public  # not for an idle status
+
+    needs = "keel needs a member whose UDP port is reachable, and cannot work where UDP is blocked"
+    if not any(public(member.endpoints) for member in mesh.node.view.members):
+        needs += ". No member has published a public address"
+    return (
+        f"{needs}. If the addresses have changed, run `keel mesh sync --at {name}=ADDRESS:PORT`"
+        " with the new address of a reachable member"
+    )
+
+
+def small_packets_only(mesh: MeshReport, member: Member) -> StatusWarning:
+    """A relayed packet is larger than a direct one, and crosses two networks."""
+    name = member.display
+    relay = relay_name(mesh, member)
+    if relay is None:
+        return warn("path-mtu", subject=name, detail=f"the network between this node and {name}")
+    remedy = (
+        f"if network.wireguard.mtu is larger than {MIN_MTU} on this node or on {name}, set it to"
+        f" {MIN_MTU} and run `keel spec apply`. Otherwise fix the networks between {relay} and both"
+        f" members, so that they carry packets of {FULL_RELAYED_PACKET} bytes. A direct path needs"
+        f" only {FULL_PACKET} bytes"
+    )
+    return warn(
+        "path-mtu", subject=name, detail=f"the path to {name} through {relay}", remedy=remedy
+    )
+
+
+def voters_apart(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
+    """Warn about serving voters that respond to this node, but have no path to each other.
+
+    A relayed path gives no warning, because the networks may allow nothing better.
+    """
+    serving = etcd.serving_voters
+    voters = [report.member for report in mesh.members if report.member.key in serving]
+    pairs = [
+        (one, other)
+        for one, other in combinations(voters, 2)
+        if mesh.topology.link(one.key, other.key).kind is LinkKind.NONE
+    ]
+    if not pairs:
+        return
+    detail = ", or ".join(f"between {one.display} and {other.display}" for one, other in pairs)
+    if fault_tolerance(mesh, etcd).limited_by is not None:
+        detail += ". The etcd cluster tolerates fewer failures than its voters would allow"
+    affected = {member for pair in pairs for member in pair}
+    remedy = ""
+    if outdated := [member.display for member in affected if not member.speaks(REACH)]:
+        remedy = (
+            f"upgrade keel on {join_names(outdated)}, so that another member can relay the packets."
+            " Or make the UDP port of one member of each pair reachable"
+        )
+    elif not all(mesh.topology.possible_relays(one.key, other.key) for one, other in pairs):
+        remedy = (
+            "no member that can relay has a direct path to both voters. Make the UDP port of one"
+            " member reachable for all other members, and upgrade keel on that member if necessary"
+        )
+    yield warn("etcd-voters-apart", detail=detail, remedy=remedy)
