@@ -10,6 +10,7 @@ Each layer is named by a hash of its recipe.
     mail        on appliance: a mail server; a scenario installs it from the layer's `repo/`
     patroni     on appliance: Debian's Patroni and PostgreSQL
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
+    nebula      on appliance: Nebula and iperf3, for the benchmark of throughput
     venv        on appliance: python3-venv (netns.wheels)
     newer       on appliance: no packages; its `repo/` has the newest etcd 3.5 of the next Debian
     older       on appliance: no packages; its `repo/` has etcd 3.4 of Debian 12
@@ -127,6 +128,7 @@ PATRONI = Recipe(
     setup="pg_dropcluster 17 main; rm -rf /usr/share/locale /usr/share/doc",
 )
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
+NEBULA = Recipe(name="nebula", parent=APPLIANCE, packages=("nebula", "iperf3"))
 VENV = Recipe(name="venv", parent=APPLIANCE, packages=("python3-venv",))
 NEWER = Recipe(
     name="newer",
@@ -154,7 +156,7 @@ OLDER = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/last.list
     """,
 )
-_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, VENV, NEWER, OLDER)
+_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, NEWER, OLDER)
 RECIPES = {one.name: one for one in _ALL}
 
 
