@@ -145,6 +145,7 @@ MESH = GroupWithHeadings(
             "recovery_key.recovery_key",
             "create the key for `replace`, before a member dies",
         ),
+        _entry("rotate-key", "rotate_key.rotate_key", "replace this node's WireGuard key"),
         _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
         _entry("log", "mesh.log", "show the history of joins, removals and commands"),
         _entry("doctor", "mesh.doctor", "check this node's clock"),

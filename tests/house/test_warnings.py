@@ -50,6 +50,7 @@ CAUSES = {
     "interface-changed": ("warnings_node", "ip link set down"),
     "interface-missing": ("warnings_node", "ip link delete"),
     "join-unconfirmed": ("monitoring/test_warning_causes", "the confirmation is lost"),
+    "key-rotation-open": ("lifecycle/test_rotate_key", "the command is killed"),
     "member-blocked": ("lifecycle/test_remove", "a member removes one that it did not admit"),
     "member-down": ("mesh_status", "a member is cut off"),
     "member-suspect": ("monitoring/test_warning_causes", "a member is cut off"),

@@ -154,10 +154,10 @@ def test_malformed_output_of_ip_is_rejected(text):
             (make_peer(1, preshared=Secret(b"p" * 32)),),
         ),
         "no preshared key": ([make_peer(1)], [make_state(1, has_preshared=True)], (make_peer(1),)),
-        "another key takes the address over": (
+        "another key takes over the address and the endpoint": (
             [make_peer(2, allowed=make_address(1))],
             [make_state(1)],
-            (make_key(1), make_peer(2, allowed=make_address(1))),
+            (make_key(1), make_peer(2, allowed=make_address(1), endpoint=PUBLIC)),
         ),
         "an address moves on, and who had it keeps its endpoint": (
             [make_peer(2, allowed=make_address(1)), make_peer(1, allowed=make_address(3))],

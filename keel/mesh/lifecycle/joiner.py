@@ -185,6 +185,10 @@ def _first_contact(
             wanted.interface, port=wanted.port, mtu=wanted.mtu, private=keys.pair.private
         )
         host.wireguard.set_address(wanted.interface, keys.address, prefix)
+        known = before.view.by_key(token.inviter) if before else None
+        if known and known.wireguard and known.wireguard != token.wireguard:
+            # This member has missed a rotation of the inviter's key.
+            host.wireguard.remove_peer(wanted.interface, known.wireguard)
 
     def new_request() -> bytes:
         body = request(nonce=host.nonce(), time=host.clock.now())

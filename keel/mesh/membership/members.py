@@ -225,8 +225,9 @@ def _claim_rank(member: Member) -> tuple[object, ...]:
 
     A key in an admission ranks before a key in a self record, because another member attests it. An
     admitter can write any time into an admission, so times are compared only between admissions by
-    the same admitter. As a result, a member can take the key of another member only if it could
-    remove that member anyway (keel.mesh.membership.resolver, S4).
+    the same admitter. As a result, a member can take the key in an admission only if it could
+    remove that member anyway (keel.mesh.membership.resolver, S4). A rotated key is in no admission,
+    so any member can take it.
     """
     admission = member.admission
     own = member.self_record

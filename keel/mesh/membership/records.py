@@ -161,7 +161,7 @@ class SelfRecord(Struct, frozen=True, kw_only=True):
     """The record that a member publishes about itself. The one with the highest `counter` is used.
 
     `roots` are the trust roots that the member's operator added. `lived` is the member's disk age.
-    keel never sets `next_wireguard`.
+    `next_wireguard` announces a rotation of the key. No member uses that key as a peer.
     """
 
     mesh: MeshId

@@ -182,6 +182,10 @@ def _local_warnings(
         join = load_pending_join(host, node.mesh)  # None if the join has just completed.
         inviter = node.view.by_key(join.inviter) if join else None
         yield warn("join-unconfirmed", subject=inviter.display if inviter else "the inviter")
+    if node.uses_next_key:
+        yield warn("key-rotation-open", detail="the new key is in use, but the old key is kept")
+    elif node.key_rotation is not None:
+        yield warn("key-rotation-open", detail="the old key is still in use")
     if change is not None:
         yield warn("window-open", detail=_describe_pending(change))
 

@@ -96,6 +96,10 @@ KINDS: Mapping[str, WarningKind] = {
         "a network change is pending: {detail}",
         "run `keel network confirm` to keep the change, or `keel network undo` to undo it now",
     ),
+    "key-rotation-open": _warning(
+        "the rotation of this node's WireGuard key is not finished: {detail}",
+        "run `keel mesh rotate-key` to finish the rotation, or to see what it is waiting for",
+    ),
     "member-blocked": _warning(
         "{subject} is blocked on this node, but is still a member of the mesh: {detail}",
         "to remove {subject} from the mesh, run `keel mesh remove --vote {subject}` on more than"

@@ -53,6 +53,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     if node.wireguard_key_owner is not None:
         return None  # The other members would permanently drop this node's peer.
     wireguard = node.identity.wireguard.public
+    rotation = node.key_rotation
     last = me.self_record
     now = host.clock.now()
     body = SelfRecord(
@@ -60,6 +61,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         ed25519=node.key,
         wireguard=wireguard,
         wireguard_since=last.wireguard_since if last and last.wireguard == wireguard else now,
+        next_wireguard=rotation.new.public if rotation and not node.uses_next_key else None,
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),

@@ -7,6 +7,8 @@ Invariants:
 (S3) A record is deleted only after the record that replaces it is written.
 (S4) A required file that is missing or does not parse raises StateCorrupt, and is never read as an
      empty default. A roster without a genesis is corrupt, unless a join is in progress.
+(S5) During a rotation of the WireGuard key, the node uses the next key exactly if its stored self
+     record names that key (keel.mesh.lifecycle.rekey).
 """
 
 import base64
@@ -23,6 +25,7 @@ from keel import codec
 from keel.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
 from keel.mesh.membership import addressing, dsse, key_pairs, members, roster, validation
 from keel.mesh.membership.members import Member, View
+from keel.mesh.membership.records import SelfRecord
 from keel.mesh.membership.roster import Merged, Roster
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node.pending_change import PendingChange
@@ -46,6 +49,11 @@ class Identity(Struct, frozen=True, kw_only=True):
     wireguard: key_pairs.WgPair
 
 
+class KeyRotation(Struct, frozen=True, kw_only=True):
+    old: key_pairs.WgPair
+    new: key_pairs.WgPair
+
+
 class Node(Struct, frozen=True, kw_only=True):
     """A snapshot of this node's state."""
 
@@ -55,6 +63,7 @@ class Node(Struct, frozen=True, kw_only=True):
     trust: TrustStore
     suspended: frozenset[SigningKey] = frozenset()  # The member of a pending removal.
     told_removed: bool = False  # See keel.mesh.node.removed.
+    key_rotation: KeyRotation | None = None  # `identity` has the key that is in use (S5).
 
     @property
     def key(self) -> SigningKey:
@@ -83,6 +92,10 @@ class Node(Struct, frozen=True, kw_only=True):
         key = self.identity.wireguard.public
         owner = next((member for member in self.view.members if member.wireguard == key), None)
         return owner if owner is not None and owner.key != self.key else None
+
+    @property
+    def uses_next_key(self) -> bool:
+        return self.key_rotation is not None and self.identity.wireguard == self.key_rotation.new
 
     @property
     def published_age(self) -> int:
@@ -137,7 +150,12 @@ def load(host: Host) -> Node | None:
         if host.files.names(paths.roster) and not host.files.names(paths.pending_joins):
             raise StateCorrupt(paths.genesis, missing)
         return None
+    # The end of a rotation overwrites the old key and then deletes this file, so read it first.
+    next_key = _load_optional_key(host, paths.next_wireguard_key)
     identity = _load_identity(host, paths.signing_key, paths.wireguard_key)
+    rotation = None
+    if next_key is not None:
+        rotation = KeyRotation(old=identity.wireguard, new=key_pairs.wg_pair(next_key))
     try:
         records, view = _cached_roster(genesis, read_all(host, paths.roster))
     except StateCorrupt as error:
@@ -146,18 +164,31 @@ def load(host: Host) -> Node | None:
     trust = host.load(TrustStore, paths.trust)
     if trust is None:
         raise StateCorrupt(paths.trust, missing)
-    return Node(
+    node = Node(
         identity=identity,
         roster=records,
         view=view,
         trust=trust,
         suspended=frozenset((pending.removing.subject,) if pending and pending.removing else ()),
         told_removed=host.files.exists(paths.told_removed),
+        key_rotation=rotation,
     )
+    return _with_key_in_use(node)
 
 
 def with_roster(node: Node, records: Roster) -> Node:
-    return replace(node, roster=records, view=members.view(records))
+    return _with_key_in_use(replace(node, roster=records, view=members.view(records)))
+
+
+def _with_key_in_use(node: Node) -> Node:
+    """Choose between the two keys of a rotation (S5)."""
+    rotation = node.key_rotation
+    if rotation is None:
+        return node
+    own = (record for record in node.roster.bodies(SelfRecord) if record.ed25519 == node.key)
+    is_published = any(record.wireguard == rotation.new.public for record in own)
+    pair = rotation.new if is_published else rotation.old
+    return replace(node, identity=replace(node.identity, wireguard=pair))
 
 
 def require(host: Host) -> Node:
@@ -188,6 +219,10 @@ def make_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
             key = key_pairs.wg_pair(seed).private if path == wireguard else seed
             host.files.create(path, base64.b64encode(key.reveal()) + b"\n")
     return _load_identity(host, signing, wireguard)
+
+
+def save_key(host: Host, path: Path, key: Secret) -> None:
+    host.files.write(path, base64.b64encode(key.reveal()) + b"\n")
 
 
 def adopt_pending_keys(host: Host, mesh: MeshId) -> None:
@@ -326,9 +361,16 @@ def _load_identity(host: Host, signing: Path, wireguard: Path) -> Identity:
 
 
 def _load_key(host: Host, path: Path) -> Secret:
+    key = _load_optional_key(host, path)
+    if key is None:
+        raise StateCorrupt(path, "the key file is missing")
+    return key
+
+
+def _load_optional_key(host: Host, path: Path) -> Secret | None:
     raw = host.files.read(path, max_bytes=4096)
     if raw is None:
-        raise StateCorrupt(path, "the key file is missing")
+        return None
     try:
         return Secret(base64.b64decode(parse_wg_key(raw.decode("ascii").strip())))
     except ValueError as error:

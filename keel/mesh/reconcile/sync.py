@@ -82,6 +82,7 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     spec = net_settings.in_force(host, spec)
     if host.dry_run:
         host.begin(_plan(host, spec))
+    _resume_key_rotation(host, spec)
     node = before = _reconcile_local(host, spec)
     if self_record.is_capable(host, spec):
         alert_watch.report_silent_tend(host)
@@ -103,6 +104,7 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     if was_away or clone_watch.is_cloned(host, node):
         _announce_self(host, spec, reached)
     if was_away and reached:
+        _resume_key_rotation(host, spec)  # This node could not sign a record before.
         kick_tend(host)  # The tend's steps were waiting for this node to catch up.
     hosts_file.maintain(host, spec, node)
     clock_check.advance_highest_time(host)
@@ -115,6 +117,13 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
+
+
+def _resume_key_rotation(host: Host, spec: Spec) -> None:
+    if host.files.exists(host.paths.next_wireguard_key):
+        from keel.mesh.lifecycle import rekey  # an idle sync must stay cheap
+
+        rekey.resume(host, spec)
 
 
 def _has_news(before: Node, after: Node) -> bool:
@@ -138,8 +147,10 @@ def _plan(host: Host, spec: Spec) -> Plan:
     invites = tuple(invite for invite in stored if invite not in obsolete)
     names = list_names(others(node))
     is_joining = load_pending_join(host, node.mesh) is not None
+    is_rotating = node.key_rotation is not None
     is_outdated = self_record.due(host, spec, node) is not None
     return Plan.of(
+        (is_rotating, "rotate-key", "this node", "continue the rotation of the WireGuard key"),
         *(
             (True, "forget-invite", state.invite, f"discard the old invite {state.invite}")
             for state in obsolete

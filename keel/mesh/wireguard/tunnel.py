@@ -200,7 +200,8 @@ def merge_records(
 ) -> tuple[Node, tuple[RecordHash, ...]]:
     """Merge received records and update the peers. Return the node and the new hashes."""
     with store.locked(host):
-        node, merged = store.merge_locked(host, store.require(host), records)
+        before = store.require(host)
+        node, merged = store.merge_locked(host, before, records)
         if merged.added and sender in node.view.removed:
             # The sender is leaving, and needs its peer for this answer. The sync removes the peer.
             units.kick_sync(host)
@@ -208,4 +209,12 @@ def merge_records(
             update_peers(host, spec, node)
     if any(node.roster.entries[record].kind in URGENT for record in merged.added):
         units.kick_tend(host)
+    if sender is not None and _has_new_key(before, node, sender):
+        units.kick_sync(host)  # The sync passes the key on to a member that has missed it.
     return node, merged.added
+
+
+def _has_new_key(before: Node, after: Node, key: SigningKey) -> bool:
+    old = before.view.by_key(key)
+    new = after.view.by_key(key)
+    return old is not None and new is not None and old.claimed != new.claimed

@@ -5,7 +5,7 @@ Invariants:
 (G2) Removals come first. So no step takes an address away from another peer.
 (G3) A peer that is correct is not touched, and keeps its session.
 (G4) A plan never replaces an endpoint that WireGuard knows, because WireGuard follows a peer that
-     moves.
+     moves. A member's new key inherits the endpoint of its old key.
 """
 
 import json
@@ -80,16 +80,23 @@ def plan_peers(wanted: Iterable[WgPeer], current: Iterable[WgPeerState]) -> tupl
         for key, peer in present.items()
         if key not in keys or any(owners.get(address, key) != key for address in peer.allowed)
     }
+    obsolete = [state for key, state in present.items() if key not in keys]
     changes: list[Change] = [key for key in present if key in removed]
     for peer in peers:
         state = present.get(peer.key)
         if state is None:
-            changes.append(peer)
+            changes.append(replace(peer, endpoint=_inherited_endpoint(peer, obsolete)))
         elif peer.key in removed:  # It was removed only because another peer gets its address.
             changes.append(replace(peer, endpoint=state.endpoint or peer.endpoint))
         elif not _matches(peer, state):
             changes.append(replace(peer, endpoint=None) if state.endpoint else peer)
     return tuple(changes)
+
+
+def _inherited_endpoint(peer: WgPeer, obsolete: Iterable[WgPeerState]) -> Endpoint | None:
+    """Prefer the endpoint of the peer that had this address, which was the same member (G4)."""
+    known = (state.endpoint for state in obsolete if _allowed(peer) in state.allowed)
+    return next(known, None) or peer.endpoint
 
 
 def _matches(peer: WgPeer, state: WgPeerState) -> bool:

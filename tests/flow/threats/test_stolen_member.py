@@ -47,6 +47,19 @@ def test_a_member_admits_keys_without_an_invite(world):
         assert address in world.peers(name)
 
 
+def test_a_member_cuts_off_a_member_that_has_rotated_its_key(world):
+    run(world, "b", "mesh rotate-key")
+    admission = admit_key(world, "c", "p", wireguard=world.loaded("b").identity.wireguard.public)
+    for receiver in "ab":
+        deliver(world, "c", receiver, [admission])
+    assert not is_peer(world, "b", of="a")
+    world.sync("c")
+    world.remove("c", "p")
+    world.join("b", world.invite("a"))
+    assert is_peer(world, "b", of="a")
+    assert is_peer(world, "a", of="b")
+
+
 @pytest.mark.parametrize("honest", ["fa", "fabdeghi"], ids=["three members", "nine members"])
 def test_the_resolver_lets_one_member_and_two_keys_of_its_own_vote_out_all_others(honest):
     """The founder f has admitted all members. Each vote names only the subject, the three voters

@@ -80,7 +80,7 @@ def deliver(world, sender, receiver, records):
         assert error.reason == "timeout", error  # noqa: PT017
 
 
-def admit_key(world, thief, name):
+def admit_key(world, thief, name, wireguard=None):
     """The admission of a key that the thief has made. No invite and no machine are involved."""
     node, key = world.loaded(thief), factories_mesh.key(name)
     admission = Admission(
@@ -88,7 +88,7 @@ def admit_key(world, thief, name):
         name=NodeName(name),
         ed25519=key,
         address=node.roster.founding.address_of(key),
-        wireguard=factories_mesh.wg(name),
+        wireguard=wireguard or factories_mesh.wg(name),
         capability=Capability.NONE,
         admitted_by=node.key,
         time=world.net.clock.now(),
