@@ -71,7 +71,7 @@ def start(state: Path, group: str) -> int:
 
 
 def cpu_seconds(pid: int, group: str) -> float:
-    """Return the CPU seconds that a lab's appliances have used, including those that are off."""
+    """Return the CPU seconds of a control group, including those of removed groups below it."""
     stat = Path(f"/proc/{pid}/root{CONTROL_GROUPS}/{group}/cpu.stat").read_text()
     return int(stat.split()[1]) / 1e6
 

@@ -184,6 +184,10 @@ class Machine:
                         return int(pid)
         return None
 
+    def cpu_seconds(self) -> float:
+        """Return the CPU seconds that the running appliance has used since its boot."""
+        return anchor.cpu_seconds(self.anchor_pid, self._group)
+
     def processes_of(self, unit: str) -> list[int]:
         """Return the PIDs of a service's processes on this machine."""
         listed = self._group_directory / "payload/system.slice" / unit / "cgroup.procs"

@@ -9,7 +9,7 @@ import argparse
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from enum import StrEnum
@@ -20,8 +20,11 @@ from netns.benches import (
     bare,
     bootstrap,
     cuts,
+    idle,
     keys,
+    paths,
     reboot,
+    relay,
     replacement,
     rotation,
     weight,
@@ -32,7 +35,7 @@ from netns.benches.rows import Row, table
 from netns.cli import EXPECTED
 from netns.lab import Lab, forget_snapshot
 from netns.scenario import SHORT, STANDARD, is_void, measure_link
-from netns.topology import names
+from netns.topology import Mode, names
 
 ROUNDS = 3
 STABLE_SECONDS = 300.0
@@ -55,6 +58,9 @@ class Part(StrEnum):
     REBOOT = "reboot"
     REPLACE = "replace"
     KEYS = "keys"
+    PATHS = "paths"
+    RELAY = "relay"
+    IDLE = "idle"
 
 
 PARTS_HELP = f"""\
@@ -72,6 +78,9 @@ parts:
   reboot     pause in writes while the leader reboots
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
+  paths      time until members find a path after a join, a cut and a move
+  relay      throughput and CPU time, direct and relayed, compared with Nebula
+  idle       CPU time of a mesh with direct paths, compared with keel {sources.PREVIOUS_VERSION}
 """
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
 PAIRED = (Part.WRITES, Part.REJOIN, Part.ROTATION)
@@ -145,6 +154,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             found.append(replaced(asked))
         if Part.KEYS in asked.parts:
             found += many_keys(asked)
+        found += on_any_network(asked)
         if set(asked.parts) & set(PAIRED):
             found += paired(asked)
     except EXPECTED as error:
@@ -225,6 +235,34 @@ def weighed() -> list[Row]:
             lab.up(members=len(THREE), link=SHORT, base=base)
             mesh.join_all(lab, THREE)
         return weight.measure(current, previous)
+
+
+def on_any_network(asked: Wanted) -> Iterator[Row]:
+    """Run the parts about NAT, relays and moves."""
+    with Lab(f"{_instance()}-nat") as lab:
+        if Part.PATHS in asked.parts:
+            yield from paths.measure(lab, asked.rounds, out)
+        if Part.RELAY in asked.parts:
+            yield from relay.measure(lab, asked.rounds, out)
+    if Part.IDLE in asked.parts:
+        yield from idling()
+
+
+def idling() -> list[Row]:
+    """Compare an idle mesh of this checkout with one of the previous release."""
+    try:
+        sources.require_commit()
+    except sources.NoHistory as error:
+        out(f"idle: left out: the part {error}")
+        return []
+    current = Lab(f"{_instance()}-current")
+    previous = Lab(f"{_instance()}-previous")
+    with current, previous:
+        for lab, base in ((current, "appliance"), (previous, "released")):
+            lab.up(members=len(THREE), link=STANDARD, mode=Mode.CLOUD, base=base)
+            mesh.join_all(lab, THREE)
+        describe(current)
+        return [idle.measure(current, previous)]
 
 
 def rebooted(asked: Wanted) -> Row:
