@@ -33,7 +33,6 @@ from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import Token, derive
 from keel.mesh.lifecycle import create, join_contact, join_plan
-from keel.mesh.lifecycle.join_contact import RETRY_SECONDS, TRY_SECONDS
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
@@ -46,6 +45,7 @@ from keel.spec.model import Spec
 from keel.types import Endpoint, MeshId, SigningKey
 
 CONFIRM_SECONDS = 60.0
+TRY_SECONDS = join_contact.TRY_SECONDS  # A confirmation that is repeated later gets one attempt.
 KEY_REMOVED = "join-key-removed"
 
 
@@ -310,7 +310,7 @@ def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> No
             if error.reason not in ("unreachable", "timeout") or deadline.passed(host.clock):
                 raise
             host.console.waiting(f"Waiting for {member.display} to confirm the join")
-            host.clock.sleep(RETRY_SECONDS)
+            host.clock.sleep(join_contact.RETRY_SECONDS)
     if node.told_removed:
         host.files.remove(host.paths.told_removed)
     if not clock_check.judge_clock(host).heard:  # otherwise keep the times that a sync collected

@@ -1,0 +1,76 @@
+"""Reads interfaces, addresses and routes from the kernel, with pyroute2.
+
+pyroute2 is slow to import, so only `keel mesh adopt` loads this module. The module uses only calls
+that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
+"""
+
+import socket
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_interface, ip_network
+from pathlib import Path
+from typing import Any
+
+from pyroute2 import IPRoute, NetlinkError
+
+from keel.ports.links import Link
+
+IFF_UP = 1
+RTN_UNICAST = 1  # The other types of route are for local, broadcast and multicast addresses.
+_DEFAULT_ROUTE = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: S104  # not a bind
+
+
+class NetlinkLinks:
+    def __init__(self, *, root: Path = Path("/")) -> None:
+        self._root = root
+
+    def link(self, name: str) -> Link | None:
+        with IPRoute() as kernel:
+            named = [link for link in kernel.get_links() if link.get_attr("IFLA_IFNAME") == name]
+            if not named:
+                return None
+            (link,) = named
+            index = link["index"]
+            addresses = [one for one in kernel.get_addr() if one["index"] == index]
+            routes = [
+                route
+                for family in _DEFAULT_ROUTE
+                for route in kernel.get_routes(family=family)
+                if route.get_attr("RTA_OIF") == index and route["type"] == RTN_UNICAST
+            ]
+        return Link(
+            name=name,
+            kind=link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") or "",
+            up=bool(link["flags"] & IFF_UP),
+            mtu=link.get_attr("IFLA_MTU"),
+            addresses=tuple(ip_interface(_address(address)) for address in addresses),
+            routes=tuple(dict.fromkeys(ip_network(destination(route)) for route in routes)),
+        )
+
+    def interface_for(self, address: IPv4Address | IPv6Address) -> str | None:
+        """Let the kernel choose the route, because wg-quick may have added policy rules."""
+        with IPRoute() as kernel, suppress(NetlinkError):
+            route, *_ = kernel.route("get", dst=str(address))
+            return socket.if_indextoname(route.get_attr("RTA_OIF"))
+        return None
+
+    def udp_ports(self) -> frozenset[int]:
+        """Read /proc, which also lists the sockets of the kernel's WireGuard."""
+        lines = [
+            line
+            for table in self._root.glob("proc/net/udp*")
+            if table.name in ("udp", "udp6")
+            for line in table.read_text().splitlines()[1:]
+        ]
+        return frozenset(int(line.split()[1].rpartition(":")[2], 16) for line in lines)
+
+
+def _address(message: Any) -> str:
+    """On a point-to-point link, IFA_ADDRESS is the other end, and IFA_LOCAL is this end."""
+    address = message.get_attr("IFA_LOCAL") or message.get_attr("IFA_ADDRESS")
+    return f"{address}/{message['prefixlen']}"
+
+
+def destination(route: Any) -> str:
+    """Return a route's destination as ADDRESS/LENGTH. A default route has no RTA_DST."""
+    address = route.get_attr("RTA_DST") or _DEFAULT_ROUTE[route["family"]]
+    return f"{address}/{route['dst_len']}"

@@ -1,0 +1,53 @@
+"""Setting a list in the operator's spec keeps every comment. test_parse.py covers single words."""
+
+import pytest
+
+from keel.errors import SpecError
+from keel.spec.edit import set_value, written_value
+from tests.cases import cases
+
+ENDPOINTS = "network.wireguard.endpoints"
+WANTED = ["192.0.2.1:2", "[fd08::1]:2"]
+FLOW = '["192.0.2.1:2", "[fd08::1]:2"]'
+HEAD = "network:\n  wireguard:\n"
+
+
+@cases(
+    "before, after",
+    {
+        "no section": ("# mine\n", f"# mine\nnetwork: {{wireguard: {{endpoints: {FLOW}}}}}\n"),
+        "block section": (
+            "network: # net\n   # TCP\n   tcp_bound: host\n",
+            f"network: # net\n   wireguard: {{endpoints: {FLOW}}}\n   # TCP\n   tcp_bound: host\n",
+        ),
+        "flow section": (
+            "network: {wireguard: {port: 2}} # one\n",
+            f"network: {{wireguard: {{endpoints: {FLOW}, port: 2}}}} # one\n",
+        ),
+        "empty value": (f"{HEAD}    endpoints: # none\n", f"{HEAD}    endpoints: {FLOW} # none\n"),
+        "flow list": (
+            f"{HEAD}    endpoints: [\n      192.0.2.1:1, # home\n    ]\n",
+            f'{HEAD}    endpoints: [\n      "192.0.2.1:2", "[fd08::1]:2", # home\n    ]\n',
+        ),
+        "block list": (
+            f"{HEAD}    endpoints:\n      # first\n      - 192.0.2.1:2 # home\n    # rest\n",
+            f"{HEAD}    endpoints:\n      # first\n      - 192.0.2.1:2 # home\n"
+            '      - "[fd08::1]:2"\n    # rest\n',
+        ),
+        "block list without indentation or a final newline": (
+            f"{HEAD}    endpoints:\n    - '192.0.2.1:1'",
+            f'{HEAD}    endpoints:\n    - "192.0.2.1:2"\n    - "[fd08::1]:2"\n',
+        ),
+    },
+)
+@pytest.mark.parametrize("newline", ["\n", "\r\n"], ids=["LF", "CRLF"])
+def test_setting_a_list_changes_nothing_else(before, after, newline):
+    edited = set_value(before.replace("\n", newline).encode(), ENDPOINTS, WANTED)
+    assert edited.decode() == after.replace("\n", newline)
+    assert written_value(edited, ENDPOINTS) == WANTED
+
+
+def test_an_edit_that_would_leave_other_values_is_refused():
+    raw = f"{HEAD}    endpoints: {FLOW}\n".encode()
+    with pytest.raises(SpecError, match=r'Set the value to \["192.0.2.1:2"\] yourself'):
+        set_value(raw, ENDPOINTS, WANTED[:1])
