@@ -137,6 +137,7 @@ MESH = GroupWithHeadings(
         _entry("invite", "invite.invite", "print a token with which one new node can join"),
         _entry("join", "mesh.join", "join a mesh with a token from `keel mesh invite`"),
         _entry("accept", "invite.accept", "connect to a new node that cannot reach this node"),
+        _entry("adopt", "adopt.adopt", "run keel beside an existing WireGuard interface"),
         _entry("leave", "mesh.leave", "remove this node from the mesh"),
         _entry("remove", "remove.remove", "remove another member from the mesh and from etcd"),
         _entry("replace", "replace.replace", "replace dead members with new machines"),

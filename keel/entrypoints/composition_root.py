@@ -9,6 +9,7 @@ from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.mesh.etcdstate.numbered import newest_complete
 from keel.paths import Paths
 from keel.ports import Host
+from keel.ports.links import Links
 from keel.ports.snapshots import SnapshotContent
 from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
@@ -40,7 +41,7 @@ def compose(
     units = Systemd(proc)
     machine = LinuxMachine(proc, clock)
 
-    # The next three functions import modules that status and sync do not need.
+    # The next four functions import modules that status and sync do not need.
     def permit() -> None:
         from keel.entrypoints import etcd_start_check
 
@@ -50,6 +51,11 @@ def compose(
         from keel.mesh.handlers import worker
 
         return worker.answer(host, request)
+
+    def links() -> Links:
+        from keel.system.links import NetlinkLinks
+
+        return NetlinkLinks()
 
     def open_snapshot(file: Path, name: Path) -> AbstractContextManager[SnapshotContent]:
         from keel.system.snapshot_file import SnapshotReader
@@ -72,6 +78,7 @@ def compose(
         units=units,
         installation=LocalInstallation(paths, files=files, units=units, proc=proc, console=console),
         machine=machine,
+        links=links,
         console=console,
         channel=HttpChannel(clock),
         etcd_at=lambda address: GatewayClient(address, newest_client_files(host), clock),

@@ -1,5 +1,6 @@
 """Host: all the ports that a flow may use."""
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
@@ -14,6 +15,7 @@ from keel.ports.clock import Clock
 from keel.ports.console import Console
 from keel.ports.etcd import EtcdAt
 from keel.ports.files import Files, Locks
+from keel.ports.links import Links
 from keel.ports.local_etcd import LocalEtcd
 from keel.ports.machine import Installation, Machine, Random
 from keel.ports.processes import Processes
@@ -38,6 +40,7 @@ class Host(Struct, frozen=True, kw_only=True):
     units: Units
     installation: Installation
     machine: Machine
+    links: Callable[[], Links]
     console: Console
     channel: Channel
     etcd_at: EtcdAt

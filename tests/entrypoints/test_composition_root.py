@@ -18,6 +18,7 @@ REPOSITORY = Path(keel.__file__).parent.parent
 
 
 IDLE = (
+    "pyroute2",
     "ruamel",
     "requests",
     "http",

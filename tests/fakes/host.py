@@ -22,6 +22,7 @@ from tests.fakes import age
 from tests.fakes.clock import NodeClock, SeededChance, VirtualClock
 from tests.fakes.disk import RecordingDisk
 from tests.fakes.effects import Crash, Effects
+from tests.fakes.links import FakeLinks
 from tests.fakes.machine import (
     CountedLocks,
     FakeAlerts,
@@ -79,6 +80,7 @@ class FakeNode:
         self.units.after = clock.after
         self.installation = FakeInstallation(self.effects)
         self.machine = FakeMachine(self.effects, name, (Endpoint(host=inside, port=1),))
+        self.links = FakeLinks()
         self.console = RecordingConsole()
         self.locks = CountedLocks(self.effects, self.clock, self.console)
         self.etcd_at: EtcdAt = _no_etcd
@@ -109,6 +111,7 @@ class FakeNode:
             units=self.units,
             installation=self.installation,
             machine=self.machine,
+            links=lambda: self.links,
             console=self.console,
             channel=self._channel,
             etcd_at=self.etcd_at,

@@ -131,16 +131,24 @@ def set_etcd(host: Host, state: Overlay) -> bool:
     """Set overlays.etcd and keep the rest of the text. Return whether anything changed."""
     from keel.spec import edit  # Slow to import.
 
-    raw = _read(host, host.paths.spec)
-    before = NEW_SPEC if raw is None else raw
+    before = read_for_edit(host)
     spec = parse.parse_spec(before)
     _refuse_emptied(host, spec)
     if spec.overlays.etcd is state:
         return False
-    after = edit.set_etcd_overlay(before, state)
-    host.files.make_dir(host.paths.spec.parent, mode=0o755)
-    host.files.write(host.paths.spec, after, mode=0o640)  # A webhook's URL may be a secret.
+    write(host, edit.set_etcd_overlay(before, state))
     return True
+
+
+def read_for_edit(host: Host) -> bytes:
+    """Return the text of the spec, or the beginning of a new spec if there is no file."""
+    raw = _read(host, host.paths.spec)
+    return NEW_SPEC if raw is None else raw
+
+
+def write(host: Host, raw: bytes) -> None:
+    host.files.make_dir(host.paths.spec.parent, mode=0o755)
+    host.files.write(host.paths.spec, raw, mode=0o640)  # A webhook's URL may be a secret.
 
 
 def _refuse_emptied(host: Host, spec: Spec) -> None:

@@ -22,6 +22,7 @@ from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged
 from tests.flow.faults import (
     stories_accept,
+    stories_adopt,
     stories_credentials,
     stories_names,
     stories_removal,
@@ -480,6 +481,7 @@ STORIES = {
     "form, the signer": Story(three_that_can_now, form, form_again, one_cluster, "a", 300),
     "form, a member": Story(three_that_can_now, form, form_again, one_cluster, "b", 200),
     **stories_accept.STORIES,
+    **stories_adopt.STORIES,
     **stories_credentials.STORIES,
     **stories_names.STORIES,
     **stories_removal.STORIES,
