@@ -7,7 +7,7 @@ import hmac
 import re
 from collections.abc import Callable, Mapping
 from enum import StrEnum
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address
 from typing import NewType
 
 from msgspec import Struct
@@ -41,6 +41,9 @@ EtcdClusterId = NewType("EtcdClusterId", int)
 LOCALHOST = IPv6Address("::1")
 NAME_DOMAIN = "keel"
 """The domain of the members' names in /etc/hosts and in etcd's certificates, as in b.keel."""
+RELAY_NETWORK = IPv4Network("245.0.0.0/8")
+"""The addresses of relayed paths, inside the mesh's interface (keel.mesh.reach.relay_addresses)."""
+_BROADCAST = IPv4Address("255.255.255.255")
 
 
 class Mode(StrEnum):
@@ -123,6 +126,8 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     def is_special(self) -> bool:
         """Whether the address is of a kind at which no other machine can be reached."""
         host = self.host
+        if host == _BROADCAST or host in RELAY_NETWORK:
+            return True
         return host.is_unspecified or host.is_loopback or host.is_multicast or host.is_link_local
 
     def __str__(self) -> str:
